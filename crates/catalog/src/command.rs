@@ -346,12 +346,6 @@ impl CatalogCommandKind {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn is_upkeep(&self) -> bool {
-        self.is_allowed_on_full_disk()
-    }
-
     /// The capability that this command requires of every node that is live or holds a replica. This suffices for
     /// behaviour outside the log. New log entries also need [`CatalogCommandKind::required_version`], because
     /// capabilities ignore a freeze.

@@ -47,6 +47,7 @@ mod node;
 mod placement;
 mod policy;
 mod refusal;
+mod released;
 mod reply;
 mod routes;
 mod row;

@@ -110,7 +110,7 @@ pub enum CompatOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompatState {
     /// The version that every node supports. Entries and formats up to this version may be used. `None` until the first
-    /// nodes have settled. Never decreases, because nodes below [`CompatState::high_water`] are refused.
+    /// nodes have stabilized. Never decreases, because nodes below [`CompatState::high_water`] are refused.
     pub cluster_version: Option<Version>,
     /// Nodes below this version are refused.
     pub high_water: Version,

@@ -193,7 +193,7 @@ mod tests {
         /// voter or was destroyed.
         #[test]
         fn stale_topologies_are_safe(events in proptest::collection::vec((0u8..4, any::<prop::sample::Index>()), 1..40)) {
-            let mut world = World::settled();
+            let mut world = World::stable();
             world.run(register(5, V1)).unwrap();
             let group = GROUP;
             let mut seen = vec![world.catalog.topology()];

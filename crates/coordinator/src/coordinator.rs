@@ -13,7 +13,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId, KeyspaceId};
 use drover_kv::{Error, Idempotency, Limits, ReadReply, Reason, WriteKind};
 use drover_raftgroup::SharedTimestamps;
-use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
+use drover_wire::{CatalogPart, DryRunCatalog, DryRunReply, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -128,23 +128,11 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
-        let op = GroupOp::JudgeCatalog { command: encode_catalog_command(&command)? };
+        let op = DryRunCatalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupReply::Judged { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
+            DryRunReply { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
             other => Err(unexpected_response(&other)),
         }
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn judge_catalog(
-        &self,
-        request_id: RequestId,
-        actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<(CatalogReply, bool), Error> {
-        self.dry_run_catalog(request_id, actor, kind, deadline).await
     }
 
     /// Returns the progress of `jobs`, omitting those that have reported none.
@@ -263,7 +251,7 @@ impl Coordinator {
     ) -> Result<Option<Timestamp>, Error> {
         let Some(at) = read_ts else { return Ok(None) };
         if at.raw() > self.issued.load(Ordering::SeqCst)
-            && at > self.fresh(deadline).await?
+            && at > self.fresh_timestamp(deadline).await?
             && guards::on(Guard::ReadTimestampIssued)
         {
             let message = format!("read timestamp {at} is above every issued timestamp; nothing was read");
@@ -275,7 +263,7 @@ impl Coordinator {
     pub(crate) async fn snapshot(&self, read_ts: Option<Timestamp>, deadline: Instant) -> Result<Timestamp, Error> {
         match self.admit(read_ts, deadline).await? {
             Some(at) => Ok(at),
-            None => self.fresh(deadline).await,
+            None => self.fresh_timestamp(deadline).await,
         }
     }
 
@@ -283,7 +271,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite.
-    pub async fn fresh(&self, deadline: Instant) -> Result<Timestamp, Error> {
+    pub async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
         let at = self.timestamps.timestamps(1, deadline).await?;
         self.note_issued(at);
         Ok(at)

@@ -9,7 +9,7 @@ use drover_fsm::{decode_move_command, encode_move_facts};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_raftgroup::Group;
-use drover_wire::{GroupCall, GroupDigest, GroupOp, GroupReply};
+use drover_wire::{DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -167,9 +167,9 @@ impl GroupDirectory {
                 GroupOp::SumRange { job, armed_at } => {
                     Box::pin(group.checksum_range(job, armed_at)).await.map(GroupReply::RangeSum)
                 }
-                GroupOp::JudgeCatalog { command } => {
+                DryRunCatalog { command } => {
                     let (reply, changes) = Box::pin(group.dry_run_catalog(command, deadline)).await?;
-                    Ok(GroupReply::Judged { reply, changes })
+                    Ok(DryRunReply { reply, changes })
                 }
                 GroupOp::JobProgress { jobs } => {
                     group.leadership()?;

@@ -45,6 +45,7 @@ mod options;
 pub mod parking;
 mod reads;
 mod registry;
+mod released;
 mod retry;
 mod route_cache;
 mod routing;

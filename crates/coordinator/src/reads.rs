@@ -81,7 +81,7 @@ impl Coordinator {
             self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
             // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
             if is_blocked && is_latest {
-                read = PointRead::Get(Some(self.fresh(deadline).await?));
+                read = PointRead::Get(Some(self.fresh_timestamp(deadline).await?));
             }
         }
     }

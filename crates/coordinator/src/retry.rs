@@ -62,12 +62,6 @@ impl Failure {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn doubt(&self) -> Option<Suspicion> {
-        self.suspicion()
-    }
-
     /// Converts the failure into an error for a caller that does not retry.
     pub fn into_error(self) -> Error {
         match self {

@@ -94,7 +94,9 @@ impl Coordinator {
         attempts: &Attempts,
         deadline: Instant,
     ) -> Result<(), Error> {
-        if self.park(Interest::in_keyspaces(routes), bytes, park_state, attempts, deadline).await? != WakeReason::News {
+        if self.park(Interest::in_keyspaces(routes), bytes, park_state, attempts, deadline).await?
+            != WakeReason::RoutesChanged
+        {
             // The write is not sent, so no group can reveal that an update was lost. Ask the cache's feeder.
             self.routes().newer_than(routes.version(), deadline.min(Instant::now() + Backoff::LONGEST)).await;
         }

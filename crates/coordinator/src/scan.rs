@@ -64,7 +64,7 @@ impl Coordinator {
         let (limits, options) = (ScanLimits::default(), ReadOptions::default());
         let (reverse, keys_only, count_only, cursor) = (false, true, true, None);
         let scan = ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options };
-        let read_ts = self.fresh(deadline).await?;
+        let read_ts = self.fresh_timestamp(deadline).await?;
         let page = self.collect(Scope::RouteKeys, &scan, None, read_ts, deadline, &|_| Ok(())).await?;
         Ok(page.cursor.is_none().then_some(page.count))
     }

@@ -83,7 +83,7 @@ impl Coordinator {
         let repeat = if is_recognised { Repeat::Recognised } else { Repeat::Never };
         let (mut attempts, mut backoff, mut park_state) =
             (Attempts::default(), Backoff::default(), ParkState::default());
-        let (parks, mut woken) = (new_write_bytes(&kind), WakeReason::News);
+        let (parks, mut wake_reason) = (new_write_bytes(&kind), WakeReason::RoutesChanged);
         loop {
             let routes = self.routes().current();
             let version = routes.version();
@@ -102,9 +102,9 @@ impl Coordinator {
             };
             let key = target.mapping.route_key(&target.key);
             let (route, interest) = (routes.route_of(&key), || Interest::new([&key[..]], &routes));
-            if let Some(bytes) = parks.filter(|_| is_fenced(route) && woken == WakeReason::News) {
+            if let Some(bytes) = parks.filter(|_| is_fenced(route) && wake_reason == WakeReason::RoutesChanged) {
                 attempts.note_parked();
-                woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                wake_reason = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
                 continue;
             }
             request_routed().await;
@@ -122,7 +122,7 @@ impl Coordinator {
                 }
                 (Ok(other), _) => return Err(unexpected_response(&other)),
                 (Err(CallError::Fenced(_)), Some(bytes)) => {
-                    woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                    wake_reason = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
                 }
                 (Err(error), _) => self.before_retry(error, version, &mut backoff, &mut attempts, deadline).await?,
             }
@@ -201,7 +201,7 @@ impl Coordinator {
         // Skipping is a batch of its own, because `Settle` finds a batch's record by the key at which it starts.
         if let Some(end) = skipped(&Layout::new(&routes, keyspace)?, interval, &rest)? {
             let cursor = end.as_key().filter(|next| rest.contains(next)).cloned().map(token);
-            return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.fresh(deadline).await? });
+            return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.fresh_timestamp(deadline).await? });
         }
         let kind = WriteKind::DeleteRange { interval: rest, resume: None };
         match self.routed_write(Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {

@@ -80,12 +80,6 @@ impl FsmHandle {
         ExpectedContents::of(&self.state())
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn kept(&self) -> ExpectedContents {
-        self.expected_contents()
-    }
-
     /// Returns the store's expected contents and the number of other key spans that hold rows. The group neither owns
     /// nor imports those rows; a move left them behind. Blocks while it reads a few rows per interval from disk.
     ///

@@ -58,6 +58,7 @@ mod machine;
 pub mod moving;
 mod ownership;
 mod read;
+mod released;
 mod state;
 pub mod watch;
 
@@ -86,24 +87,9 @@ pub use machine::{FlushReporter, FsmStateMachine};
 pub use ownership::OwnershipChange;
 pub use read::{
     At, Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome,
-    SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnsettledTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
+    SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnfinishedTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
     recheck_snapshot,
 };
 pub use read::{SpanOutcome, Walk, WatchRead};
+pub use released::*;
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use handle::ExpectedContents as Kept;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use read::recheck_snapshot as still_kept;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use codec::export::encode_import_response as encode_import_answer;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use codec::export::decode_import_response as decode_import_answer;

@@ -168,12 +168,6 @@ impl GroupState {
         cut.flatten().map(|owned| owned.safe_point).max()
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn mends_at(&self) -> Option<Timestamp> {
-        self.coalesces_at()
-    }
-
     /// Merges adjacent unpinned intervals that differ only in their bounds. This undoes the split made by an abandoned
     /// move.
     pub(crate) fn coalesce(&mut self) {

@@ -97,7 +97,7 @@ guards! {
     MaxCommitTs:
         "drover-fsm::integration" "apply::a_blind_write_ignores_newer_versions_of_other_keys";
     /// H48: a committed lock would not become a version if the group had served a newer timestamp since the prepare.
-    SettlingIsExempt:
+    FinishingIsExempt:
         "drover-fsm::integration" "txn::a_lock_becomes_a_version_below_every_floor";
     /// H40: writes and reads would ignore the lock of a transaction that may have committed.
     LockGate:

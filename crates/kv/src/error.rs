@@ -183,13 +183,6 @@ impl Error {
         Self { reason, certainty: Certainty::Definite, ..self }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_a_read(self) -> Self {
-        self.for_read()
-    }
-
     /// Whether the operation may have taken effect.
     pub fn is_unknown(&self) -> bool {
         self.certainty == Certainty::Unknown

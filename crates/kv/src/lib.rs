@@ -17,6 +17,7 @@ mod keyspace;
 mod limits;
 mod outcome;
 mod read;
+mod released;
 mod reservation;
 mod txn;
 #[doc(hidden)]
@@ -29,13 +30,10 @@ pub use keyspace::{KeyspaceStep, Summary};
 pub use limits::Limits;
 pub use outcome::{OpResult, Outcome, Refusal, RouteHint};
 pub use read::{Entry, ReadOp, ReadReply, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};
+pub use released::*;
 pub use reservation::Reservation;
 pub use txn::{
     Attempt, LockInfo, Mutation, ReadSet, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
     TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,
 };
 pub use write::{Expectation, Idempotency, Update, WriteKind, WriteOp};
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use read::ReadReply as ReadAnswer;

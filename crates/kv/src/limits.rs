@@ -96,12 +96,6 @@ impl Limits {
         Ok(())
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn check_answer(&self, bytes: usize) -> Result<(), Error> {
-        self.check_response(bytes)
-    }
-
     /// Refuses oversized bounds. An empty bound is valid and means the start of the key space.
     ///
     /// # Errors

@@ -170,12 +170,6 @@ impl<'a> Batch<'a> {
         self.max_commit_ts = max_commit_ts;
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn set_youngest(&mut self, max_commit_ts: Timestamp) {
-        self.set_max_commit_ts(max_commit_ts);
-    }
-
     /// Adds a version, replacing any version of the same row and timestamp. Reads the store only if the row is tracked
     /// and `at` does not exceed the bound from [`Batch::set_max_commit_ts`].
     pub fn put_version(
@@ -311,12 +305,6 @@ impl<'a> Batch<'a> {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn empty(&mut self, shard: ShardId, interval: &Interval) {
-        self.delete_range(shard, interval);
-    }
-
     /// Deletes all versions in an interval, which must not be tracked. Locks and records stay.
     pub fn delete_versions(&mut self, shard: ShardId, interval: &Interval) {
         let range = PhysicalRange::new(shard, interval);
@@ -332,12 +320,6 @@ impl<'a> Batch<'a> {
         let range = tracker_range(shard, job, 0);
         self.tracker.retain(|key, _| *key < range.lower || !range.ends_after(key));
         self.deleted_ranges.push((Family::Tracker, range));
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn empty_tracker(&mut self, shard: ShardId, job: JobId) {
-        self.delete_tracker(shard, job);
     }
 
     /// Returns the lock on a row.

@@ -87,15 +87,15 @@ pub(crate) fn create(db: &Db, dir: &Path, resources: &EnvResources) -> Result<Op
     open_closed(dir, resources, false).map(|(_, applied)| applied)
 }
 
-/// Opens a store that has no writer and checks its format. With `thorough`, also checks each of its files.
-fn open_closed(dir: &Path, resources: &EnvResources, thorough: bool) -> Result<(Db, Option<Bytes>), StoreError> {
+/// Opens a store that has no writer and checks its format. With `check_files`, also checks each of its files.
+fn open_closed(dir: &Path, resources: &EnvResources, check_files: bool) -> Result<(Db, Option<Bytes>), StoreError> {
     if format::check(dir)? == Contents::Nothing {
         return Err(StoreError::NotAStore {
             path: dir.to_owned(),
             message: "the directory contains no database".to_owned(),
         });
     }
-    let db = engine::open_read_only(dir, resources, thorough)?;
+    let db = engine::open_read_only(dir, resources, check_files)?;
     let row = |key: &[u8]| -> Result<Option<Bytes>, StoreError> {
         Ok(db.get_pinned_cf(handle(&db, Family::Meta), key)?.map(|value| Bytes::copy_from_slice(&value)))
     };

@@ -99,10 +99,10 @@ pub(crate) fn open(dir: &Path, env: &EnvResources, gc: &Arc<GcState>) -> Result<
     Ok(Db::open_cf_descriptors(&options, dir, families)?)
 }
 
-/// Opens the database in `dir` read-only. With `thorough`, RocksDB opens and checks every file up front.
-pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, thorough: bool) -> Result<Db, StoreError> {
+/// Opens the database in `dir` read-only. With `check_files`, RocksDB opens and checks every file up front.
+pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, check_files: bool) -> Result<Db, StoreError> {
     let mut options = database_options(env)?;
-    if thorough {
+    if check_files {
         options.set_max_open_files(-1);
     }
     let families = Family::ALL.map(|family| descriptor(family, env, None));

@@ -53,6 +53,7 @@ mod lock;
 mod marks;
 mod meta;
 mod record;
+mod released;
 mod retention;
 mod row;
 mod scan;
@@ -77,6 +78,7 @@ pub use lock::LockVisit;
 pub use marks::{CopyMark, CopyMarks};
 pub use meta::MetaKey;
 pub use record::{RecordKind, RecordPosition, RecordRow};
+pub use released::*;
 pub use row::{BadRow, RawRow, RowChecksum, RowKind};
 pub use sizes::SizeEstimator;
 pub use snapshot::StoreSnapshot;
@@ -85,22 +87,3 @@ pub use store::GroupStore;
 pub use sweep::SweepProgress;
 pub use tracker::Tracking;
 pub use value::Stored;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use export::ExportChunk as Portion;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use export::TrackedChunk as TrackedPortion;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use export::ChecksumScan as Summing;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use row::RowChecksum as RowSum;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use record::RecordPosition as RecordPlace;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use sweep::SweepProgress as Swept;

@@ -62,12 +62,6 @@ impl RecordRow {
     pub fn position(&self) -> RecordPosition {
         RecordPosition { route_key: self.route_key.clone(), kind: self.kind, name: self.name.clone() }
     }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn place(&self) -> RecordPosition {
-        self.position()
-    }
 }
 
 /// A record's position within its shard. Positions sort in storage order.

@@ -245,12 +245,6 @@ impl StoreSnapshot {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Result<RowChecksum, StoreError> {
-        self.checksum(shard, interval, safe_point)
-    }
-
     /// Advances an incremental checksum by about `bytes`. Returns the checksum once it is complete.
     pub fn advance_checksum(
         &self,
@@ -258,12 +252,6 @@ impl StoreSnapshot {
         bytes: usize,
     ) -> Result<Option<RowChecksum>, StoreError> {
         self.view(|view| checksum_scan.advance(view, bytes))
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn sum_on(&self, checksum_scan: &mut ChecksumScan, bytes: usize) -> Result<Option<RowChecksum>, StoreError> {
-        self.advance_checksum(checksum_scan, bytes)
     }
 
     /// Returns a control row.

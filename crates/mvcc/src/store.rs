@@ -207,12 +207,6 @@ impl GroupStore {
         is_nonzero(properties::IS_WRITE_STOPPED) || is_nonzero(properties::ACTUAL_DELAYED_WRITE_RATE)
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn holds_writers_up(&self) -> bool {
-        self.is_write_stalled()
-    }
-
     /// Whether a flush or compaction is running. A compaction counts until its input files are deleted.
     pub fn is_busy(&self) -> bool {
         let is_nonzero = |name| engine::property(&self.db, Family::Data, name) != 0;
@@ -229,12 +223,6 @@ impl GroupStore {
     pub fn wait_until_writable(&self) -> Result<(), StoreError> {
         // RocksDB delays a write by the size of the previous one, so an empty write absorbs the delay.
         Ok(self.db.write_opt(WriteBatch::default(), &engine::without_wal())?)
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn wait_for_room(&self) -> Result<(), StoreError> {
-        self.wait_until_writable()
     }
 
     /// Replaces the garbage collection rules. The rules must derive from committed state and take effect once that

@@ -1,4 +1,4 @@
-//! Settles a large simulated cluster: `cargo run --release -p drover-planner --example planner_bench [NODES]`.
+//! Balances a large simulated cluster: `cargo run --release -p drover-planner --example planner_bench [NODES]`.
 //!
 //! The default is 1,000 nodes in three zones, with ten groups per node. At the start a tenth of the nodes is empty, one
 //! is dead, the leaders are all in one zone, and one group in 500 is overloaded. Loads vary by 4% between polls. The
@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     while rounds < last_active + QUIET_ROUNDS {
         rounds += 1;
         if rounds > MAX_ROUNDS {
-            return Err(format!("the cluster has not settled in {MAX_ROUNDS} rounds").into());
+            return Err(format!("the cluster has not converged in {MAX_ROUNDS} rounds").into());
         }
         world.advance();
         let (statuses, start) = (world.statuses(), Instant::now());
@@ -46,7 +46,10 @@ fn main() -> Result<(), Box<dyn Error>> {
             last_active = rounds;
         }
     }
-    println!("{nodes} nodes and {} groups settled in {last_active} rounds; the slowest took {slowest:.0?}", 10 * nodes);
+    println!(
+        "{nodes} nodes and {} groups converged in {last_active} rounds; the slowest took {slowest:.0?}",
+        10 * nodes
+    );
     let (replicas, leaders) = (spread(&world.replica_counts()[1..]), spread(&world.leader_counts()[1..]));
     println!("replica counts differ by {replicas} and leader counts by {leaders}");
     print_actions(&world);

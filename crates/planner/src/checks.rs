@@ -109,10 +109,11 @@ pub fn check_retire(
         return Err(format!("group {group} has no live majority, so its routes cannot move; restart its nodes"));
     }
     for route in &source.routes {
-        let heir = round.choose_heir(source, route);
-        let heir = heir.map_err(|why| format!("{why}; correct that, or add a group with `drover group create`"))?;
+        let successor = round.choose_successor(source, route);
+        let successor =
+            successor.map_err(|why| format!("{why}; correct that, or add a group with `drover group create`"))?;
         // A route of unknown size was checked at the size of the whole group.
-        round.reserve(heir, source.record.route_figures(route).bytes.unwrap_or(0));
+        round.reserve(successor, source.record.route_figures(route).bytes.unwrap_or(0));
     }
     Ok(())
 }

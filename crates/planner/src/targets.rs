@@ -176,7 +176,7 @@ impl<'a> Round<'a> {
     }
 
     /// The best group for a route of a retiring group.
-    pub fn choose_heir(&self, source: &Group, route: &Route) -> Result<&'a Group<'a>, String> {
+    pub fn choose_successor(&self, source: &Group, route: &Route) -> Result<&'a Group<'a>, String> {
         let (bytes, figures) = (source.route_bytes(route)?, source.record.route_figures(route));
         let check = |target: &Group| self.check_target(source, target, bytes, Rule::Retire);
         let best = self.other_groups(source.id).filter(|target| check(target).is_ok()).min_by_key(|target| {

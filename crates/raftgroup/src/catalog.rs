@@ -53,12 +53,6 @@ impl Group {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn judge_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
-        self.dry_run_catalog(command, deadline).await
-    }
-
     /// Returns up to `limit` current catalog rows in their stored encoding.
     ///
     /// # Errors

@@ -44,6 +44,7 @@ mod options;
 mod pending;
 mod proposer;
 mod read;
+mod released;
 mod reservations;
 mod retention;
 mod stats;

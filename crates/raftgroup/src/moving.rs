@@ -133,7 +133,7 @@ impl Group {
             before.cancel();
         }
         let begin = move |view: MoveView| Ok((view.start_checksum(job, armed_at)?, view));
-        let (mut summing, mut view) = self.with_move_view(begin).await?;
+        let (mut checksum_scan, mut view) = self.with_move_view(begin).await?;
         loop {
             let is_armed = self.fsm.state().moves.source(job).is_some_and(|source| source.armed_at == armed_at);
             if superseded.is_cancelled() || !is_armed {
@@ -142,11 +142,11 @@ impl Group {
             }
             let began = Instant::now();
             let read = move || {
-                let base = view.base_checksum(job, armed_at, &mut summing, CHECKSUM_STEP_BYTES);
-                base.map(|base| (base, summing, view))
+                let base = view.base_checksum(job, armed_at, &mut checksum_scan, CHECKSUM_STEP_BYTES);
+                base.map(|base| (base, checksum_scan, view))
             };
             let base;
-            (base, summing, view) = self.read_blocking(read).await?;
+            (base, checksum_scan, view) = self.read_blocking(read).await?;
             if let Some(base) = base {
                 let mut checksums = self.checksums.lock();
                 if !superseded.is_cancelled() {
@@ -157,12 +157,6 @@ impl Group {
             // Leave half the time to clients. This is also a cancellation point.
             tokio::time::sleep(began.elapsed()).await;
         }
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn sum_range(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
-        self.checksum_range(job, armed_at).await
     }
 
     /// Streams an outgoing range in chunks, from any replica that has applied the requested state. The stream ends

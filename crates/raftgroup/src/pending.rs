@@ -48,7 +48,7 @@ pub struct PendingWrite {
 impl PendingWrite {
     /// Whether a read at `at` (`None`: latest) need not wait for this write any longer: it is applied, or its
     /// timestamp turned out to be above `at`.
-    fn is_settled(&self, at: Option<Timestamp>) -> bool {
+    fn is_resolved(&self, at: Option<Timestamp>) -> bool {
         if self.slot.gone.load(Ordering::SeqCst) {
             return true;
         }
@@ -61,12 +61,12 @@ impl PendingWrite {
     }
 
     /// Waits until a read at `at` need not wait for this write any longer.
-    pub async fn settled(&self, at: Option<Timestamp>) {
+    pub async fn resolved(&self, at: Option<Timestamp>) {
         loop {
             let changed = self.slot.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if self.is_settled(at) {
+            if self.is_resolved(at) {
                 return;
             }
             changed.await;
@@ -74,7 +74,7 @@ impl PendingWrite {
     }
 }
 
-/// Keeps the first write of each log entry: once it is settled, so are the later ones. A read set with overlapping
+/// Keeps the first write of each log entry: once it is resolved, so are the later ones. A read set with overlapping
 /// ranges would otherwise collect each pending key many times.
 pub(crate) fn first_per_entry(writes: impl Iterator<Item = PendingWrite>) -> Vec<PendingWrite> {
     let mut firsts: Vec<PendingWrite> = Vec::new();
@@ -182,7 +182,7 @@ impl PendingRegistry {
         let bounds =
             (Bound::Included(interval.start()), interval.end().as_key().map_or(Bound::Unbounded, Bound::Excluded));
         let keys = inner.keys.range::<Bytes, _>(bounds).flat_map(|(_, writes)| writes);
-        ranges.chain(keys).filter(|write| !write.is_settled(at)).cloned().collect()
+        ranges.chain(keys).filter(|write| !write.is_resolved(at)).cloned().collect()
     }
 
     /// Like [`PendingRegistry::blocking`] for one key, with a lookup instead of a range scan.
@@ -190,7 +190,7 @@ impl PendingRegistry {
         let inner = self.inner.lock();
         let ranges = inner.ranges.iter().filter(|(pending, _)| pending.contains(key)).map(|(_, write)| write);
         let keys = inner.keys.get(key).into_iter().flatten();
-        ranges.chain(keys).filter(|write| !write.is_settled(at)).cloned().collect()
+        ranges.chain(keys).filter(|write| !write.is_resolved(at)).cloned().collect()
     }
 
     /// How many keys and ranges are pending.
@@ -275,7 +275,7 @@ mod tests {
         let ticket = registry.register(vec![key("a")]);
         let snapshot = registry.blocking_key(b"a", Some(ts(5))).remove(0);
         let latest = registry.blocking_key(b"a", None).remove(0);
-        let (mut snapshot, mut latest) = (Box::pin(snapshot.settled(Some(ts(5)))), Box::pin(latest.settled(None)));
+        let (mut snapshot, mut latest) = (Box::pin(snapshot.resolved(Some(ts(5)))), Box::pin(latest.resolved(None)));
         assert!(snapshot.as_mut().now_or_never().is_none());
         registry.assign(&ticket, ts(6));
         assert!(snapshot.as_mut().now_or_never().is_some());

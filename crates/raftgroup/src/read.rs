@@ -256,7 +256,7 @@ impl Group {
         if waits {
             self.stats.read_waited();
             for write in &blocking {
-                leadership.wait(deadline, write.settled(at)).await?;
+                leadership.wait(deadline, write.resolved(at)).await?;
             }
             self.prove_leadership(&leadership, deadline).await?;
         }

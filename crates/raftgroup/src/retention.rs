@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn entries_stay_cached_only_for_live_followers() {
-        let away = Follower { is_live: false, ..at(100) };
+        let offline = Follower { is_live: false, ..at(100) };
         let table: [(&[Follower], u64); 4] =
-            [(&[], 900), (&[at(950)], 900), (&[at(950), at(300)], 300), (&[away], 900)];
+            [(&[], 900), (&[at(950)], 900), (&[at(950), at(300)], 300), (&[offline], 900)];
         for (others, expect) in table {
             let followers = (0..).zip(others.iter().copied()).collect();
             assert_eq!(read_by_all(900, &followers), expect, "{others:?}");
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_log_is_kept_for_live_followers_up_to_its_size_limit() {
-        let away = Follower { is_live: false, ..at(100) };
+        let offline = Follower { is_live: false, ..at(100) };
         let is_catching_up = Follower { is_catching_up: true, ..at(300) };
         // Flushed index, last index over the size limit, followers, expected purge index, expected followers left
         // behind.
@@ -143,14 +143,14 @@ mod tests {
             (100, 0, &[], 0, &[]),
             (1_000, 0, &[at(990), at(950)], 800, &[]),
             (1_000, 0, &[at(990), at(300)], 300, &[]),
-            (1_000, 0, &[at(990), away], 800, &[]),
+            (1_000, 0, &[at(990), offline], 800, &[]),
             (1_000, 900, &[at(990), at(950)], 900, &[]),
             (1_000, 2_000, &[at(990), at(1_500)], 1_000, &[0]),
             (1_000, 200, &[at(990), at(300)], 300, &[]),
             (1_000, 600, &[at(990), at(300)], 600, &[1]),
             (1_000, 600, &[at(990), is_catching_up], 300, &[]),
             (1_000, 600, &[at(200), is_catching_up], 300, &[0]),
-            (1_000, 600, &[away, away], 800, &[]),
+            (1_000, 600, &[offline, offline], 800, &[]),
         ];
         for (flushed, too_long, others, through, left_behind) in table {
             let followers = (0..).zip(others.iter().copied()).collect();

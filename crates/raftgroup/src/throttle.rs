@@ -133,7 +133,7 @@ impl Throttle {
     }
 }
 
-/// Whether a write is new work, as opposed to a step that settles earlier work or helps release its locks.
+/// Whether a write is new work, as opposed to a step that finishes earlier work or helps release its locks.
 fn is_throttled(kind: &WriteKind) -> bool {
     match kind {
         WriteKind::Put { .. }

@@ -21,17 +21,17 @@ pub const CANCELLED: u8 = 2;
 pub enum Lane {
     Heartbeat,
     /// Steps that end a transaction.
-    Settling,
+    Finishing,
     New,
 }
 
 impl Lane {
-    pub const ALL: [Lane; 3] = [Lane::Heartbeat, Lane::Settling, Lane::New];
+    pub const ALL: [Lane; 3] = [Lane::Heartbeat, Lane::Finishing, Lane::New];
 
     pub fn of(kind: &WriteKind) -> Self {
         match kind {
             WriteKind::Txn(step) if matches!(**step, TxnWrite::Heartbeat(_)) => Lane::Heartbeat,
-            WriteKind::Txn(step) if step.ends_a_transaction() => Lane::Settling,
+            WriteKind::Txn(step) if step.ends_a_transaction() => Lane::Finishing,
             _ => Lane::New,
         }
     }
@@ -39,7 +39,7 @@ impl Lane {
     /// The lane's capacity in bytes, given that of new work.
     pub fn capacity(self, max_bytes: u32) -> u32 {
         match self {
-            Lane::Heartbeat | Lane::Settling => max_bytes.div_ceil(4),
+            Lane::Heartbeat | Lane::Finishing => max_bytes.div_ceil(4),
             Lane::New => max_bytes,
         }
     }

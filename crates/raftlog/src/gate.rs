@@ -36,12 +36,6 @@ impl FsyncGate {
         blocked.map_or(0, |batches| batches.1)
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn stands(&self) -> usize {
-        self.wait_for_batch().await
-    }
-
     /// Returns the number of batches that have passed.
     pub fn passed(&self) -> usize {
         self.batches.borrow().1

@@ -59,6 +59,7 @@ mod options;
 mod queue;
 mod reader;
 mod record;
+mod released;
 mod sizes;
 mod stats;
 mod writer;

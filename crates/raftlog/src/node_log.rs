@@ -62,12 +62,6 @@ impl NodeLog {
         })
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn look(dir: &Path) -> Result<LogDir, LogError> {
-        Self::inspect(dir)
-    }
-
     /// Opens or creates a store for a simulated node. Starts no threads but requires a tokio runtime. When the runtime
     /// is dropped, exactly the batches already written to `disk` survive.
     ///

@@ -61,12 +61,6 @@ impl GroupLogReader {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn in_the_way(&self) -> u64 {
-        self.wait_until_blocking_reclaim().await
-    }
-
     /// Whether the node's log is currently reclaiming files. Reclamation deletes many files at a time and rewrites
     /// their live entries, which may delay log syncs.
     pub fn is_reclaiming(&self) -> bool {
@@ -76,12 +70,6 @@ impl GroupLogReader {
     /// Evicts durable entries up to `index` from the cache. They remain readable from disk.
     pub fn evict(&self, index: u64) {
         self.cell.state.lock().cache.evict(index);
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn forget(&self, index: u64) {
-        self.evict(index);
     }
 
     /// Reads the entries in `range`, stopping once they reach `max_bytes`. Returns at least one entry if there are any.

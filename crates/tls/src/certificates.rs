@@ -19,7 +19,7 @@ use crate::{Certificate, FileError, Files, Throttle, Validity};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long changed files must stay the same. A partly written bundle may look like one without its last CA.
-const SETTLE_TIME: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// The last usable contents of some [`Files`].
 pub struct Certificates {
@@ -74,7 +74,7 @@ impl Certificates {
     fn load(files: Files, is_node: bool) -> Result<Arc<Self>, FileError> {
         Self::load_once(files.clone(), is_node).or_else(|_| {
             // A renewal may have replaced only half of the pair so far.
-            std::thread::sleep(SETTLE_TIME);
+            std::thread::sleep(DEBOUNCE);
             Self::load_once(files, is_node)
         })
     }
@@ -128,7 +128,7 @@ impl Certificates {
         let mut seen = self.seen.lock();
         let contents = self.files.read();
         let has_changed = contents != *seen && {
-            std::thread::sleep(SETTLE_TIME);
+            std::thread::sleep(DEBOUNCE);
             contents == self.files.read()
         };
         if has_changed {

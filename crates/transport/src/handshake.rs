@@ -35,8 +35,8 @@ pub(crate) fn request(me: &PeerOptions, to: NodeId, recorded: Option<StoreId>) -
 /// Returns a fatal error for this node if a peer in the same cluster has recorded a different store id for its node id.
 pub(crate) fn replaced(me: &PeerOptions, request: &v1::HandshakeRequest) -> Option<Error> {
     let recorded: [u8; 16] = request.to_store_id.as_ref().try_into().ok()?;
-    let meant = request.cluster_id == me.cluster_id.0.as_slice() && request.to_node == me.node_id.0;
-    (meant && recorded != me.store_id.0).then(|| {
+    let is_for_this_node = request.cluster_id == me.cluster_id.0.as_slice() && request.to_node == me.node_id.0;
+    (is_for_this_node && recorded != me.store_id.0).then(|| {
         wrong_node(format!(
             "node {} has recorded a different data directory for node {} ({}, this one is {}): the disk of this \
              node was wiped or replaced, and it must join under a new id. {REPLACE_NODE}",

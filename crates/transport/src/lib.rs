@@ -60,6 +60,7 @@ mod peer;
 mod pending;
 mod pool;
 mod rate;
+mod released;
 mod server;
 mod service;
 mod sessions;

@@ -44,7 +44,7 @@ struct Shared {
     address: watch::Sender<String>,
     fallbacks: FallbackAddresses,
     state: watch::Sender<State>,
-    nudge: Notify,
+    reconnect_now: Notify,
     stop: CancellationToken,
 }
 
@@ -71,7 +71,7 @@ impl Peer {
             address: watch::Sender::new(address),
             fallbacks,
             state: watch::Sender::new(State::Connecting),
-            nudge: Notify::new(),
+            reconnect_now: Notify::new(),
             stop: CancellationToken::new(),
         });
         let connector =
@@ -93,8 +93,8 @@ impl Peer {
     }
 
     /// Cuts the reconnect backoff short, because the peer is known to be alive.
-    pub(crate) fn nudge(&self) {
-        self.shared.nudge.notify_one();
+    pub(crate) fn reconnect_now(&self) {
+        self.shared.reconnect_now.notify_one();
     }
 
     /// Closes the connection permanently.
@@ -234,7 +234,7 @@ impl Connector {
     async fn pause(&self, address: &mut watch::Receiver<String>, backoff: &mut Backoff) {
         tokio::select! {
             () = tokio::time::sleep(backoff.next(rand::random())) => {}
-            () = self.shared.nudge.notified() => {
+            () = self.shared.reconnect_now.notified() => {
                 tokio::time::sleep(Duration::from_millis(self.me.tuning.reconnect_min_ms)).await;
             }
             _ = address.changed() => {

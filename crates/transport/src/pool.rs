@@ -111,12 +111,6 @@ impl PeerPool {
         fallbacks.truncate(MAX_FALLBACKS);
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn also_at(&self, node: NodeId, address: &str) {
-        self.add_fallback_address(node, address);
-    }
-
     /// Removes a peer and closes its connection. Later calls to it fail, and its replication streams end.
     pub fn remove(&self, node: NodeId) {
         if let Some(peer) = self.peers.write().remove(&node) {
@@ -295,9 +289,9 @@ impl PeerPool {
     }
 
     /// Cuts the reconnect backoff short for a peer that has just connected to this node.
-    pub(crate) fn nudge(&self, node: NodeId) {
+    pub(crate) fn reconnect_now(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
-            peer.nudge();
+            peer.reconnect_now();
         }
     }
 

@@ -130,7 +130,7 @@ impl Internal for InternalServer {
         if !request.grpc_address.is_empty() {
             self.pool.add_fallback_address(peer.node, &request.grpc_address);
         }
-        self.pool.nudge(peer.node);
+        self.pool.reconnect_now(peer.node);
         self.pool.leaving.returned(peer.node);
         Ok(Response::new(handshake::response(me, self.sessions.open(peer.node))))
     }

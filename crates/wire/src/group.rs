@@ -6,7 +6,6 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
 use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp};
 
-use crate::WireError;
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
 use crate::changes::{
     decode_changes_page, decode_changes_query, decode_cursor, encode_changes_page, encode_changes_query, encode_cursor,
@@ -25,6 +24,7 @@ use crate::txn::{
 };
 use crate::version::{decode_version, encode_version, optional_ts, raw_ts};
 use crate::watch;
+use crate::{DryRunCatalog, DryRunReply, WireError};
 
 /// An operation on one group that a node sends to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +66,8 @@ pub enum GroupOp {
         duration_ms: u32,
     },
     /// A dry run of [`GroupOp::Catalog`]. Changes nothing.
+    ///
+    /// Use it as [`DryRunCatalog`].
     JudgeCatalog { command: Bytes },
     /// Returns the progress of these jobs. Default group leader only.
     JobProgress { jobs: Vec<JobId> },
@@ -169,8 +171,10 @@ pub enum GroupReply {
     MoveFacts(Bytes),
     /// Response to [`GroupOp::SumRange`].
     RangeSum(BaseChecksum),
-    /// Response to [`GroupOp::JudgeCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command
+    /// Response to [`DryRunCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command
     /// would change something. A refusal is an error.
+    ///
+    /// Use it as [`DryRunReply`].
     Judged {
         /// The reply that the command would get.
         reply: Bytes,
@@ -208,7 +212,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
             };
             (None, Body::ReadCatalog(v1::GroupReadCatalog { part: part.into(), limit: *limit, newest_job }))
         }
-        GroupOp::JudgeCatalog { command } => (None, Body::JudgeCatalog(command.clone())),
+        DryRunCatalog { command } => (None, Body::JudgeCatalog(command.clone())),
         GroupOp::JobProgress { jobs } => {
             (None, Body::JobProgress(v1::GroupJobs { job_ids: jobs.iter().map(|job| job.0).collect() }))
         }
@@ -313,7 +317,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::SlowWriters(v1::GroupSlowWriters { job_id, epoch, bytes_per_second, duration_ms }) => {
             GroupOp::SlowWriters { job: JobId(job_id), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
         }
-        Body::JudgeCatalog(command) => GroupOp::JudgeCatalog { command },
+        Body::JudgeCatalog(command) => DryRunCatalog { command },
         Body::JobProgress(v1::GroupJobs { job_ids }) => {
             GroupOp::JobProgress { jobs: job_ids.into_iter().map(JobId).collect() }
         }
@@ -426,7 +430,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
         Ok(GroupReply::Moved(changed)) => Body::Moved(changed),
         Ok(GroupReply::MoveFacts(facts)) => Body::MoveFacts(facts),
         Ok(GroupReply::RangeSum(sum)) => Body::RangeSum(encode_base_checksum(&sum)),
-        Ok(GroupReply::Judged { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
+        Ok(DryRunReply { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
         Ok(GroupReply::JobProgress(jobs)) => {
             Body::JobProgress(v1::GroupJobProgress { jobs: jobs.iter().map(encode_job_progress).collect() })
         }
@@ -527,7 +531,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
         Body::Moved(changed) => Ok(Ok(GroupReply::Moved(changed))),
         Body::MoveFacts(facts) => Ok(Ok(GroupReply::MoveFacts(facts))),
         Body::RangeSum(sum) => Ok(Ok(GroupReply::RangeSum(decode_base_checksum(&sum)))),
-        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(GroupReply::Judged { reply, changes })),
+        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(DryRunReply { reply, changes })),
         Body::JobProgress(v1::GroupJobProgress { jobs }) => {
             Ok(Ok(GroupReply::JobProgress(jobs.into_iter().map(decode_job_progress).collect())))
         }

@@ -31,6 +31,7 @@ mod keyspace_state;
 mod operation;
 mod range;
 mod refusal;
+mod released;
 mod request;
 mod reservation;
 mod response;
@@ -61,6 +62,7 @@ pub use keyspace_state::{
 pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 pub use refusal::refusal_to_error;
+pub use released::*;
 pub use request::{CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions, checked_put};
 pub use reservation::{decode_reservation, encode_reservation};
 pub use response::{
@@ -75,18 +77,6 @@ pub use txn::{
 };
 pub use version::{decode_version, encode_version};
 pub use watch::{WATCH_CREDIT_BYTES, encode_watch_event, watch_event_cost};
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use group::GroupReply as GroupAnswer;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use base_checksum::decode_base_checksum as decode_base_sum;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use base_checksum::encode_base_checksum as encode_base_sum;
 
 /// The largest message that a client sends or receives, and that a server decodes. The configured request limits are
 /// far lower, so the server can refuse an oversized request with an error that states the limit. The client does not

@@ -8,7 +8,9 @@ use drover_kv::*;
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::{CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts};
+use crate::{
+    CatalogPart, DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts,
+};
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     any::<Vec<u8>>().prop_map(Bytes::from)
@@ -232,7 +234,7 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
             GroupOp::SlowWriters { job: JobId(job), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
         }),
         (catalog_part(), any::<u32>()).prop_map(|(part, limit)| GroupOp::ReadCatalog { part, limit }),
-        bytes().prop_map(|command| GroupOp::JudgeCatalog { command }),
+        bytes().prop_map(|command| DryRunCatalog { command }),
         proptest::collection::vec(any::<u64>().prop_map(JobId), 0..3).prop_map(|jobs| GroupOp::JobProgress { jobs }),
     ];
     (any::<u64>(), any::<u32>(), any::<bool>(), op).prop_map(|(group, timeout_ms, pass_on, op)| GroupCall {
@@ -316,7 +318,7 @@ pub fn group_reply() -> impl Strategy<Value = Result<GroupReply, Error>> {
             hash,
             rows
         }))),
-        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(GroupReply::Judged { reply, changes })),
+        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(DryRunReply { reply, changes })),
         proptest::collection::vec(job_progress(), 0..3).prop_map(|jobs| Ok(GroupReply::JobProgress(jobs))),
         (error(), option::of(lock())).prop_map(|(error, lock)| Err(Error { lock: lock.map(Box::new), ..error })),
     ]

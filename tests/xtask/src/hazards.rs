@@ -69,7 +69,8 @@ fn every_hazard_has_a_row_and_a_witness_with_its_label() {
     let (rows, functions) = (rows(), functions());
     assert_eq!(rows.iter().map(|(hazard, _)| *hazard).collect::<Vec<_>>(), (1..=HAZARDS).collect::<Vec<_>>());
     for (hazard, guards) in rows {
-        let labelled = guards.iter().flat_map(witness_names).any(|test| functions.contains(&(test.to_owned(), Some(hazard))));
+        let labelled =
+            guards.iter().flat_map(witness_names).any(|test| functions.contains(&(test.to_owned(), Some(hazard))));
         assert!(labelled, "no witness of {guards:?} has the comment `Hazard H{hazard}.`");
     }
 }

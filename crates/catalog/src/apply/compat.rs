@@ -1,7 +1,7 @@
 //! The cluster version and the commands that freeze it.
 //!
 //! The cluster version is the lowest version among live nodes. It advances only when the live nodes are a majority and
-//! have all served for the settle time. An expired node keeps holding the version back until it has been silent for
+//! have all served for the stabilization time. An expired node keeps holding the version back until it has been silent for
 //! much longer than its TTL, because nearly all nodes appear expired after the catalog has been leaderless for a while.
 //! A new cluster has no older build to roll back to, so its first version is set as soon as all its nodes are live.
 //!
@@ -18,7 +18,7 @@ const MAX_SILENT_TTLS: u64 = 4;
 impl Contents {
     /// Advances the cluster version and high-water mark as far as the nodes allow. Returns whether they changed.
     pub(super) fn advance_cluster_version(&mut self) -> bool {
-        let reached = self.settled_version().or_else(|| self.first_version()).filter(|_| self.meta.freeze.is_none());
+        let reached = self.stable_version().or_else(|| self.first_version()).filter(|_| self.meta.freeze.is_none());
         let Some(reached) = reached.filter(|reached| Some(*reached) > self.meta.cluster_version) else { return false };
         self.meta.cluster_version = Some(reached);
         self.meta.high_water = reached.max(self.meta.high_water);
@@ -36,11 +36,11 @@ impl Contents {
     }
 
     /// The lowest version among recently seen nodes, provided that the live nodes are a majority of the registered
-    /// nodes and have all served for the settle time.
-    fn settled_version(&self) -> Option<Version> {
+    /// nodes and have all served for the stabilization time.
+    fn stable_version(&self) -> Option<Version> {
         let (now, settle_ms) = (self.meta.clock, self.meta.settings.settle_ms);
-        let settled = |since: drover_hlc::PhysicalMs| since.saturating_add_ms(settle_ms) <= now;
-        if !self.live(now).all(|(_, presence)| presence.serving_since.is_some_and(settled)) {
+        let is_stable = |since: drover_hlc::PhysicalMs| since.saturating_add_ms(settle_ms) <= now;
+        if !self.live(now).all(|(_, presence)| presence.serving_since.is_some_and(is_stable)) {
             return None;
         }
         let registered = self.nodes.values().filter(|node| node.presence.is_some()).count();

@@ -111,12 +111,6 @@ impl Catalog {
         Ok((reply, !changes.is_empty()))
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn judge(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
-        self.dry_run(command)
-    }
-
     /// Checks that every build that may read the log understands a command. The leader calls this before proposing.
     ///
     /// # Errors

@@ -92,12 +92,6 @@ impl JobEvent {
     pub fn is_operator_event(&self) -> bool {
         matches!(self, JobEvent::Retry | JobEvent::Abandon | JobEvent::Pause | JobEvent::Resume | JobEvent::Adjust(_))
     }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn is_asked(&self) -> bool {
-        self.is_operator_event()
-    }
 }
 
 /// Why the catalog refused a job event. Nothing was changed.

@@ -373,12 +373,6 @@ impl SplitJob {
         }
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn begun(new: NewJob) -> Self {
-        Self::new(new)
-    }
-
     /// Whether the job has exclusive use of its range.
     pub fn holds_range(&self) -> bool {
         !self.phase.has_ended() && !self.range_is_free

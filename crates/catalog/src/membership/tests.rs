@@ -121,7 +121,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 
 impl Sim {
     fn new() -> Self {
-        let mut world = World::settled();
+        let mut world = World::stable();
         (5..=6).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
         Self { world, raft: raft(&[&[1, 2, 3]], &[]), reported: Vec::new() }
     }
@@ -222,7 +222,7 @@ impl Sim {
     }
 
     /// Runs the driver to convergence, with no new commands and with learners catching up.
-    fn settle(&mut self) {
+    fn stabilize(&mut self) {
         for _ in 0..100 {
             match self.step() {
                 MembershipStep::None => return,
@@ -245,7 +245,7 @@ proptest! {
         for event in events {
             sim.handle(event);
         }
-        sim.settle();
+        sim.stabilize();
         let descriptor = sim.descriptor();
         prop_assert_eq!(descriptor.in_change(), None);
         prop_assert_eq!(&sim.raft.voters, &[descriptor.active()]);
@@ -268,7 +268,7 @@ proptest! {
         if let Some(Event::Add(n)) = change {
             sim.handle(Event::Add(n));
         }
-        sim.settle();
+        sim.stabilize();
         prop_assert_eq!(&sim.raft.voters, &[sim.descriptor().active()]);
         prop_assert!(sim.raft.learners.is_empty());
     }

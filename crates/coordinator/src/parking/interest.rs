@@ -61,12 +61,6 @@ impl Interest {
             (false, false) => RouteStatus::Unclear,
         }
     }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn look(&mut self, routes: &RouteMap) -> RouteStatus {
-        self.observe(routes)
-    }
 }
 
 /// Whether `route` is write-fenced.

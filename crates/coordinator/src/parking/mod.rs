@@ -59,9 +59,9 @@ pub type ParkingObserver = Arc<dyn Fn(ParkingEvent) + Send + Sync>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WakeReason {
     /// The request's routes changed.
-    News,
+    RoutesChanged,
     /// The backoff elapsed. The map may still show the fence.
-    Impatience,
+    BackoffElapsed,
 }
 
 /// Why a request could not be parked, or could not stay parked.
@@ -180,7 +180,7 @@ impl Parking {
         };
         let arrival = match entered {
             Entered::Parked(arrival) => arrival,
-            Entered::Released => return Ok(WakeReason::News),
+            Entered::Released => return Ok(WakeReason::RoutesChanged),
             Entered::Full => {
                 self.notify(ParkingEvent::Refused);
                 return Err(ParkError::Full);
@@ -190,7 +190,7 @@ impl Parking {
         let queue_slot = QueueSlot { parking: self, arrival, since: Instant::now() };
         park_state.arrival = Some(arrival);
         let (unclear, fenced) = park_state.backoff();
-        let mut woken = WakeReason::News;
+        let mut wake_reason = WakeReason::RoutesChanged;
         loop {
             versions.borrow_and_update();
             let state = {
@@ -212,9 +212,9 @@ impl Parking {
                         return Err(ParkError::Late);
                     }
                     if released {
-                        return Ok(woken);
+                        return Ok(wake_reason);
                     }
-                    woken = WakeReason::Impatience;
+                    wake_reason = WakeReason::BackoffElapsed;
                     self.queue.lock().release(arrival, now);
                 }
                 _ = versions.changed(), if !released => {}

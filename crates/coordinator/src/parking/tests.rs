@@ -83,7 +83,7 @@ async fn a_route_change_wakes_all_its_waiters() {
         world.until(100).await;
         assert!(world.routes.replace(map(2, update)));
         for one in waiting {
-            assert_eq!(one.await.unwrap(), Ok(WakeReason::News));
+            assert_eq!(one.await.unwrap(), Ok(WakeReason::RoutesChanged));
         }
         assert_eq!((world.parking.size(), world.counts()), ((0, 0), (100, 100, 0)));
     }
@@ -93,7 +93,7 @@ async fn a_route_change_wakes_all_its_waiters() {
 async fn a_parked_request_retries_without_a_route_change() {
     for known in [FENCED, OPEN] {
         let world = World::new(1, map(1, known));
-        assert_eq!(world.park_as(ParkState::default(), late()).await.unwrap(), Ok(WakeReason::Impatience));
+        assert_eq!(world.park_as(ParkState::default(), late()).await.unwrap(), Ok(WakeReason::BackoffElapsed));
         assert_eq!((world.parking.size(), world.counts()), ((0, 0), (1, 1, 0)));
     }
 }
@@ -105,7 +105,7 @@ async fn a_full_queue_rejects_immediately() {
     world.until(1).await;
     assert_eq!(world.park(late()).await.unwrap(), Err(ParkError::Full));
     assert!(world.routes.replace(map(2, OPEN)));
-    assert_eq!(first.await.unwrap(), Ok(WakeReason::News));
+    assert_eq!(first.await.unwrap(), Ok(WakeReason::RoutesChanged));
     assert_eq!(world.counts(), (1, 1, 1));
 }
 
@@ -143,6 +143,6 @@ async fn a_route_change_before_parking_skips_the_wait() {
     let world = World::new(0, map(1, FENCED));
     let interest = Interest::new(keys(&["z"]), &world.routes.current());
     assert!(world.routes.replace(map(2, MOVED)));
-    let woken = world.parking.wait(&world.routes, interest, 10, &mut ParkState::default(), late()).await;
-    assert_eq!(woken, Ok(WakeReason::News));
+    let wake_reason = world.parking.wait(&world.routes, interest, 10, &mut ParkState::default(), late()).await;
+    assert_eq!(wake_reason, Ok(WakeReason::RoutesChanged));
 }

@@ -68,16 +68,17 @@ impl Coordinator {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn prepared(&self, from: Bytes, limit: u32, deadline: Instant) -> Prepared {
         let mut found: BTreeMap<TxnName, PreparedTxn> = BTreeMap::new();
-        let (mut rest, mut left, mut away) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
+        let (mut rest, mut left, mut unreachable) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
         // Each unavailable group costs a timeout. Stop early enough to report them before the caller's deadline.
         let (began, due) = (Instant::now(), deadline.saturating_duration_since(Instant::now()) / 2);
-        while let Some(start) = rest.clone().filter(|_| left > 0 && (away.is_empty() || began.elapsed() < due)) {
+        while let Some(start) = rest.clone().filter(|_| left > 0 && (unreachable.is_empty() || began.elapsed() < due)) {
             let route = self.routes().current().route_of(&start).clone();
             let route_end = route.interval.end().as_key().cloned();
             let soon = deadline.min(Instant::now() + STEP_TIMEOUT);
-            let listed = if away.contains(&route.group) { None } else { self.locks(start, left, soon).await.ok() };
+            let listed =
+                if unreachable.contains(&route.group) { None } else { self.locks(start, left, soon).await.ok() };
             let (locks, next) = listed.unwrap_or_else(|| {
-                away.insert(route.group);
+                unreachable.insert(route.group);
                 (Vec::new(), route_end)
             });
             left -= u32::try_from(locks.len()).unwrap_or(left).min(left);
@@ -89,18 +90,18 @@ impl Coordinator {
                 }
                 let primary_group = self.routes().current().route_of(&lock.primary).group;
                 let soon = deadline.min(Instant::now() + STEP_TIMEOUT);
-                let status = match away.contains(&primary_group) {
+                let status = match unreachable.contains(&primary_group) {
                     true => None,
                     false => self.stored_status(lock.txn.id, &lock.primary, soon).await.ok(),
                 };
                 if status.is_none() {
-                    away.insert(primary_group);
+                    unreachable.insert(primary_group);
                 }
                 found.insert(name, PreparedTxn { keys: vec![lock.key.clone()], status, lock });
             }
             rest = next;
         }
-        Prepared { transactions: found.into_values().collect(), rest, away }
+        Prepared { transactions: found.into_values().collect(), rest, away: unreachable }
     }
 
     /// Like [`Coordinator::resolve_held`], for `lock` and nearby locks of the same attempt.
@@ -183,17 +184,17 @@ impl Coordinator {
     pub async fn resolve_txn(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
         let (mut from, mut last) = (Some(Bytes::new()), None);
         // An unavailable group must not prevent resolving the locks in other groups.
-        let mut away: BTreeMap<GroupId, Error> = BTreeMap::new();
+        let mut unreachable: BTreeMap<GroupId, Error> = BTreeMap::new();
         while let Some(start) = from {
             let route = self.routes().current().route_of(&start).clone();
             let route_end = route.interval.end().as_key().cloned();
-            if away.contains_key(&route.group) {
+            if unreachable.contains_key(&route.group) {
                 from = route_end;
                 continue;
             }
             let listed = self.locks(start, LOCKS_PER_READ, deadline.min(Instant::now() + STEP_TIMEOUT)).await;
             let (locks, next) = listed.unwrap_or_else(|error| {
-                away.insert(route.group, error);
+                unreachable.insert(route.group, error);
                 (Vec::new(), route_end)
             });
             for held in Held::by_attempt(locks.into_iter().filter(|lock| lock.txn.id == id)) {
@@ -214,7 +215,7 @@ impl Coordinator {
             }
             from = next;
         }
-        match (last, away.pop_first()) {
+        match (last, unreachable.pop_first()) {
             (Some(lock), _) => self
                 .stored_status(id, &lock.primary, deadline.max(Instant::now() + STEP_TIMEOUT))
                 .await
@@ -243,7 +244,7 @@ impl Coordinator {
         sweep: &mut LockSweep,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let now = self.fresh(deadline).await?;
+        let now = self.fresh_timestamp(deadline).await?;
         let mut ended = Ok(());
         loop {
             let mut expired = Held::by_attempt(self.expired_locks(group, &mut sweep.locks, now));
@@ -280,17 +281,6 @@ impl Coordinator {
             }
         }
         ended
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub async fn tend_locks(
-        self: &Arc<Self>,
-        group: &Group,
-        sweep: &mut LockSweep,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        self.sweep_locks(group, sweep, deadline).await
     }
 
     /// Reads the next batch of locks at route key `from`, advances `from`, and returns the locks expired at `now`.

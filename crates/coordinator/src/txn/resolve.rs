@@ -67,7 +67,7 @@ impl Coordinator {
                     LockStep::Resolve(verdict) => verdict,
                     LockStep::RollBackAfter(at) => {
                         // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
-                        let cause = match self.fresh(deadline).await? >= at {
+                        let cause = match self.fresh_timestamp(deadline).await? >= at {
                             true => RollbackCause::Expired { seen: lock.expire_at },
                             false if force => RollbackCause::Asked,
                             false => return Ok(Resolution::Pending(at)),
@@ -106,7 +106,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// A required group did not respond in time. The lock sweep retries later.
-    pub async fn finish_txn(&self, committed: &drover_fsm::UnsettledTxn, deadline: Instant) -> Result<(), Error> {
+    pub async fn finish_txn(&self, committed: &drover_fsm::UnfinishedTxn, deadline: Instant) -> Result<(), Error> {
         let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
         if committed.txn.attempt.number > 1 && is_injected(InjectedBug::EarlierAttempt) {
             let mut earlier = committed.txn;

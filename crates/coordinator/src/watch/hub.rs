@@ -118,7 +118,7 @@ impl Hub {
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
             let routes = self.coordinator.routes_with(spec.keyspace, deadline).await?;
-            let mut now = self.coordinator.fresh(deadline).await?;
+            let mut now = self.coordinator.fresh_timestamp(deadline).await?;
             self.coordinator.admit(after, deadline).await?;
             checked_routes(&self.coordinator, routes, &spec, after.unwrap_or(now), deadline).await?;
             let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
@@ -127,7 +127,7 @@ impl Hub {
                 // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
                 let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
                 tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribed).await.ok().transpose()?;
-                now = self.coordinator.fresh(deadline).await?;
+                now = self.coordinator.fresh_timestamp(deadline).await?;
             }
             Ok(Watcher::new(Arc::clone(self), feed, after.unwrap_or(now), now))
         }
@@ -163,7 +163,7 @@ impl Hub {
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
             let Some(due) = self.registry.lock().tick(all) else { return };
             if !due.is_empty() {
-                match self.coordinator.fresh(Instant::now() + SLOW_REFRESH).await {
+                match self.coordinator.fresh_timestamp(Instant::now() + SLOW_REFRESH).await {
                     Ok(now) => due.iter().for_each(|feed| feed.raise(now)),
                     Err(_) => self.refresh_all(),
                 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::{Route, RouteDelta};
 use drover_coordinator::txn::{LockSweep, Prepared};
-use drover_fsm::UnsettledTxn;
+use drover_fsm::UnfinishedTxn;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, NodeId, RouteId};
 use drover_kv::{
@@ -221,7 +221,7 @@ async fn locks_are_resolved_after_a_move_separates_their_keys() {
     fixture.fence(1).await;
     fixture.fence_reads(1).await;
     let remote = vec!["n".into(), "y".into()];
-    let committed = UnsettledTxn { txn, start_ts, commit_ts, primary: "a".into(), remote };
+    let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary: "a".into(), remote };
     let mut finishing = Box::pin(fixture.coordinator.finish_txn(&committed, soon()));
     assert!(finishing.as_mut().now_or_never().is_none(), "the source still holds both keys during the cutover");
     let version = fixture.publish_route(LEFT, false);

@@ -144,7 +144,7 @@ async fn a_commit_never_uses_a_prefetched_timestamp() {
     let options = CoordinatorOptions { txn_lock_ttl: TTL, ..CoordinatorOptions::default() };
     let dispatcher = Arc::clone(fixture.coordinator.dispatcher());
     let other = Arc::new(Coordinator::new(dispatcher, OracleClient::start(network), options));
-    let start_ts = other.fresh(soon()).await.unwrap();
+    let start_ts = other.fresh_timestamp(soon()).await.unwrap();
     // This later read through a different coordinator must stay repeatable.
     let at = fixture.now().await;
     assert_eq!(fixture.coordinator_value("z", at).await, None);

@@ -84,7 +84,7 @@ impl Prepared<'_> {
                 RecordKind::TxnMarker => TxnMarker::decode(bytes)?.start_ts <= horizon,
                 _ => {
                     let record = TxnRecord::decode(bytes)?;
-                    record.start_ts <= horizon && record.is_settled()
+                    record.start_ts <= horizon && record.is_finished()
                 }
             };
             if removable || !guards::on(Guard::TxnRecordsKept) {

@@ -39,7 +39,7 @@ pub(super) fn run(
         return Ok((recorded, work.delta));
     }
     footprint.all().try_for_each(|owned| composed::check(std::slice::from_ref(owned), observed))?;
-    let class = if step.ends_a_transaction() { Class::Settling } else { Class::New };
+    let class = if step.ends_a_transaction() { Class::Finishing } else { Class::New };
     step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
     let outcome = match step {
         TxnWrite::Commit(commit) => work.commit(commit, &footprint)?,
@@ -284,7 +284,7 @@ impl Work<'_, '_> {
             }
         }
         for (owned, key, update) in own {
-            self.settle(owned, key, &update, *commit_ts)?;
+            self.commit_lock(owned, key, &update, *commit_ts)?;
         }
         let state = TxnState::Committed {
             attempt: txn.attempt,
@@ -304,7 +304,7 @@ impl Work<'_, '_> {
             let Some(lock) = lock.filter(|lock| gate::holds(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
             match verdict {
-                Verdict::Committed { commit_ts } => self.settle(owned, key.clone(), &lock.update, *commit_ts)?,
+                Verdict::Committed { commit_ts } => self.commit_lock(owned, key.clone(), &lock.update, *commit_ts)?,
                 Verdict::RolledBack => self.unlock(owned.shard, key.clone())?,
             }
         }
@@ -369,8 +369,14 @@ impl Work<'_, '_> {
     }
 
     /// Replaces a lock with a committed version.
-    fn settle(&mut self, owned: &OwnedInterval, key: Bytes, update: &Update, commit_ts: Timestamp) -> Result<(), Stop> {
-        floor::check_settling(self.state, std::slice::from_ref(owned), commit_ts)?;
+    fn commit_lock(
+        &mut self,
+        owned: &OwnedInterval,
+        key: Bytes,
+        update: &Update,
+        commit_ts: Timestamp,
+    ) -> Result<(), Stop> {
+        floor::check_finishing(self.state, std::slice::from_ref(owned), commit_ts)?;
         let shard = owned.shard;
         let version = stored(update, commit_ts);
         self.batch.put_version(shard, &LogicalKey::plain(key.clone()), commit_ts, &version)?;

@@ -161,7 +161,7 @@ impl TxnRecord {
     }
 
     /// Whether the record lists no remote locks that still need resolving.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         match &self.state {
             TxnState::Committed { remote, .. } => remote.is_empty(),
             TxnState::RolledBack { .. } => true,

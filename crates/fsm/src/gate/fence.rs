@@ -16,7 +16,7 @@ pub enum Class {
     /// A write or a prepare.
     New,
     /// A step that ends a prepared transaction or keeps it alive. These steps let a fenced range drain its locks.
-    Settling,
+    Finishing,
 }
 
 /// Checks that no fence overlapping `footprint` blocks writes of `class`.
@@ -26,7 +26,7 @@ pub enum Class {
 pub fn check(state: &GroupState, footprint: &Interval, class: Class) -> Result<(), Refusal> {
     let held_from = match class {
         Class::New => Fence::Written,
-        Class::Settling => Fence::Sealed,
+        Class::Finishing => Fence::Sealed,
     };
     let holds = |fence: Fence| fence >= held_from && guards::on(Guard::WriteFenceGate);
     match state.moves.leaving(footprint).any(|source| holds(source.fence)) {
@@ -48,21 +48,21 @@ mod tests {
     #[test]
     fn a_fence_blocks_new_writes_and_a_seal_blocks_all() {
         let refused = Err(Refusal::RouteFenced { retry_after_ms: RETRY_AFTER_MS });
-        // Columns: the fence on c..f, whether a new write passes, whether a settling step passes.
+        // Columns: the fence on c..f, whether a new write passes, whether a finishing step passes.
         let table = [
             (Fence::Open, true, true),
             (Fence::Written, false, true),
             (Fence::Sealed, false, false),
             (Fence::Read, false, false),
         ];
-        for (fence, new, settling) in table {
+        for (fence, new, finishing) in table {
             let sources = vec![SourceJob { fence, ..source(1) }];
             let state = GroupState { moves: Moves { sources, ..Moves::default() }, ..state(vec![owned("a", "", 1)]) };
             for (start, end, inside) in [("a", "c", false), ("b", "c\0", true), ("d", "e", true), ("f", "", false)] {
                 let footprint = interval(start, end);
                 let expect = |passes: bool| if passes || !inside { Ok(()) } else { refused.clone() };
                 assert_eq!(check(&state, &footprint, Class::New), expect(new), "{fence:?} {footprint}");
-                assert_eq!(check(&state, &footprint, Class::Settling), expect(settling), "{fence:?} {footprint}");
+                assert_eq!(check(&state, &footprint, Class::Finishing), expect(finishing), "{fence:?} {footprint}");
             }
         }
     }

@@ -48,8 +48,8 @@ pub fn check(
 ///
 /// # Errors
 /// Only if the guard is disabled; see [`check`].
-pub fn check_settling(state: &GroupState, owned: &[OwnedInterval], commit_ts: Timestamp) -> Result<(), Refusal> {
-    if guards::on(Guard::SettlingIsExempt) { Ok(()) } else { check(state, owned, None, commit_ts) }
+pub fn check_finishing(state: &GroupState, owned: &[OwnedInterval], commit_ts: Timestamp) -> Result<(), Refusal> {
+    if guards::on(Guard::FinishingIsExempt) { Ok(()) } else { check(state, owned, None, commit_ts) }
 }
 
 // Name in release 0.2.
@@ -58,7 +58,11 @@ pub use check as judge;
 
 // Name in release 0.2.
 #[doc(hidden)]
-pub use check_settling as judge_settling;
+pub use check_finishing as judge_settling;
+
+// Name in release 0.3.
+#[doc(hidden)]
+pub use check_finishing as check_settling;
 
 #[cfg(test)]
 mod tests {

@@ -149,12 +149,6 @@ impl Moves {
         self.released.iter().rev().find(|released| released.interval.overlaps(interval))
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn gone(&self, interval: &Interval) -> Option<&Released> {
-        self.last_release(interval)
-    }
-
     /// Marks a job as retired and drops the rest of its state.
     pub(crate) fn retire(&mut self, job: JobId) {
         self.sources.retain(|source| source.job != job);

@@ -52,7 +52,7 @@ pub struct ExpiredRecords {
 
 /// A committed transaction that may have unresolved locks in other groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnsettledTxn {
+pub struct UnfinishedTxn {
     /// The attempt that committed.
     pub txn: TxnRef,
     /// The transaction's snapshot timestamp.
@@ -71,7 +71,7 @@ pub struct ExpiredTxnRecords {
     /// The records and markers that may be removed, in key order.
     pub names: Vec<TxnRecordName>,
     /// Transactions whose locks must be resolved before their records can be removed.
-    pub unsettled: Vec<UnsettledTxn>,
+    pub unsettled: Vec<UnfinishedTxn>,
     /// The position to resume from, or `None` if the scan is complete.
     pub resume: Option<RecordPosition>,
 }
@@ -250,7 +250,13 @@ impl FsmHandle {
                         if !remote.is_empty() && are_kept =>
                     {
                         let txn = TxnRef { id: id()?, attempt };
-                        found.unsettled.push(UnsettledTxn { txn, start_ts, commit_ts, primary: row.route_key, remote });
+                        found.unsettled.push(UnfinishedTxn {
+                            txn,
+                            start_ts,
+                            commit_ts,
+                            primary: row.route_key,
+                            remote,
+                        });
                     }
                     _ if pinned => {}
                     _ => found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker }),

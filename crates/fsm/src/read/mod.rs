@@ -23,7 +23,7 @@ mod validation;
 mod walk;
 mod watch;
 
-pub use maintenance::{Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, UnsettledTxn};
+pub use maintenance::{Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, UnfinishedTxn};
 pub use moving::{MoveView, RangeLocks};
 pub use page::{PAGE_BYTES, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
 pub use point::{At, ReadOutcome, VERSION_BYTES};

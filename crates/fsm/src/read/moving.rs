@@ -173,12 +173,6 @@ impl MoveView {
         Ok(ChecksumScan::new(*shard, interval, *safe_point))
     }
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn summing(&self, job: JobId, armed_at: u64) -> Result<ChecksumScan, ReadError> {
-        self.start_checksum(job, armed_at)
-    }
-
     /// Adds the next `bytes` of the range to a checksum started in this view. Returns the checksum once the scan is
     /// complete.
     ///
@@ -188,7 +182,7 @@ impl MoveView {
         &self,
         job: JobId,
         armed_at: u64,
-        summing: &mut ChecksumScan,
+        checksum_scan: &mut ChecksumScan,
         bytes: usize,
     ) -> Result<Option<BaseChecksum>, ReadError> {
         let change = self.armed(job, armed_at)?.change;
@@ -196,19 +190,7 @@ impl MoveView {
             let RowChecksum { hash, rows } = sum.minus(change);
             BaseChecksum { armed_at, hash, rows }
         };
-        Ok(self.snapshot.advance_checksum(summing, bytes)?.map(base))
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn base_sum(
-        &self,
-        job: JobId,
-        armed_at: u64,
-        summing: &mut ChecksumScan,
-        bytes: usize,
-    ) -> Result<Option<BaseChecksum>, ReadError> {
-        self.base_checksum(job, armed_at, summing, bytes)
+        Ok(self.snapshot.advance_checksum(checksum_scan, bytes)?.map(base))
     }
 
     /// Scans the locks in the range of `job`, and lists at most `limit` of them.

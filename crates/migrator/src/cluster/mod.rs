@@ -151,8 +151,8 @@ impl Cluster {
     }
 
     /// Fetches a timestamp above all previously issued ones.
-    pub(crate) async fn fresh(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        self.parts.coordinator.fresh(deadline).await
+    pub(crate) async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        self.parts.coordinator.fresh_timestamp(deadline).await
     }
 
     /// Resolves the locks in a range whose transactions have ended or expired, and returns the number left.

@@ -33,7 +33,7 @@ impl Driver {
             JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoning | JobPhase::Abandoned => false,
         };
         match needs_time {
-            true => Observation { now: self.cluster.fresh(deadline).await.ok(), ..observation },
+            true => Observation { now: self.cluster.fresh_timestamp(deadline).await.ok(), ..observation },
             false => observation,
         }
     }

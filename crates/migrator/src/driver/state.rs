@@ -69,14 +69,14 @@ impl DriverState {
 
     /// Whether deferring the fence for busy stores is worthwhile. It is not if writers are throttled until the fence or
     /// outrun the copy, because the pause may not fit the budget again.
-    pub(super) fn affords_waiting(&self) -> bool {
+    pub(super) fn can_wait(&self) -> bool {
         self.limit.is_none() && !self.falls_behind
     }
 
     /// Whether a probe of duration `took` shows stable latency. Compares against the fastest commit only if the job can
     /// afford to wait.
     pub(super) fn is_stable(&self, took: Duration, max_pause: Duration) -> bool {
-        is_stable(took, self.measures.quickest_commit().filter(|_| self.affords_waiting()), max_pause)
+        is_stable(took, self.measures.quickest_commit().filter(|_| self.can_wait()), max_pause)
     }
 
     /// Resets the state that a deferral invalidates. Writes continue meanwhile, so a larger backlog does not mean that

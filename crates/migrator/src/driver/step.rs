@@ -146,7 +146,7 @@ impl Driver {
     async fn transfer_ownership(&self, job: &SplitJob, observation: &Observation) -> Result<(), Error> {
         let SourceFacts { history_start, txn_horizon, record_horizon, .. } = *source(job, observation)?;
         let highest = observation.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
-        let fresh = self.cluster.fresh(Instant::now() + STEP_TIMEOUT).await?;
+        let fresh = self.cluster.fresh_timestamp(Instant::now() + STEP_TIMEOUT).await?;
         let floor_ts = fresh.max(highest.ok_or_else(|| missing_state(job))?);
         self.event(job, JobEvent::HandOver(HandoverTerms { floor_ts, history_start, txn_horizon, record_horizon }))
             .await

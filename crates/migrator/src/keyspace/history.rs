@@ -14,7 +14,7 @@ impl Steps<'_> {
         if self.has_history(refused).await? {
             return Ok(None);
         }
-        let mut served = self.driver.fresh().await?;
+        let mut served = self.driver.fresh_timestamp().await?;
         while refused.raw() + 1 < served.raw() {
             let middle = Timestamp::from_raw(refused.raw().midpoint(served.raw()));
             match self.has_history(middle).await? {

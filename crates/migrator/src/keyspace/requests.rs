@@ -51,8 +51,8 @@ impl Driver<'_> {
         parts.coordinator.catalog(RequestId::default(), actor, kind, Instant::now() + TIMEOUT).boxed().await.map(drop)
     }
 
-    pub(super) async fn fresh(&self) -> Result<Timestamp, Error> {
-        self.cluster.fresh(Instant::now() + TIMEOUT).await
+    pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, Error> {
+        self.cluster.fresh_timestamp(Instant::now() + TIMEOUT).await
     }
 
     async fn call(&self, group: GroupId, op: GroupOp, deadline: Instant) -> Result<GroupReply, Error> {

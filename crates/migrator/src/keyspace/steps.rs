@@ -22,7 +22,7 @@ impl Driver<'_> {
             let interval = Interval::prefix(marker.clone());
             requests.log(&interval, KeyspaceStep::RequireVersion).await?;
             requests.drain(&interval, Timestamp::MAX).await?;
-            let now = self.fresh().await?;
+            let now = self.fresh_timestamp().await?;
             if requests.is_empty(ChangesQuery::new(interval, now, now)).await? {
                 reached(Place::KeyspaceReserved).await;
                 return self.command(KeyspaceCommand::MarkerReserved { marker }).await;
@@ -59,7 +59,7 @@ impl<'a> Steps<'a> {
         let event = match step {
             DriverStep::Pause => {
                 // An abandoned lock or an unavailable group would use up the pause.
-                self.requests.drain(&self.fallback()?, self.driver.fresh().await?).await?;
+                self.requests.drain(&self.fallback()?, self.driver.fresh_timestamp().await?).await?;
                 self.later_history_start().await?.map_or(KeyspaceEvent::Pause, KeyspaceEvent::HistoryStarts)
             }
             DriverStep::Switch => self.switch(now).await?,
@@ -69,7 +69,7 @@ impl<'a> Steps<'a> {
             DriverStep::Purge => self.purge(&self.fallback()?).await.map(|()| KeyspaceEvent::Purged)?,
             DriverStep::EnforceLegacy => {
                 self.refuse_old_maps().await?;
-                KeyspaceEvent::LegacyEnforced(self.driver.fresh().await?)
+                KeyspaceEvent::LegacyEnforced(self.driver.fresh_timestamp().await?)
             }
             DriverStep::Remove => {
                 self.purge(&self.primary).await?;
@@ -116,7 +116,7 @@ impl<'a> Steps<'a> {
         if guards::on(Guard::SwitchAfterDrain) {
             self.requests.drain(&fallback, Timestamp::MAX).await?;
         }
-        let at = self.driver.fresh().await?;
+        let at = self.driver.fresh_timestamp().await?;
         let is_empty =
             self.requests.is_empty(ChangesQuery::new(fallback, self.record.keyspace.history_start, at)).await?;
         reached(Place::KeyspaceDrained).await;

@@ -84,7 +84,7 @@ impl Fixture {
 
     /// All versions under a prefix, without it.
     async fn versions(&self, prefixed: Interval) -> Vec<Change> {
-        let (map, now, mut all) = (self.map(), self.coordinator.fresh(soon()).await.unwrap(), Vec::new());
+        let (map, now, mut all) = (self.map(), self.coordinator.fresh_timestamp(soon()).await.unwrap(), Vec::new());
         for route in map.intersecting(&prefixed) {
             let query = ChangesQuery::new(route.interval.intersection(&prefixed).unwrap(), Timestamp::ZERO, now);
             match self.groups[&route.group].read(ReadOp::Changes(query), Some(map.version()), soon()).await.unwrap() {
@@ -165,7 +165,7 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
 
     // A node that has not heard of the pause prepares a transaction.
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let (primary, start_ts) = (Bytes::from("a/k"), fixture.coordinator.fresh(soon()).await.unwrap());
+    let (primary, start_ts) = (Bytes::from("a/k"), fixture.coordinator.fresh_timestamp(soon()).await.unwrap());
     let mutations = vec![Mutation { key: primary.clone(), update: Update::Put { value: "v".into(), ttl_ms: None } }];
     let prepare = TxnPrepare {
         txn,
@@ -183,7 +183,7 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
     assert_eq!(resumed.keyspace.state, KeyspaceState::Switching);
     assert!(resumed.tries.last_error.contains("--max-pause"), "{resumed:?}");
 
-    let commit_ts = fixture.coordinator.fresh(soon()).await.unwrap();
+    let commit_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 1, keys: vec![primary], remote: Vec::new() };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Decide(decide))), fixture.map().version()).await.unwrap();
     fixture.adopt(60_000, 0).await;

@@ -147,18 +147,18 @@ fn even_counts<'a>(cluster: &'a Cluster<'a>, allows: impl Fn(Transfer) -> bool) 
 fn even_load(round: &mut Round) {
     let cluster = round.cluster;
     // Small loads are mostly noise.
-    let matters = |load: &u64| !is_below(*load, GAIN_PERCENT, cluster.policy.get(PolicySetting::GroupLoad));
+    let is_significant = |load: &u64| !is_below(*load, GAIN_PERCENT, cluster.policy.get(PolicySetting::GroupLoad));
     let mut busy: Vec<(u64, &Node)> =
-        cluster.nodes.iter().filter_map(|node| Some((node.load.filter(matters)?, node))).collect();
+        cluster.nodes.iter().filter_map(|node| Some((node.load.filter(is_significant)?, node))).collect();
     busy.sort_by_key(|(load, _)| Reverse(*load));
     let mut paired = BTreeSet::new();
     for (load, node) in busy {
         let is_free = |out: &Transfer| !paired.contains(&out.from.id) && !paired.contains(&out.to.id);
         let exchanges = offers(round, node, is_free).into_iter().flat_map(|out| {
             // Without a group in return, the two nodes must merely trade their counts.
-            let gift = (node.leads.len() > out.to.leads.len()).then_some(None);
+            let one_way = (node.leads.len() > out.to.leads.len()).then_some(None);
             let swaps = offers(round, out.to, |back| back.to.id == node.id).into_iter().map(Some);
-            gift.into_iter().chain(swaps).filter_map(move |back| Some((peak_after(out, back)?, out, back)))
+            one_way.into_iter().chain(swaps).filter_map(move |back| Some((peak_after(out, back)?, out, back)))
         });
         let best = exchanges.min_by_key(|(peak, ..)| *peak);
         if let Some((peak, out, back)) = best.filter(|(peak, ..)| is_below(*peak, 100 - GAIN_PERCENT, load)) {

@@ -61,8 +61,8 @@ fn grow(round: &Round, group: &Group) -> Proposal {
     if group.members.len() < chosen.len() {
         let missing = chosen.iter().filter(|node| !group.members.contains(node));
         let may_return = |node: &&Node| {
-            let is_away = node.unfit.is_some() && node.status.is_none_or(|status| status.draining);
-            is_away && !node.is_dead && !node.is_decommissioning
+            let is_absent = node.unfit.is_some() && node.status.is_none_or(|status| status.draining);
+            is_absent && !node.is_dead && !node.is_decommissioning
         };
         if let Some(node) = missing.filter_map(|node| round.cluster.find_node(*node)).find(may_return) {
             return Err(format!("waiting until node {} is back or dead", node.id));
@@ -76,7 +76,7 @@ fn grow(round: &Round, group: &Group) -> Proposal {
 
 fn evict(round: &Round, source: &Group, route: &Route) -> Proposal {
     round.check_move_from(source)?;
-    let target = round.choose_heir(source, route)?;
+    let target = round.choose_successor(source, route)?;
     round.check_free(target)?;
     Ok(Step::Move { route: route.id, interval: route.interval.clone(), source: source.id, target: target.id })
 }

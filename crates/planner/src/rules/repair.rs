@@ -35,10 +35,10 @@ pub(super) fn replace_failed(round: &mut Round) {
 pub(super) fn remove_superseded_nodes(round: &mut Round) {
     let nodes = &round.cluster.nodes;
     for node in nodes.iter().filter(|node| node.is_dead && node.groups.is_empty() && !node.is_decommissioning) {
-        if let Some(heir) =
+        if let Some(successor) =
             nodes.iter().find(|other| other.status.is_some() && other.entry.address == node.entry.address)
         {
-            let need = format!("node {} is dead and empty, and node {} has its address", node.id, heir.id);
+            let need = format!("node {} is dead and empty, and node {} has its address", node.id, successor.id);
             round.propose(Rule::Repair, Subject::Node(node.id), need, Ok(Step::RemoveNode { node: node.id }));
         }
     }

@@ -37,14 +37,14 @@ pub(super) fn run(round: &mut Round) {
         let donor = &cluster.nodes[index];
         let held = count(round, donor);
         receivers.sort_by_key(|node| count(round, node));
-        let poorer = &receivers[..receivers.partition_point(|node| count(round, node) + 2 <= held)];
-        let Some(poorest) = poorer.first() else { continue };
+        let emptier = &receivers[..receivers.partition_point(|node| count(round, node) + 2 <= held)];
+        let Some(emptiest) = emptier.first() else { continue };
         let need =
-            format!("node {} has {held} replicas and node {} has {}", donor.id, poorest.id, count(round, poorest));
+            format!("node {} has {held} replicas and node {} has {}", donor.id, emptiest.id, count(round, emptiest));
         if let Err(obstacle) = round.check_change_budget(RULE) {
             return round.block(RULE, Subject::Cluster, format!("{need}; {obstacle}"));
         }
-        if let Some(proposal) = relocation(round, donor, poorer)
+        if let Some(proposal) = relocation(round, donor, emptier)
             && round.propose(RULE, Subject::Node(donor.id), need, proposal)
         {
             donors.push((held - 1, index));

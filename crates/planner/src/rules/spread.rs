@@ -20,7 +20,7 @@ pub(super) fn resize(round: &mut Round) {
         cluster.groups.values().filter(|group| group.members.len() != wanted).filter(is_free).collect();
     groups.sort_by_key(|group| (group.members.len(), group.id));
     for group in groups {
-        let proposal = match most_dispensable(round, group, |_| true) {
+        let proposal = match best_to_remove(round, group, |_| true) {
             Some(node) if group.members.len() > wanted => {
                 round.check_change_budget(Rule::Replicas).and_then(|()| round.removal(group, node.id))
             }
@@ -39,7 +39,7 @@ pub(super) fn zones(round: &mut Round) {
         if !can_relocate(round, group) {
             continue;
         }
-        let Some(old) = most_dispensable(round, group, |node| !node.entry.draining) else { continue };
+        let Some(old) = best_to_remove(round, group, |node| !node.entry.draining) else { continue };
         let others = cluster.zones(&group.members, Some(old.id));
         let shared = others.sharing(old.zone);
         if shared > 0 && available.iter().any(|zone| others.sharing(*zone) < shared) {
@@ -96,7 +96,7 @@ fn overfull(round: &Round, node: &Node) -> Option<u64> {
 }
 
 /// The member whose removal serves the rules best, in their order.
-fn most_dispensable<'a>(round: &Round<'a>, group: &Group, may_go: fn(&&Node) -> bool) -> Option<&'a Node<'a>> {
+fn best_to_remove<'a>(round: &Round<'a>, group: &Group, may_go: fn(&&Node) -> bool) -> Option<&'a Node<'a>> {
     let cluster = round.cluster;
     let zones = cluster.zones(&group.members, None);
     group.members.iter().map(|node| cluster.node(*node)).filter(may_go).max_by_key(|node| {

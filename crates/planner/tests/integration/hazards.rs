@@ -108,14 +108,14 @@ fn single_key_and_bursty_loads_cause_a_bounded_number_of_moves() {
 }
 
 #[test]
-fn random_clusters_settle() {
-    (0..8).for_each(settle);
+fn random_clusters_converge() {
+    (0..8).for_each(converge);
 }
 
 #[test]
 #[ignore = "deep tier"]
-fn many_random_clusters_settle() {
-    (8..120).for_each(settle);
+fn many_random_clusters_converge() {
+    (8..120).for_each(converge);
 }
 
 fn random_world(seed: u64) -> World {
@@ -137,7 +137,7 @@ fn random_world(seed: u64) -> World {
     world
 }
 
-fn settle(seed: u64) {
+fn converge(seed: u64) {
     eprintln!("seed {seed}");
     let mut world = random_world(seed);
     let (nodes, groups) = (world.machines.len() as u64, world.catalog.groups().count());
@@ -158,12 +158,12 @@ fn settle(seed: u64) {
     }
     world.set(Replicas, 3);
     world.machine(2).capacity = 1_000 * GIB;
-    let is_settled = (0..12).any(|_| {
+    let has_converged = (0..12).any(|_| {
         let before = world.log.len();
         world.run(8);
         world.log.len() == before
     });
-    assert!(is_settled, "{:#?}", &world.log[world.log.len() - 12..]);
+    assert!(has_converged, "{:#?}", &world.log[world.log.len() - 12..]);
 
     let usable = world.catalog.nodes().map(|node| node.id).filter(|node| world.machines[node].is_up).collect();
     assert!(!world.catalog.is_decommissioning(NodeId(nodes)), "{:#?}", world.plan());

@@ -188,8 +188,8 @@ async fn a_replica_with_stalled_apply_still_appends_entries() {
     const ENTRIES: u64 = 1_500;
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
-    let [leader, follower, away] = cluster.roles();
-    cluster.stop(away).await;
+    let [leader, follower, offline] = cluster.roles();
+    cluster.stop(offline).await;
     // Block apply: it cannot publish its progress while another thread borrows the watch.
     let (applied, (release, held)) = (cluster.group(follower).fsm().applied_log_id(), std::sync::mpsc::channel::<()>());
     let holding = std::thread::spawn(move || {

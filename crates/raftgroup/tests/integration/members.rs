@@ -45,10 +45,10 @@ impl Plan {
     }
 
     /// Waits until the group has these replicas, all of them active.
-    async fn settled(&self, nodes: &[u64]) {
+    async fn converged(&self, nodes: &[u64]) {
         let nodes: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        let is_settled = |wanted: &GroupDescriptor| wanted.active() == nodes && wanted.replicas.len() == nodes.len();
-        self.wanted.subscribe().wait_for(is_settled).await.unwrap();
+        let has_converged = |wanted: &GroupDescriptor| wanted.active() == nodes && wanted.replicas.len() == nodes.len();
+        self.wanted.subscribe().wait_for(has_converged).await.unwrap();
     }
 
     fn add(&self, node: u64) {
@@ -138,9 +138,9 @@ async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &ids, &plan, &stop);
     plan.add(4);
-    plan.settled(&[1, 2, 3, 4]).await;
+    plan.converged(&[1, 2, 3, 4]).await;
     plan.add(5);
-    plan.settled(&[1, 2, 3, 4, 5]).await;
+    plan.converged(&[1, 2, 3, 4, 5]).await;
     assert_eq!(voters(&cluster, leader), [1, 2, 3, 4, 5]);
     assert!(cluster.snapshots() >= 2, "a new replica does not replay the log from its beginning");
     cluster.caught_up(leader).await;
@@ -148,7 +148,7 @@ async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
     plan.remove(leader);
     let mut left: Vec<u64> = ids.iter().copied().filter(|id| *id != leader).collect();
     left.sort_unstable();
-    plan.settled(&left).await;
+    plan.converged(&left).await;
     let next = cluster.written_by_leader(&left, "k", "w").await;
     assert_eq!(voters(&cluster, next), left);
     assert_eq!(cluster.get(next, "k", Duration::from_secs(5)).await.unwrap().as_deref(), Some("w"));
@@ -194,7 +194,7 @@ async fn a_deposed_leader_does_not_report_a_voter_as_removed() {
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &[a, b, 4], &plan, &stop);
     plan.add(4);
-    plan.settled(&[1, 2, 3, 4]).await;
+    plan.converged(&[1, 2, 3, 4]).await;
     stop.cancel();
     futures::future::join_all(drivers).await;
 
@@ -242,7 +242,7 @@ async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(voters(&cluster, leader), [1, 2, 3]);
     plan.remove(4);
-    plan.settled(&[1, 2, 3]).await;
+    plan.converged(&[1, 2, 3]).await;
     assert_eq!(learners(&cluster), [0; 0]);
     stop.cancel();
     futures::future::join_all(drivers).await;
@@ -254,12 +254,12 @@ async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
 async fn a_voter_set_without_a_live_quorum_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
-    let [leader, away, leaves] = cluster.roles();
-    cluster.cut(leader, away);
-    cluster.cut(leaves, away);
+    let [leader, offline, leaves] = cluster.roles();
+    cluster.cut(leader, offline);
+    cluster.cut(leaves, offline);
     let silent_for = || {
         let last_responses = cluster.group(leader).raft().metrics().borrow_watched().heartbeat.clone().unwrap();
-        last_responses[&away].map_or(Duration::MAX, |at| at.into_inner().elapsed())
+        last_responses[&offline].map_or(Duration::MAX, |at| at.into_inner().elapsed())
     };
     while silent_for() <= Duration::from_millis(long_timeouts().election_max_ms) {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -275,9 +275,9 @@ async fn a_voter_set_without_a_live_quorum_is_refused() {
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(voters(&cluster, leader), [1, 2, 3]);
     cluster.heal();
-    let mut left = [leader, away];
+    let mut left = [leader, offline];
     left.sort_unstable();
-    plan.settled(&left).await;
+    plan.converged(&left).await;
     stop.cancel();
     futures::future::join_all(drivers).await;
     cluster.close().await;

@@ -41,9 +41,10 @@ pub fn plan(evidence: &Evidence, groups: &[Group], ceiling: Timestamp, next: &mu
     let first_data_group = groups.get(1).map_or(GroupId::DEFAULT, |group| group.id);
 
     let (mut ranges, mut previous) = (Vec::<Range>::new(), None);
-    for (interval, rivals) in cut(&claims, routes.keys().copied()) {
+    for (interval, candidates) in cut(&claims, routes.keys().copied()) {
         let routed = routes.range::<Bytes, _>(..=interval.start()).next_back().map(|(_, route)| route.group);
-        let owner = winner(evidence, &rivals).map_or(Owner::Empty(routed.unwrap_or(first_data_group)), Owner::Claimed);
+        let owner =
+            winner(evidence, &candidates).map_or(Owner::Empty(routed.unwrap_or(first_data_group)), Owner::Claimed);
         if previous.as_ref() != Some(&owner) {
             ranges.push(begin(&owner, interval.clone(), ceiling, next));
         }
@@ -105,17 +106,17 @@ fn cut<'a>(claims: &'a [Claim<'a>], starts: impl Iterator<Item = &'a Bytes>) -> 
     for claim in claims {
         let claimed = &claim.rows.interval;
         let first = pieces.partition_point(|(piece, _)| piece.start() < claimed.start());
-        for (_, rivals) in pieces[first..].iter_mut().take_while(|(piece, _)| claimed.covers(piece)) {
-            rivals.push(claim);
+        for (_, candidates) in pieces[first..].iter_mut().take_while(|(piece, _)| claimed.covers(piece)) {
+            candidates.push(claim);
         }
     }
     pieces
 }
 
 /// The newest claim wins, but no copy is newer than the rows of an intact owner.
-fn winner<'a>(evidence: &Evidence, rivals: &[&'a Claim<'a>]) -> Option<&'a Claim<'a>> {
-    let has_intact_owner = rivals.iter().any(|claim| claim.is_owned && evidence.is_intact(claim.group));
-    let eligible = rivals.iter().copied().filter(|claim| claim.is_owned || !has_intact_owner);
+fn winner<'a>(evidence: &Evidence, candidates: &[&'a Claim<'a>]) -> Option<&'a Claim<'a>> {
+    let has_intact_owner = candidates.iter().any(|claim| claim.is_owned && evidence.is_intact(claim.group));
+    let eligible = candidates.iter().copied().filter(|claim| claim.is_owned || !has_intact_owner);
     eligible.max_by_key(|claim| (guards::on(Guard::RecoveryNewestOwner).then_some(claim.version), claim.is_owned))
 }
 

@@ -30,7 +30,7 @@ fn grants(count: usize) -> BTreeSet<Grant> {
 
 /// Role `app`, and user `ada` with that role and token 1.
 fn world() -> World {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(role("app", Edit::Create([Grant::Read("a/".into()), Grant::Backup].into()))).unwrap();
     world.run(user("ada", Edit::Create, &["app"])).unwrap();
     world.run(token(1, "ada", 0, 5_000)).unwrap();
@@ -139,7 +139,7 @@ fn full_tables_refuse_new_rows_but_expired_tokens_make_way() {
 fn changes_wait_for_the_cluster_version() {
     let mut world = World::new();
     (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 2))).unwrap()));
-    world.settle();
+    world.stabilize();
     let kind = user("ada", Edit::Create, &[]);
     assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
     assert!(matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));

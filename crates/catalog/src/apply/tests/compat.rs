@@ -32,7 +32,7 @@ fn the_first_version_is_the_lowest_once_all_nodes_register() {
 }
 
 #[test]
-fn a_missing_node_delays_the_first_version_by_the_settle_time() {
+fn a_missing_node_delays_the_first_version_by_the_stabilization_time() {
     let mut world = World::new();
     (1..=2).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
     world.now += 20_000;
@@ -49,15 +49,15 @@ fn a_missing_node_delays_the_first_version_by_the_settle_time() {
 
 #[test]
 fn the_version_advances_after_the_last_upgrade_and_survives_restarts() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
-    world.settle();
+    world.stabilize();
     assert_eq!(versions(&world), (Some(V1), V1), "node 4 is not upgraded");
     world.run(register(4, V2)).unwrap();
     world.now += 9_000;
     world.beat();
-    assert_eq!(versions(&world), (Some(V1), V1), "node 4 has not settled");
-    world.settle();
+    assert_eq!(versions(&world), (Some(V1), V1), "node 4 has not stabilized");
+    world.stabilize();
     assert_eq!(versions(&world), (Some(V2), V2));
     world.run(register(1, V2)).unwrap();
     assert_eq!(versions(&world), (Some(V2), V2));
@@ -65,7 +65,7 @@ fn the_version_advances_after_the_last_upgrade_and_survives_restarts() {
 
 #[test]
 fn a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
     for silent_ms in (5_000..=120_000).step_by(5_000) {
         assert_eq!(versions(&world), (Some(V1), V1), "after {silent_ms} ms");
@@ -85,9 +85,9 @@ fn a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused() {
 #[test]
 fn the_version_does_not_advance_past_nodes_that_expired_together() {
     for (upgraded, silent_ms) in [(1, 28_500), (3, 28_500), (1, 600_000)] {
-        let mut world = World::settled();
+        let mut world = World::stable();
         (1..=upgraded).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
-        world.settle();
+        world.stabilize();
         world.now += 2_000;
         (1..=upgraded).for_each(|n| drop(world.run(heartbeat(n, V2)).unwrap()));
         world.now += silent_ms;
@@ -98,8 +98,8 @@ fn the_version_does_not_advance_past_nodes_that_expired_together() {
 }
 
 #[test]
-fn an_interruption_resets_the_settle_time() {
-    let mut world = World::settled();
+fn an_interruption_resets_the_stabilization_time() {
+    let mut world = World::stable();
     upgrade(&mut world, V2);
     world.now += 9_000;
     world.beat();
@@ -116,9 +116,9 @@ fn an_interruption_resets_the_settle_time() {
 }
 
 #[test]
-fn expiry_or_a_version_change_resets_the_settle_time() {
+fn expiry_or_a_version_change_resets_the_stabilization_time() {
     let since = |world: &World| world.catalog.compat().unwrap().nodes[0].serving_since.unwrap().unix_ms();
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.now += 29_000;
     world.run(heartbeat(1, V1)).unwrap();
     assert!(since(&world) < world.now, "the heartbeat arrived within the TTL");
@@ -132,12 +132,12 @@ fn expiry_or_a_version_change_resets_the_settle_time() {
 
 #[test]
 fn a_freeze_pins_the_version_and_allows_rollback() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let (outcome, state) = compat(&mut world, Kind::Freeze);
     let freeze = Freeze { version: V1, by: "admin".to_owned(), at: PhysicalMs::new(world.now).unwrap() };
     assert_eq!((outcome, state.freeze.as_ref()), (CompatOutcome::Frozen, Some(&freeze)));
     upgrade(&mut world, V2);
-    world.settle();
+    world.stabilize();
     assert_eq!(versions(&world), (Some(V1), V1));
     let (outcome, state) = compat(&mut world, Kind::Freeze);
     assert_eq!((outcome, state.freeze.as_ref()), (CompatOutcome::AlreadyFrozen, Some(&freeze)), "first freeze");
@@ -145,10 +145,10 @@ fn a_freeze_pins_the_version_and_allows_rollback() {
     assert!(state.nodes.iter().all(|node| node.live && node.version == Some(V2)));
     world.run(register(2, V1)).unwrap();
     world.run(register(2, V2)).unwrap();
-    world.settle();
+    world.stabilize();
     let (outcome, state) = compat(&mut world, Kind::Unfreeze);
     assert_eq!((outcome, state.freeze), (CompatOutcome::Unfrozen, None));
-    assert_eq!((state.cluster_version, state.high_water), (Some(V2), V2), "all have settled meanwhile");
+    assert_eq!((state.cluster_version, state.high_water), (Some(V2), V2), "all have stabilized meanwhile");
     let (outcome, _) = compat(&mut world, Kind::Unfreeze);
     assert_eq!(outcome, CompatOutcome::NothingFrozen);
     assert_eq!(world.audited(), "admin unfreeze compatibility: nothing was frozen");
@@ -162,12 +162,12 @@ fn a_newer_command_requires_its_cluster_version() {
     };
     let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: V2, have });
     assert_eq!(check(&World::new(), V2), too_low(None));
-    let mut world = World::settled();
+    let mut world = World::stable();
     assert_eq!(check(&world, V1), Ok(()));
     assert_eq!(check(&world, V2), too_low(Some(V1)));
     world.run(Kind::Freeze).unwrap();
     upgrade(&mut world, V2);
-    world.settle();
+    world.stabilize();
     assert_eq!(check(&world, V2), too_low(Some(V1)), "all nodes understand it, and may be rolled back");
     assert!(check(&world, V2).unwrap_err().to_string().contains("lift a freeze"));
     world.run(Kind::Unfreeze).unwrap();
@@ -184,7 +184,7 @@ fn an_unknown_version_cannot_be_frozen() {
 
 #[test]
 fn reading_the_state_is_audited_and_leaves_it_unchanged() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let before = world.catalog.compat().unwrap();
     let (outcome, state) = compat(&mut world, Kind::ReadCompat);
     assert_eq!((outcome, state), (CompatOutcome::Read, before));
@@ -193,7 +193,7 @@ fn reading_the_state_is_audited_and_leaves_it_unchanged() {
 
 #[test]
 fn a_capability_counts_when_all_nodes_have_it() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     assert_eq!(world.catalog.all_have("move", &nodes([1, 2, 4])), Ok(()));
     assert_eq!(world.catalog.all_have("fly", &nodes([1])), Err(vec![NodeId(1)]));
     world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), ..heartbeat_of(2, V1) })).unwrap();

@@ -37,7 +37,7 @@ fn complete(world: &mut World, id: u32) {
 
 /// Keyspace `a` is complete, `b` is switching, and `c` is an alias.
 fn world(prefixes: &[&'static str]) -> World {
-    let (mut world, marker) = (World::settled(), || vec![0xff; 17].into());
+    let (mut world, marker) = (World::stable(), || vec![0xff; 17].into());
     edit(&mut world, Edit::Create, &Vec::from_iter(prefixes.iter().map(|prefix| read("", prefix)))).unwrap();
     for (name, adopt) in [("a", true), ("b", true), ("c", false)] {
         create(&mut world, name, adopt);

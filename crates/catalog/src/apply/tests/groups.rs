@@ -32,7 +32,7 @@ fn states(world: &World) -> Vec<(u64, u64, ReplicaRole, ReplicaState)> {
 fn a_replica_joins_as_a_learner_and_rejoins_with_a_new_id() {
     use ReplicaRole::{Learner, Voter};
     use ReplicaState::{Active, Joining, Leaving};
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(add(4)).unwrap();
     assert_eq!(states(&world)[3], (4, 4, Learner, Joining));
     world.run(promote(4, 4)).unwrap();
@@ -48,7 +48,7 @@ fn a_replica_joins_as_a_learner_and_rejoins_with_a_new_id() {
 
 #[test]
 fn promote_and_drop_are_idempotent() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(add(4)).unwrap();
     world.run(promote(4, 4)).unwrap();
     let before = world.catalog.clone();
@@ -68,7 +68,7 @@ fn promote_and_drop_are_idempotent() {
 
 #[test]
 fn invalid_replica_changes_are_refused() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(register(5, V1)).unwrap();
     world.run(Kind::DrainNode { node: NodeId(5), on: true }).unwrap();
     world.now += 40_000;
@@ -99,7 +99,7 @@ fn invalid_replica_changes_are_refused() {
 
 #[test]
 fn a_group_is_not_left_without_a_live_majority() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.now += 40_000;
     for n in [1, 3, 4] {
         world.run(heartbeat(n, V1)).unwrap();
@@ -118,7 +118,7 @@ fn a_group_is_not_left_without_a_live_majority() {
 /// Hazard H46.
 #[test]
 fn replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let RegisterNode { node, store, address, admin_address, version, .. } = node(2, V1);
     let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
     world.run(Kind::RegisterNode(old)).unwrap();
@@ -160,7 +160,7 @@ fn an_unregistered_node_has_no_capabilities() {
 
 #[test]
 fn a_group_shrinks_to_one_replica_and_no_further() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     for n in [3, 2] {
         world.run(remove([n])).unwrap();
         world.run(drop_replica(n, n)).unwrap();
@@ -170,7 +170,7 @@ fn a_group_shrinks_to_one_replica_and_no_further() {
 
 #[test]
 fn changes_run_one_at_a_time_and_a_join_can_be_cancelled() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(register(5, V1)).unwrap();
     let busy = |n, state| Err(CatalogRefusal::ChangeUnderWay { group: GroupId(2), node: NodeId(n), state });
     world.run(add(4)).unwrap();
@@ -193,7 +193,7 @@ fn changes_run_one_at_a_time_and_a_join_can_be_cancelled() {
 fn a_replica_joins_while_another_one_leaves() {
     use ReplicaRole::{Learner, Voter};
     use ReplicaState::{Active, Joining, Leaving};
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(remove([3])).unwrap();
     world.run(add(4)).unwrap();
     assert_eq!(states(&world)[2..], [(3, 3, Voter, Leaving), (4, 4, Learner, Joining)]);
@@ -204,7 +204,7 @@ fn a_replica_joins_while_another_one_leaves() {
 
 #[test]
 fn a_replica_added_during_a_move_must_support_moves() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let RegisterNode { node, store, address, admin_address, version, .. } = node(4, V1);
     let capabilities = BTreeSet::from([CHANGES_REPLICAS.to_owned()]);
     let range = crate::routes::strategies::interval("c", Some(b"f"));

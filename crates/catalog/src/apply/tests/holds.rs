@@ -51,7 +51,7 @@ impl World {
 /// Hazard H57.
 #[test]
 fn the_floor_stops_at_the_oldest_hold_until_it_ends() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let floor = |at| Ok(CatalogReply::GcFloor(second(at)));
     world.hold(20, set("a", 20, 100)).unwrap();
     world.hold(30, set("b", 30, 20)).unwrap();
@@ -68,7 +68,7 @@ fn the_floor_stops_at_the_oldest_hold_until_it_ends() {
 /// Hazard H57.
 #[test]
 fn no_hold_is_granted_on_what_may_be_collected() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let too_old = |at, floor| Err(CatalogRefusal::HoldTooOld { at: second(at), floor: second(floor) });
     // A leader with a retention of one second may still act on the previous cluster version.
     assert_eq!(world.hold(100, set("a", 98, 5)), too_old(98, 99));
@@ -81,7 +81,7 @@ fn no_hold_is_granted_on_what_may_be_collected() {
 
 #[test]
 fn a_delayed_hold_on_the_present_starts_at_the_floor_and_applies_once() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.hold(100, advance(99)).unwrap();
     let kind =
         |at| Kind::Hold(HoldCommand::Set { name: "a".to_owned(), at: second(at), or_later: true, lease_ms: 5_000 });
@@ -95,7 +95,7 @@ fn a_delayed_hold_on_the_present_starts_at_the_floor_and_applies_once() {
 
 #[test]
 fn a_renewal_never_shortens_lowers_or_recreates_a_hold() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.hold(20, set("a", 20, 10)).unwrap();
     for (raise_to, lease_s, expect) in
         [(None, 1, [20, 30]), (None, 50, [20, 75]), (Some(22), 5, [22, 30]), (Some(21), 5, [22, 30])]
@@ -111,7 +111,7 @@ fn a_renewal_never_shortens_lowers_or_recreates_a_hold() {
 
 #[test]
 fn periodic_commands_leave_no_audit_event_reply_or_revision() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let revision = world.catalog.revision();
     world.hold(20, set("a", 20, 10)).unwrap();
     assert_eq!(world.audited(), "admin set-hold hold a: at 20000.0 for 10000 ms");
@@ -124,7 +124,7 @@ fn periodic_commands_leave_no_audit_event_reply_or_revision() {
 
 #[test]
 fn names_leases_and_the_number_of_holds_are_limited() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let names = ["", "a b", "a\n", "\u{9b}", &"n".repeat(129)].map(|name| set(name, 20, 5));
     for bad in names.into_iter().chain([set("a", 20, 0), renew("a", None, 366 * 86_400 + 1), release("")]) {
         assert!(matches!(world.hold(20, bad), Err(CatalogRefusal::BadCommand { .. })));
@@ -146,7 +146,7 @@ fn a_cluster_frozen_at_0_2_logs_no_hold_command() {
     (1..=3).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
     world.run(Kind::Freeze).unwrap();
     (1..=3).for_each(|n| drop(world.run(register(n, HISTORY_SINCE)).unwrap()));
-    world.settle();
+    world.stabilize();
     let refusal = CatalogRefusal::ClusterVersionTooLow { required: HISTORY_SINCE, have: Some(MOVES_SINCE) };
     for command in [set("a", 20, 5), renew("a", None, 5), release("a"), advance(5)] {
         assert_eq!(world.catalog.check_loggable(&Kind::Hold(command.clone())), Err(refusal.clone()));
@@ -159,7 +159,7 @@ proptest! {
 
     #[test]
     fn the_floor_never_falls_or_passes_a_hold(steps in prop::collection::vec((0u64..5, any_command()), 1..40)) {
-        let mut world = World::settled();
+        let mut world = World::stable();
         for (now, (jitter, command)) in (20..).zip(steps) {
             let before = world.catalog.gc_floor();
             let _ = world.hold(now - jitter, command);

@@ -73,7 +73,7 @@ const BASE: BaseChecksum = BaseChecksum { armed_at: 7, hash: 8, rows: 9 };
 
 #[test]
 fn a_job_carves_fences_and_reassigns_its_route() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let job = world.moving("c", "f");
     assert_eq!((job.id, job.source, job.target, job.shard), (JobId(1), GroupId(2), GroupId(1), ShardId(3)));
     assert_eq!((world.version(), world.catalog.meta().unwrap().next_shard), (CatalogVersion(1), ShardId(4)));
@@ -112,7 +112,7 @@ fn a_job_carves_fences_and_reassigns_its_route() {
 
 #[test]
 fn carving_a_whole_route_keeps_its_id_and_version() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let whole = interval("m", None);
     world.job(start(1, 2, whole, 1));
     world.job(event(1, 1, JobEvent::Begin));
@@ -134,7 +134,7 @@ fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
     let table =
         [(JobEvent::Unfence, JobPhase::Backfill), (JobEvent::StartOver, JobPhase::Planned), (fail, JobPhase::Failed)];
     for (transition, phase) in table {
-        let mut world = World::settled();
+        let mut world = World::stable();
         fenced(&mut world);
         let after = world.job(event(1, 1, transition.clone()));
         assert_eq!((after.phase, after.epoch), (phase, JobEpoch(2)), "{transition:?}");
@@ -144,7 +144,7 @@ fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
         let late = world.run(event(1, 1, JobEvent::Sealed));
         assert!(matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }))), "{late:?}");
     }
-    let mut world = World::settled();
+    let mut world = World::stable();
     fenced(&mut world);
     assert_eq!(world.job(operator_event(1, JobEvent::Abandon)).phase, JobPhase::Abandoning);
     assert_eq!(world.route_at("d").3, RouteState::Active);
@@ -155,7 +155,7 @@ fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
 
 #[test]
 fn a_range_is_free_once_the_source_retires_the_abandoned_job() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.moving("c", "f");
     for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
         world.job(event(1, 1, next));
@@ -180,7 +180,7 @@ fn a_range_is_free_once_the_source_retires_the_abandoned_job() {
 
 #[test]
 fn invalid_moves_are_refused() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let at = |start_key: &str, end: &str| interval(start_key, (!end.is_empty()).then_some(end.as_bytes()));
     let with = |options: JobOptions| {
         let Kind::StartJob(start) = start(1, 1, interval("c", Some(b"f")), 1) else { unreachable!() };
@@ -220,12 +220,12 @@ fn invalid_moves_are_refused() {
 
 #[test]
 fn a_move_requires_live_quorums_and_capable_nodes() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.now += CatalogSettings::default().node_ttl_ms + 1;
     world.run(heartbeat(1, V1)).unwrap();
     let refusal = world.run(start(1, 1, interval("c", Some(b"f")), 1)).unwrap_err();
     assert!(matches!(refusal, CatalogRefusal::NoQuorum { live: 1, voters: 3, .. }), "{refusal}");
-    let mut world = World::settled();
+    let mut world = World::stable();
     let Kind::Heartbeat(mut old) = heartbeat(2, V1) else { unreachable!() };
     old.capabilities.remove(MOVES_RANGES);
     world.run(Kind::Heartbeat(old)).unwrap();
@@ -245,7 +245,7 @@ fn a_move_requires_a_cluster_version_with_moves() {
     assert_eq!(world.run(begin()), too_low(Some(before)));
     world.run(Kind::Freeze).unwrap();
     (1..=3).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
-    world.settle();
+    world.stabilize();
     assert_eq!(world.run(begin()), too_low(Some(before)), "all nodes understand it, and may be rolled back");
     world.run(Kind::Unfreeze).unwrap();
     assert!(world.run(begin()).is_ok());
@@ -254,7 +254,7 @@ fn a_move_requires_a_cluster_version_with_moves() {
 /// Hazard H31.
 #[test]
 fn live_and_ended_jobs_are_bounded() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let key = |n: usize| format!("k{n:05}");
     for n in 0..MAX_LIVE_JOBS {
         world.moving(&key(n), &key(n + 1));
@@ -280,7 +280,7 @@ fn live_and_ended_jobs_are_bounded() {
 
 #[test]
 fn abandoning_jobs_with_a_freed_range_are_bounded() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let first = world.freed();
     // Insert more such jobs as rows, because creating them through commands is slow.
     let next = JobId(JOB_HISTORY as u64);
@@ -300,7 +300,7 @@ fn abandoning_jobs_with_a_freed_range_are_bounded() {
 
 #[test]
 fn a_retried_start_with_different_defaults_is_deduplicated() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let version = world.version().0;
     let command = |max_bytes_per_second| {
         let Kind::StartJob(start) = start(version, 1, interval("a", Some(b"b")), 1) else { unreachable!() };

@@ -47,7 +47,7 @@ fn remove(name: &str) -> Command {
 
 /// A cluster with a reserved marker, after `commands`.
 fn reserved(commands: impl IntoIterator<Item = Command>) -> World {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let first = [Command::DrawMarker { marker: marker(1) }, Command::MarkerReserved { marker: marker(1) }];
     first.into_iter().chain(commands).for_each(|command| drop(world.keyspace(command).unwrap()));
     world
@@ -216,10 +216,10 @@ fn a_drop_frees_the_name_and_the_prefix_but_not_the_id() {
 fn nothing_is_logged_below_the_cluster_version() {
     let mut world = World::new();
     (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 2))).unwrap()));
-    world.settle();
+    world.stabilize();
     world.run(Kind::Freeze).unwrap();
     (1..=3).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
-    world.settle();
+    world.stabilize();
     for command in [plain("a"), Command::SetPolicy { adopt: true }, Command::DrawMarker { marker: marker(1) }] {
         let refusal = world.catalog.check_loggable(&Kind::Keyspace(command.clone())).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));

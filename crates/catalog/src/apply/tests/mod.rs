@@ -50,16 +50,16 @@ impl World {
         world
     }
 
-    /// As [`World::new`], with nodes 1 to 3 registered, settled at version 1.0, and node 4 live.
-    pub(crate) fn settled() -> Self {
+    /// As [`World::new`], with nodes 1 to 3 registered, stabilized at version 1.0, and node 4 live.
+    pub(crate) fn stable() -> Self {
         let mut world = Self::new();
         (1..=4).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
-        world.settle();
+        world.stabilize();
         world
     }
 
-    /// Keeps all registered nodes serving for the settle time.
-    pub(crate) fn settle(&mut self) {
+    /// Keeps all registered nodes serving for the stabilization time.
+    pub(crate) fn stabilize(&mut self) {
         self.beat();
         self.now += CatalogSettings::default().settle_ms;
         self.beat();

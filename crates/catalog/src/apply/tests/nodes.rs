@@ -18,7 +18,7 @@ fn a_node_id_is_allocated_once_per_data_directory() {
 
 #[test]
 fn conflicting_registrations_are_refused() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(Kind::RemoveNode { node: NodeId(4) }).unwrap();
     let taken = |address: &str, n| CatalogRefusal::AddressTaken { address: address.to_owned(), node: NodeId(n) };
     let with = |node| Kind::RegisterNode(node);
@@ -64,7 +64,7 @@ fn an_address_is_free_again_when_its_node_has_expired() {
 
 #[test]
 fn a_heartbeat_requires_a_registered_node() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(Kind::RemoveNode { node: NodeId(4) }).unwrap();
     world.run(Kind::AddReplica { group: GroupId(1), node: NodeId(3) }).unwrap_err();
     let mut fresh = World::new();
@@ -78,7 +78,7 @@ fn a_heartbeat_requires_a_registered_node() {
 
 #[test]
 fn heartbeats_bump_the_revision_only_on_change_and_are_not_audited() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let (revision, events) = (world.catalog.revision(), world.catalog.audit().count());
     world.beat();
     assert_eq!(world.catalog.revision(), revision);
@@ -93,7 +93,7 @@ fn heartbeats_bump_the_revision_only_on_change_and_are_not_audited() {
 
 #[test]
 fn nodes_expire_without_heartbeats() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let live = |world: &World| -> Vec<u64> {
         world.catalog.live_nodes(PhysicalMs::new(world.now).unwrap()).map(|node| node.id.0).collect()
     };
@@ -106,7 +106,7 @@ fn nodes_expire_without_heartbeats() {
 
 #[test]
 fn invalid_capabilities_are_refused_with_the_limit() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let many = (0..=MAX_CAPABILITIES).map(|n| n.to_string()).collect();
     let table: [(BTreeSet<String>, &str); 6] = [
         (many, "at most 64"),
@@ -130,7 +130,7 @@ fn invalid_capabilities_are_refused_with_the_limit() {
 
 #[test]
 fn only_empty_nodes_are_removed_and_their_ids_are_not_reused() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let remove = |n| Kind::RemoveNode { node: NodeId(n) };
     let in_use = CatalogRefusal::NodeInUse { node: NodeId(3), groups: [GroupId(1), GroupId(2)].into() };
     assert!(in_use.to_string().contains("groups 1, 2"));
@@ -146,7 +146,7 @@ fn only_empty_nodes_are_removed_and_their_ids_are_not_reused() {
 
 #[test]
 fn draining_survives_a_restart_of_the_node() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let drain = |on| Kind::DrainNode { node: NodeId(4), on };
     let reply = |on, changed| Ok(CatalogReply::Drain { node: NodeId(4), on, changed });
     assert_eq!(world.run(drain(true)), reply(true, true));

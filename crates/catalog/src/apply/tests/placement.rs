@@ -50,7 +50,7 @@ impl World {
 
 #[test]
 fn only_a_cluster_founded_the_new_way_balances_by_default() {
-    assert_eq!(World::settled().catalog.policy().mode(), BalanceMode::Off);
+    assert_eq!(World::stable().catalog.policy().mode(), BalanceMode::Off);
     let mut world = World::default();
     world.run(Kind::Found { bootstrap: Box::new(bootstrap()), version: V1 }).unwrap();
     assert_eq!(world.catalog.policy().mode(), BalanceMode::Full);
@@ -73,7 +73,7 @@ fn nothing_new_is_logged_or_stored_at_version_0_2() {
 
 #[test]
 fn a_group_is_founded_once_and_destroyed_only_on_its_tombstone() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     let before = world.catalog.topology();
     world.place(create()).unwrap();
     let founding = world.catalog.topology();
@@ -100,7 +100,7 @@ fn a_group_is_founded_once_and_destroyed_only_on_its_tombstone() {
 
 #[test]
 fn a_group_is_removed_only_when_no_route_or_job_names_it() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     assert_eq!(world.place(RetireGroup { group: GroupId::DEFAULT, on: true }), Err(CatalogRefusal::DefaultGroup));
     world.place(create()).unwrap();
     assert_eq!(world.place(RetireGroup { group: DATA, on: true }), Err(CatalogRefusal::LastGroup { group: DATA }));
@@ -136,7 +136,7 @@ fn a_stale_planned_command_is_refused() {
         vec![Kind::RemoveReplicas { group: DATA, nodes: nodes([1]) }],
     ];
     for commands in interleaved {
-        let mut world = World::settled();
+        let mut world = World::stable();
         let planned = world.planned(ADD);
         commands.iter().for_each(|kind| drop(world.run(kind.clone()).unwrap()));
         assert!(matches!(world.run_planned(planned), Err(CatalogRefusal::StalePlan { .. })), "{commands:?}");
@@ -145,7 +145,7 @@ fn a_stale_planned_command_is_refused() {
 
 #[test]
 fn a_replacement_is_recorded_until_one_of_its_replicas_leaves_and_an_operator_pins() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.place(FULL).unwrap();
     world.run_planned(Planned { replaces: Some(NodeId(1)), ..world.planned(ADD) }).unwrap();
     assert_eq!(world.audited(), "admin add-replica group 2: replica 4 joins on node 4 (why)");
@@ -158,7 +158,7 @@ fn a_replacement_is_recorded_until_one_of_its_replicas_leaves_and_an_operator_pi
 
 #[test]
 fn a_decommissioning_node_gets_no_replicas() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.place(Decommission { node: SPARE, on: true }).unwrap();
     assert_eq!(world.run(ADD), Err(CatalogRefusal::NodeDecommissioning { node: SPARE }));
     assert_eq!(world.place(create()), Err(CatalogRefusal::NodeDecommissioning { node: SPARE }));
@@ -168,7 +168,7 @@ fn a_decommissioning_node_gets_no_replicas() {
 
 #[test]
 fn a_boundary_belongs_to_the_planner_only_if_its_job_made_it() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run_planned(world.planned(world.move_to(GroupId::DEFAULT))).unwrap();
     assert_eq!([b"c", b"m"].map(|key| world.catalog.is_automatic_boundary(key)), [true, false]);
     world.abandon(1);

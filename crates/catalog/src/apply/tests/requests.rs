@@ -85,7 +85,7 @@ fn the_clock_never_goes_back() {
 
 #[test]
 fn loading_detects_missing_rows() {
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(split(1, 2, "t")).unwrap();
     assert_eq!(Catalog::from_rows([]), Ok(Catalog::default()));
     for key in world.rows.keys() {
@@ -101,7 +101,7 @@ fn loading_detects_missing_rows() {
 #[test]
 fn loading_detects_inconsistent_counters() {
     type Corrupt = fn(&mut Meta);
-    let mut world = World::settled();
+    let mut world = World::stable();
     world.run(split(1, 2, "t")).unwrap();
     let table: [(Corrupt, &str); 11] = [
         (|meta| meta.version = CatalogVersion(1), "the log of route changes"),

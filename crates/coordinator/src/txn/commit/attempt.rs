@@ -152,16 +152,16 @@ impl CommitAttempt<'_> {
         let undecided = async {
             let mut commit_ts = None;
             if !guards::on(Guard::TxnTimestampAfterPrepares) {
-                commit_ts = Some(self.coordinator.fresh(self.deadline).await?);
+                commit_ts = Some(self.coordinator.fresh_timestamp(self.deadline).await?);
             }
             let changes_at = self.prepare_all(plan, is_first).await?;
             reached(Place::TxnPrepared).await;
             if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
-                self.refresh(self.coordinator.fresh(self.deadline).await?, changes_at).await?;
+                self.refresh(self.coordinator.fresh_timestamp(self.deadline).await?, changes_at).await?;
             }
             let commit_ts = match commit_ts {
                 Some(commit_ts) => commit_ts,
-                None => self.coordinator.fresh(self.deadline).await?,
+                None => self.coordinator.fresh_timestamp(self.deadline).await?,
             };
             reached(Place::TxnTimestamped).await;
             if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::UnsettledTxn;
+use drover_fsm::UnfinishedTxn;
 use drover_hlc::Timestamp;
 use drover_kv::{Outcome, TxnResolve, TxnStatus, TxnWrite, Verdict};
 use futures::FutureExt;
@@ -42,7 +42,7 @@ impl CommitAttempt<'_> {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         self.detach(plan, async move {
-            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote };
+            let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote };
             if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
                 tracing::debug!(%txn, %error, "failed to resolve locks after commit; leaving them");
             }
@@ -70,7 +70,7 @@ impl CommitAttempt<'_> {
                     }
                     _ => match coordinator.stored_status(txn.id, &primary, deadline).await? {
                         TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
-                            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote: keys };
+                            let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote: keys };
                             coordinator.finish_txn(&committed, deadline).await
                         }
                         _ => Ok(()),

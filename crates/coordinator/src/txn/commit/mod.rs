@@ -134,7 +134,7 @@ impl Coordinator {
         // This coordinator does not know the outcome of the client's earlier attempts.
         let mut attempts = Attempts::after(request.number > 1);
         let (mut backoff, mut first) = (Backoff::default(), true);
-        let (mut park_state, mut woken) = (ParkState::default(), WakeReason::News);
+        let (mut park_state, mut wake_reason) = (ParkState::default(), WakeReason::RoutesChanged);
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
         loop {
@@ -149,7 +149,8 @@ impl Coordinator {
             }
             let txn = TxnRef { id: request.id, attempt };
             let this = CommitAttempt { coordinator: self, request, origin, txn, fingerprint, deadline };
-            let held = woken == WakeReason::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
+            let held = wake_reason == WakeReason::RoutesChanged
+                && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
             let ended = match plan.single() {
                 _ if stored.is_pinned || locked_as.is_some_and(|earlier| earlier != fingerprint) => {
                     Box::pin(this.end_after_switch(&plan, attempts.is_unknown())).await
@@ -180,7 +181,7 @@ impl Coordinator {
                 Err(Ended::Fenced) => {
                     let interest = Interest::new(this.keys_written(), &routes);
                     match self.park(interest, this.bytes_written(), &mut park_state, &attempts, deadline).await {
-                        Ok(why) => woken = why,
+                        Ok(why) => wake_reason = why,
                         Err(error) => return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error }),
                     }
                     if held {

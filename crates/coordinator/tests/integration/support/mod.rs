@@ -227,7 +227,7 @@ impl Fixture {
 
     /// A timestamp that the coordinator knows to have been issued.
     pub async fn now(&self) -> Timestamp {
-        self.coordinator.fresh(soon()).await.unwrap()
+        self.coordinator.fresh_timestamp(soon()).await.unwrap()
     }
 
     pub async fn commit(&self, request: CommitRequest) -> Result<Timestamp, Error> {

@@ -88,8 +88,8 @@ impl Fixture {
         let exported =
             view.export_tracked(JOB, armed_at, from, Some(source.sealed_at), &CopyMarks::default(), BUDGET).unwrap();
         assert!(exported.done);
-        let mut summing = view.start_checksum(JOB, armed_at).unwrap();
-        let base = view.base_checksum(JOB, armed_at, &mut summing, usize::MAX).unwrap().unwrap();
+        let mut checksum_scan = view.start_checksum(JOB, armed_at).unwrap();
+        let base = view.base_checksum(JOB, armed_at, &mut checksum_scan, usize::MAX).unwrap().unwrap();
         let close = Some(RowChecksum { hash: base.hash, rows: base.rows }.plus(source.change));
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         move_step(self.left(), epoch, MoveStep::ImportChunk(Chunk { armed_at, rows, close })).await;

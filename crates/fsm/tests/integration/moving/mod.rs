@@ -564,8 +564,8 @@ async fn a_copy_reads_rows_tracker_and_state_from_one_snapshot() {
     machine.command(Command::Write(vec![step(22, prepare(txn(1, 1), 9, "d", puts(&[("c", "p")])))])).await;
     let after = machine.handle.move_view().unwrap();
     let sum = |view: &drover_fsm::MoveView, bytes| {
-        let mut summing = view.start_checksum(JOB, armed_at).unwrap();
-        std::iter::from_fn(|| Some(view.base_checksum(JOB, armed_at, &mut summing, bytes).unwrap()))
+        let mut checksum_scan = view.start_checksum(JOB, armed_at).unwrap();
+        std::iter::from_fn(|| Some(view.base_checksum(JOB, armed_at, &mut checksum_scan, bytes).unwrap()))
             .flatten()
             .next()
             .unwrap()

@@ -9,8 +9,8 @@ use drover_kv::{
 };
 use drover_wire::proto::v1;
 use drover_wire::{
-    CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
-    decode_group_response, encode_group_request, encode_group_response,
+    CatalogPart, DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts,
+    decode_group_request, decode_group_response, encode_group_request, encode_group_response,
 };
 use prost::Message;
 
@@ -127,7 +127,7 @@ fn others() -> Vec<Case> {
             GroupOp::SlowWriters { job, epoch, bytes_per_second: 300, duration_ms: 301 }
         }),
         call("GroupRequest/catalog_jobs", rows(CatalogPart::Jobs { newest: JobId(300) })),
-        call("GroupRequest/judge_catalog", GroupOp::JudgeCatalog { command: "c".into() }),
+        call("GroupRequest/judge_catalog", DryRunCatalog { command: "c".into() }),
         call("GroupRequest/job_progress", GroupOp::JobProgress { jobs: vec![JobId(5), JobId(300)] }),
     ]
 }
@@ -201,7 +201,7 @@ fn other_replies() -> Vec<Case> {
             "GroupResponse/range_sum",
             Ok(GroupReply::RangeSum(BaseChecksum { armed_at: 300, hash: 1 << 64 | 2, rows: 3 })),
         ),
-        answer("GroupResponse/judged", Ok(GroupReply::Judged { reply: "r".into(), changes: true })),
+        answer("GroupResponse/judged", Ok(DryRunReply { reply: "r".into(), changes: true })),
         answer("GroupResponse/job_progress", Ok(GroupReply::JobProgress(vec![progress]))),
     ]
 }
