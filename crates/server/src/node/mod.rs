@@ -335,7 +335,13 @@ pub(crate) async fn run_node(
     tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
     let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
     tokio::spawn(identities::learn(coordinator, Arc::clone(&pool), newest, stop.clone()));
-    tokio::spawn(catalog::follow_nodes(me, seeds(&config, &data), caches, stop.clone()));
+    tokio::spawn(catalog::follow_nodes(
+        me,
+        seeds(&config, &data),
+        caches,
+        Arc::clone(front.coordinator()),
+        stop.clone(),
+    ));
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));

@@ -55,6 +55,7 @@ mod routes;
 mod serializable;
 mod shell;
 mod space;
+mod stale_catalog;
 mod start;
 mod statistics;
 mod tls;
