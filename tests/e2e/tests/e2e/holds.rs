@@ -64,7 +64,7 @@ async fn put_until(client: &Client, keys: &[&'static str], expire_at: Timestamp)
 }
 
 /// Asserts that everything that needs cluster version 0.3 is refused for `cause`.
-pub async fn assert_unavailable(client: &Client, cause: &str) {
+async fn assert_unavailable(client: &Client, cause: &str) {
     let now = client.delete("until").await.unwrap();
     let errors = [
         client.set_hold("h", None, HOUR, ACTOR).await.unwrap_err(),

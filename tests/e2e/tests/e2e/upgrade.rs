@@ -13,6 +13,9 @@ use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Bank, Load};
 use tokio_util::sync::CancellationToken;
 
+use crate::cli::Cli;
+use crate::compat::{LAST_RELEASE, released_binary};
+
 const ACTOR: &str = "test";
 /// The version of this build.
 pub(crate) const OWN_VERSION: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
@@ -84,8 +87,28 @@ async fn a_cluster_can_roll_back_only_while_frozen() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn release_0_2_upgrades_under_load_and_rolls_back_while_frozen() {
-    upgrade_and_roll_back((Some(crate::compat::released_binary()), "0.2"), (None, OWN_VERSION)).await;
+async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
+    upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
+}
+
+/// Uses what requires cluster version 0.3, which a cluster that is frozen there must still offer.
+async fn use_released_features(cluster: &Cluster, name: &str) {
+    for line in [
+        "put NAME/count 1 --ttl 1h",
+        "keyspace create NAME --from-prefix NAME/",
+        "keyspace adopt NAME --wait",
+        "increment count --keyspace NAME",
+        "del count --keyspace NAME",
+        "lock NAME -- true",
+        "role create NAME --keyspace NAME --read count",
+        "user create NAME --role NAME",
+        "token create NAME",
+        "hold set NAME --lease 1h",
+        "balance set dead_after 17m",
+    ] {
+        let result = Cli::of(cluster).run(&format!("--timeout 1m {}", line.replace("NAME", name))).await;
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+    }
 }
 
 /// A binary (`None` is this build) and its version.
@@ -100,13 +123,15 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     bank.fill(&client).await.unwrap();
     let interval = Interval::new("c", End::Key("d".into())).unwrap();
     let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };
-    // The replaced node drives a move of one account. Equal digests show that both versions apply it alike.
+    // The replaced node drives a move of one account and an adoption. Equal digests show that both versions apply
+    // them alike.
     let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
         replace(&cluster, node, binary).await;
         if node == NodeId(1) {
             cluster.lead(GroupId::DEFAULT, node, TIMEOUT).await.unwrap();
             let job = shuttle.begin(Pace::RELAXED).await.unwrap();
             assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
+            use_released_features(&cluster, &format!("app{job}")).await;
             cluster.assert_replicas_equal().await.unwrap();
         }
     };
@@ -125,24 +150,12 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         };
         cluster_version(&client, old_version).await;
         client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
-        if old_version == "0.2" {
-            let error = client.create_group(&[], ACTOR).await.unwrap_err();
-            assert!(!error.is_unknown() && error.message.contains("upgrade it"), "{error}");
-            crate::holds::assert_unavailable(&client, "nothing was changed").await;
-        }
 
         // Roll out the new version, passing through mixed versions.
         for id in cluster.node_ids() {
             replace_and_move(id, &new).await;
         }
         versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
-        if old_version == "0.2" {
-            // If either reached the log, the old binary could not replay it.
-            let set = client.set_balance_policy("mode", "full", ACTOR).await.unwrap_err();
-            let create = client.create_group(&[], ACTOR).await.unwrap_err();
-            assert!([set, create].iter().all(|error| error.message.contains("requires version 0.3")));
-            crate::holds::assert_unavailable(&client, "requires version 0.3").await;
-        }
         assert_version(old_version).await;
 
         // Roll back completely before unfreezing, so that the cluster version cannot rise.

@@ -14,9 +14,6 @@ use crate::net::Proxies;
 use crate::preload::{CONTROL_VAR, ControlPage, DIR_VAR};
 use crate::wait::wait_until;
 
-/// The exact text that release 0.2 prints in place of [`HOLD_MESSAGE`].
-const RELEASED_HOLD_MESSAGE: &str = "the process waits here as a test has asked: ";
-
 /// The state of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
@@ -355,13 +352,9 @@ impl Node {
     /// If `timeout` expires.
     pub async fn wait_held(&self, point: CrashPoint, tasks: usize, timeout: Duration) -> Result<(), ClusterError> {
         let what = format!("{tasks} tasks on node {} to pause at {point}", self.id);
-        let messages = [HOLD_MESSAGE, RELEASED_HOLD_MESSAGE].map(|prefix| format!("{prefix}{point}"));
+        let message = format!("{HOLD_MESSAGE}{point}");
         let since = self.lock().log_before_arming;
-        let held = || match self.log()[since..]
-            .lines()
-            .filter(|line| messages.iter().any(|message| message == line))
-            .count()
-        {
+        let held = || match self.log()[since..].lines().filter(|line| *line == message).count() {
             count if count >= tasks => Ok(()),
             count => Err(format!("{count} paused")),
         };

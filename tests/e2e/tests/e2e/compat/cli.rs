@@ -6,7 +6,7 @@ use std::process::Command;
 use drover_server::config::{Config, Sources};
 use drover_testkit::cluster::drover_binary;
 
-use super::{assert_kept, is_recording, recorded, released_binary};
+use super::{LAST_RELEASE, RELEASES, assert_kept, recorded, recorded_lines, released_binary};
 
 /// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
 fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
@@ -46,26 +46,27 @@ fn describe_flag(line: &str) -> Vec<String> {
     facts
 }
 
-fn recorded_facts() -> Vec<String> {
-    std::fs::read_to_string(recorded("cli.txt")).unwrap().lines().map(str::to_owned).collect()
-}
-
 #[test]
 fn released_commands_and_flags_still_exist() {
-    assert_kept(&recorded_facts(), &describe(&drover_binary().unwrap(), &[], &[]));
+    let current = describe(&drover_binary().unwrap(), &[], &[]);
+    for release in RELEASES {
+        assert_kept(release, &recorded_lines(release, "cli.txt"), &current);
+    }
 }
 
 #[test]
-fn a_released_configuration_file_loads() {
-    Config::load(&Sources { file: Some(recorded("drover.toml")), ..Sources::default() }).unwrap();
+fn released_configuration_files_load() {
+    for release in RELEASES {
+        Config::load(&Sources { file: Some(recorded(release, "drover.toml")), ..Sources::default() }).unwrap();
+    }
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn the_recorded_flags_match_the_released_binary() {
     let facts = describe(&released_binary(), &[], &[]);
-    if is_recording() {
-        std::fs::write(recorded("cli.txt"), facts.join("\n") + "\n").unwrap();
+    if std::env::var_os("RECORD_RELEASE").is_some() {
+        std::fs::write(recorded(LAST_RELEASE, "cli.txt"), facts.join("\n") + "\n").unwrap();
     }
-    assert_eq!(facts, recorded_facts());
+    assert_eq!(facts, recorded_lines(LAST_RELEASE, "cli.txt"));
 }

@@ -1,4 +1,4 @@
-//! The Rust client's API as released. This module has no tests to run: it stops compiling if a released signature
+//! The Rust client's API in release 0.2. This module has no tests to run: it stops compiling if a released signature
 //! changes, or if an exhaustive type gains or loses a field or variant.
 
 #![allow(unused, reason = "checked by the compiler alone")]

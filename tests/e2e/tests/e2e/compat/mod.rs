@@ -1,31 +1,49 @@
-//! Programs and data of release 0.2 keep working. The recorded files are in `tests/e2e/release-0.2/`.
+//! Programs and data of earlier releases keep working.
+//!
+//! `tests/e2e/release-VERSION/` records each release. Most tests describe the recording and this build as lists of
+//! facts, and require every released fact to hold still. `tests/api` pins the Rust crates of release 0.3, and the Python
+//! client's `test_released_api.py` pins that package.
 
 mod adoption;
 mod cli;
 mod client_api;
+mod http;
 mod protos;
+mod session;
 mod stored_data;
 
 use std::path::PathBuf;
 
+/// The version of [`released_binary`].
+pub const LAST_RELEASE: &str = "0.3";
+const RELEASES: [&str; 2] = ["0.2", LAST_RELEASE];
+
 /// Returns the path of a recorded file. Tests run in their package's directory.
-fn recorded(name: &str) -> PathBuf {
-    PathBuf::from("release-0.2").join(name)
+fn recorded(release: &str, name: &str) -> PathBuf {
+    format!("release-{release}/{name}").into()
 }
 
-/// Whether the deep tests should overwrite the recorded files with the released binary's output.
-fn is_recording() -> bool {
-    std::env::var_os("RECORD_RELEASE").is_some()
+fn recorded_text(release: &str, name: &str) -> String {
+    std::fs::read_to_string(recorded(release, name)).unwrap()
 }
 
-/// Returns the binary of release 0.2, which `scripts/test --deep` builds.
+fn recorded_lines(release: &str, name: &str) -> Vec<String> {
+    recorded_text(release, name).lines().map(str::to_owned).collect()
+}
+
+/// Returns the binary of the last release, which `scripts/test --deep` builds.
 pub fn released_binary() -> PathBuf {
     std::env::var_os("RELEASED_DROVER").expect("RELEASED_DROVER is set; run scripts/test --deep").into()
 }
 
-/// Fails unless every released item still exists. Additions are allowed.
-fn assert_kept(released: &[String], current: &[String]) {
+/// Checks that every released fact still holds. Additions are allowed.
+fn check_kept(release: &str, released: &[String], current: &[String]) -> Result<(), String> {
     assert!(!released.is_empty());
-    let missing: Vec<_> = released.iter().filter(|item| !current.contains(item)).collect();
-    assert!(missing.is_empty(), "removed or changed since release 0.2: {missing:#?}");
+    let current: std::collections::HashSet<_> = current.iter().collect();
+    let missing: Vec<_> = released.iter().filter(|fact| !current.contains(fact)).collect();
+    if missing.is_empty() { Ok(()) } else { Err(format!("removed or changed since release {release}: {missing:#?}")) }
+}
+
+fn assert_kept(release: &str, released: &[String], current: &[String]) {
+    check_kept(release, released, current).unwrap_or_else(|error| panic!("{error}"));
 }

@@ -3,7 +3,7 @@
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-use super::{assert_kept, recorded};
+use super::{RELEASES, assert_kept, recorded};
 
 /// Describes each definition of a descriptor set in one line.
 fn definitions(descriptors: &[u8]) -> Vec<String> {
@@ -41,6 +41,8 @@ fn describe_types(scope: &str, messages: &[DescriptorProto], enums: &[EnumDescri
 
 #[test]
 fn released_protobuf_definitions_are_unchanged() {
-    let released = definitions(&std::fs::read(recorded("protos.binpb")).unwrap());
-    assert_kept(&released, &definitions(drover_wire::proto::DESCRIPTORS));
+    for release in RELEASES {
+        let released = definitions(&std::fs::read(recorded(release, "protos.binpb")).unwrap());
+        assert_kept(release, &released, &definitions(drover_wire::proto::DESCRIPTORS));
+    }
 }

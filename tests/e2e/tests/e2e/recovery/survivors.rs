@@ -11,7 +11,7 @@ use drover_testkit::wait::wait_until;
 
 use super::{apply_and_start, apply_line, layout, plan};
 use crate::cli::Cli;
-use crate::compat::released_binary;
+use crate::compat::{LAST_RELEASE, released_binary};
 use crate::registered::all_can_move;
 
 /// Hazard H65.
@@ -102,7 +102,7 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
     client.put("y", "v").await.unwrap();
     assert_eq!(cluster.all_rows(NodeId(3)).await.unwrap().into_keys().collect::<Vec<_>>(), ["a", "y"]);
     let compat = cli.text("compat show").await;
-    assert!(compat.contains("frozen at 0.2"), "{compat}");
+    assert!(compat.contains(&format!("frozen at {LAST_RELEASE}")), "{compat}");
     assert_eq!(cli.run("group add-replica 1 3").await.code, 0);
     cluster.assert_replicas_equal().await.unwrap();
 }

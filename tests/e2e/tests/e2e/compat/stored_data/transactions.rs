@@ -1,22 +1,22 @@
-//! Data directories that release 0.2 left behind when it was killed open whole.
+//! Data directories of three nodes that were killed in the middle of transactions.
 //!
 //! They hold flushed rows, an unflushed log tail, old versions, TTLs, a prepared transaction, a committed transaction
 //! with unresolved locks, and a move in the middle of its backfill.
 
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use drover_client::{Client, ClusterId, End, GroupId, Interval, JobId, JobPhase, NodeId, ScanQuery, Timestamp};
+use drover_client::{Client, ClusterId, Interval, JobPhase, NodeId, ScanQuery, Timestamp};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
-use drover_testkit::moves::{Pace, Shuttle};
+use drover_testkit::moves::Pace;
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
-use super::{assert_kept, is_recording, recorded, released_binary};
+use super::{finish_move, now_ms, shuttle, start_at, tar, unpack};
+use crate::compat::{LAST_RELEASE, assert_kept, recorded, released_binary};
 
 const MOVED_ROWS: usize = 400;
 
@@ -38,11 +38,6 @@ fn builder() -> ClusterBuilder {
     builder.set("txn.lock_ttl_ms", 600_000).set("migration.chunk_bytes", 16 << 10)
 }
 
-fn shuttle(client: &Client) -> Shuttle {
-    let interval = Interval::new("e/", End::Key("e0".into())).unwrap();
-    Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(3)] }
-}
-
 /// Lists every row with its commit and expiry timestamps.
 async fn rows(client: &Client, at: Option<Timestamp>) -> Vec<String> {
     let entries = client.scan(ScanQuery { at, ..ScanQuery::new(Interval::all()) }).into_stream();
@@ -56,14 +51,6 @@ async fn rows(client: &Client, at: Option<Timestamp>) -> Vec<String> {
 async fn audit_log(client: &Client) -> Vec<String> {
     let events = client.audit_events(1000).await.unwrap().into_iter();
     events.map(|e| format!("{} {} {} {} {}", e.at_unix_ms, e.actor, e.action, e.subject, e.details)).collect()
-}
-
-fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
-}
-
-fn tar(mode: &str, archive: &Path, dir: &Path, members: &[&str]) {
-    assert!(Command::new("tar").arg(mode).arg(archive).arg("-C").arg(dir).args(members).status().unwrap().success());
 }
 
 /// Writes each kind of row to both groups, and returns the last commit timestamp.
@@ -133,29 +120,18 @@ async fn record(archive: &Path) {
 }
 
 /// Starts this build on archived data directories, finishes the interrupted work and checks every row.
-async fn assert_opens(archive: &Path) {
+async fn assert_opens(release: &str, archive: &Path) {
     let cluster = builder().prepare().unwrap();
-    tar("-xzf", archive, cluster.dir(), &[]);
-    let expected: Expected =
-        serde_json::from_slice(&std::fs::read(cluster.dir().join("expected.json")).unwrap()).unwrap();
-    for node in cluster.nodes() {
-        // Resume at the time of the kill, so that TTLs and history retention do not depend on today's date.
-        node.shift_clock(expected.killed_at_ms - now_ms());
-        node.set_found(false);
-    }
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let client = cluster.client().await.unwrap();
-    assert_kept(&expected.audit_log, &audit_log(&client).await);
+    let expected: Expected = unpack(archive, &cluster);
+    let client = start_at(&cluster, expected.killed_at_ms).await;
+    assert_kept(release, &expected.audit_log, &audit_log(&client).await);
 
     let locked = client.prepared_transactions(None).await.unwrap().whole().unwrap();
     let prepared = locked.iter().find(|txn| txn.primary.ends_with(b"prepared")).expect("the locks survived");
     assert_eq!(prepared.keys.len(), 2, "{prepared:?}");
     client.resolve_transaction(prepared.id, true).await.unwrap();
 
-    let (shuttle, job) = (shuttle(&client), JobId(expected.job));
-    shuttle.adjust(job, Pace { max_bytes_per_second: Some(0), ..Pace::RELAXED }).await.unwrap();
-    assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
-    assert_eq!(shuttle.direction().await.unwrap().0, GroupId(3));
+    finish_move(&client, expected.job).await;
 
     let (interrupted, others): (Vec<_>, Vec<_>) =
         rows(&client, None).await.into_iter().partition(|row| row.contains("/txn/"));
@@ -169,8 +145,8 @@ async fn assert_opens(archive: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_recorded_data_directories_open_whole() {
-    assert_opens(&recorded("cluster.tar.gz")).await;
+async fn the_data_directories_of_release_0_2_open_whole() {
+    assert_opens("0.2", &recorded("0.2", "cluster.tar.gz")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,8 +155,5 @@ async fn data_directories_just_written_by_the_release_open_whole() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("cluster.tar.gz");
     record(&archive).await;
-    assert_opens(&archive).await;
-    if is_recording() {
-        std::fs::copy(archive, recorded("cluster.tar.gz")).unwrap();
-    }
+    assert_opens(LAST_RELEASE, &archive).await;
 }

@@ -1,0 +1,107 @@
+//! Released commands keep their exit codes and JSON fields, and the nodes that serve them keep their metrics.
+//!
+//! `session.txt` holds shell commands, in which `drover` implies `--json`. Below each are its exit code and the paths
+//! and types of its fields. A command after `$` runs once. One after `~` repeats until it shows them all, because it
+//! waits for the cluster. One after `>` never ends, so only its first line counts.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
+use drover_testkit::wait::wait_until;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+
+use super::{check_kept, recorded_lines, recorded_text, released_binary};
+use crate::registered::all_can_move;
+
+/// Lists the path of each value, with and without its type.
+fn fields(path: &str, value: &Value) -> Vec<String> {
+    let mut facts = match value {
+        Value::Null => Vec::new(),
+        Value::Bool(_) => vec![format!("{path}:bool")],
+        Value::Number(_) => vec![format!("{path}:number")],
+        Value::String(_) => vec![format!("{path}:string")],
+        Value::Array(items) => {
+            items.iter().chain([&Value::Null]).flat_map(|it| fields(&format!("{path}[]"), it)).collect()
+        }
+        Value::Object(map) => map.iter().flat_map(|(name, it)| fields(&format!("{path}.{name}"), it)).collect(),
+    };
+    facts.push(path.to_owned());
+    facts
+}
+
+/// Runs one command of the session, and checks the facts below it.
+async fn run(cluster: &Cluster, binary: &Path, step: &str) -> Result<(), String> {
+    let (line, released) = step.split_once('\n').unwrap();
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(format!(r#"drover() {{ exec "$0" --json --timeout 1m "$@"; }}; {}"#, &line[2..])).arg(binary);
+    shell.env("DROVER_ENDPOINTS", cluster.endpoints().join(",")).env("DROVER_CERTS_DIR", cluster.certs().dir());
+    shell.current_dir(cluster.dir()).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child = shell.spawn().unwrap();
+    let (mut lines, mut facts) = (BufReader::new(child.stdout.take().unwrap()).lines(), Vec::new());
+    let is_endless = line.starts_with('>');
+    while let Some(text) = lines.next_line().await.unwrap() {
+        facts.extend(fields("", &serde_json::from_str(&text).unwrap_or_else(|_| panic!("{line}: {text}"))));
+        if is_endless {
+            child.kill().await.unwrap();
+            break;
+        }
+    }
+    facts.extend(child.wait().await.unwrap().code().map(|code| format!("exit={code}")));
+    let released: Vec<_> = released.split_whitespace().map(str::to_owned).collect();
+    check_kept("0.3", &released, &facts).map_err(|error| format!("{line}: {error}"))
+}
+
+/// Describes a scrape: the type of each metric, and the names of its labels.
+fn metrics(scrape: &str) -> impl Iterator<Item = String> {
+    scrape.lines().filter_map(|line| match line.strip_prefix("# ") {
+        Some(comment) => comment.strip_prefix("TYPE ").map(str::to_owned),
+        None => Some(line.rsplit_once('}')?.0.split('"').step_by(2).collect::<String>().replace('=', "") + "}"),
+    })
+}
+
+async fn assert_session_is_kept(binary: &Path) {
+    let cluster = Cluster::builder().data_groups(2).with_tls().prepare().unwrap();
+    cluster.nodes().iter().for_each(|node| node.set_binary(Some(binary.to_owned())));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    all_can_move(&cluster.client().await.unwrap()).await;
+    let session = recorded_text("0.3", "session.txt");
+    let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
+    let run_all = async |steps: &str| {
+        for step in steps.split("\n\n") {
+            let attempt = async || run(&cluster, binary, step).await;
+            let result = match step.starts_with('~') {
+                true => wait_until("the released output", TIMEOUT, attempt).await.map_err(|error| error.to_string()),
+                false => attempt().await,
+            };
+            result.unwrap_or_else(|error| panic!("{error}"));
+        }
+    };
+    run_all(online).await;
+
+    // Some series appear only with their first event, or only on a leader.
+    let scraped = wait_until("the released metrics", TIMEOUT, async || {
+        let mut current = Vec::new();
+        for node in cluster.nodes() {
+            current.extend(metrics(&crate::tls::metrics(&cluster, node).await.map_err(|error| error.to_string())?));
+        }
+        check_kept("0.3", &recorded_lines("0.3", "metrics.txt"), &current)
+    });
+    scraped.await.unwrap();
+    cluster.kill_all().unwrap();
+    run_all(offline).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_exit_codes_json_fields_and_metrics_still_exist() {
+    assert_session_is_kept(&drover_binary().unwrap().canonicalize().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_recorded_session_matches_the_released_binary() {
+    assert_session_is_kept(&released_binary()).await;
+}
