@@ -1,0 +1,59 @@
+//! The Rust API of release 0.3. Nothing here runs: the crate stops compiling if a released item is removed or changed.
+//!
+//! `record.py` wrote `release-0.3/` from the release's rustdoc output, one file per crate. Never edit those files to make
+//! them compile. They name every public path, method, field and variant, except for test tooling and generated protobuf
+//! code. For the crates that applications call, they also pin types, common traits, and that futures are `Send`.
+
+#![allow(unused, irrefutable_let_patterns, clippy::all, reason = "generated, and checked by the compiler alone")]
+
+/// Names a type's methods and constants.
+macro_rules! members {
+    ($type:ty: $($name:ident),*) => { $(let _ = <$type>::$name;)* };
+}
+
+/// Names a struct's fields, or an enum's variants and their fields. Additions are allowed.
+macro_rules! named {
+    ($value:expr, $type:ident { $($field:tt),* }) => { $(let _ = &$value.$field;)* };
+    ($value:expr, $type:ident: $($variant:ident $({ $($field:tt),* })?),*) => {
+        matches!($value, $($type::$variant $({ $($field: _,)* .. })?)|*)
+    };
+}
+
+/// Like `named!`, with the fields' types. Additions are allowed only after `; ..` or `; _`.
+macro_rules! typed {
+    ($value:expr, $type:ident { $($field:tt: $field_type:ty),* $(; $rest:tt)? }) => {
+        let $type { $($field: _,)* $($rest)? } = $value;
+        $(let _: *const $field_type = &raw const (&$value).$field;)*
+    };
+    ($value:expr, $type:ident:
+        $($variant:ident $({ $($field:tt: $field_type:ty),* $(; $rest:tt)? })?),* $(; $other:tt)?
+    ) => {
+        match $value {
+            $($type::$variant $({ $($field: _,)* $($rest)? })? => {
+                $($(if let $type::$variant { $field: field, .. } = &$value { let _: *const $field_type = field; })*)?
+            })*
+            $($other => {})?
+        }
+    };
+}
+
+macro_rules! implements {
+    ($type:ty: $($trait:path),*) => {{ fn f() where $($type: $trait),* {} }};
+}
+
+fn any<T>() -> T {
+    unreachable!("never called")
+}
+
+fn send<T: Send>(future: T) -> T {
+    future
+}
+
+macro_rules! crates {
+    ($($name:ident)*) => { $(fn $name() { include!(concat!("../release-0.3/", stringify!($name), ".rs")) })* };
+}
+
+crates! {
+    backup bench ca catalog client coordinator fsm hlc journal keys kv migrator mvcc oracle planner raftgroup
+    raftlog rafttypes records recovery seams server tls transport wire
+}
