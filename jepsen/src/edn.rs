@@ -5,9 +5,8 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use drover_checkers::history::{Event, Process};
 use serde_json::Value;
-
-use crate::event::{Event, Process};
 
 /// Writes a history.
 ///
@@ -141,12 +140,12 @@ fn is_keyword(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
     use serde_json::{Map, json};
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder, Type};
 
     #[test]
     fn events_are_written_as_jepsen_writes_them() {

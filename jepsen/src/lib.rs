@@ -8,7 +8,7 @@
 //! - [`workload`]: generates client operations from a seed and runs them.
 //! - [`nemesis`]: injects faults. Each action is installed, skipped or unclear.
 //! - [`routes`], [`ownership`]: check range ownership against route maps and node logs.
-//! - [`event`], [`edn`]: the history in Jepsen's format.
+//! - [`edn`]: exports the history for Jepsen's own tools.
 //! - [`check`], [`analysis`]: compute verdicts. They are pure, so `drover-jepsen check` can repeat them.
 //! - [`matrix`], [`selftest`]: tiers of runs, and runs with disabled guards that must fail.
 //!
@@ -27,7 +27,6 @@ pub mod check;
 pub mod cluster;
 pub mod disk;
 pub mod edn;
-pub mod event;
 pub mod matrix;
 pub mod nemesis;
 pub mod net;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::event::{Event, Process, Type, operations};
+use drover_checkers::history::{Event, Process, Type, operations};
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 360.0;
@@ -200,10 +200,10 @@ pub fn rate(history: &[Event]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder};
 
     fn history() -> Vec<Event> {
         let recorder = Recorder::new();

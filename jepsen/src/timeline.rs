@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use drover_checkers::history::{Event, Op, Process, Type, operations};
+
 use crate::analysis::Results;
 use crate::check::{Finding, Valid};
-use crate::event::{Event, Op, Process, Type, operations};
 use crate::run::Test;
 
 /// The number of initial operations drawn.
@@ -172,10 +173,10 @@ pub fn tally(history: &[Event]) -> BTreeMap<Type, u64> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder};
 
     #[test]
     fn concurrent_operations_get_separate_columns_and_text_is_escaped() {

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::event::{Event, operations};
+use drover_checkers::history::{Event, operations};
+
 use crate::nemesis::Fault;
 
 /// The history's name for an observation of the keyspace. It has the fields `state` and `asked_at`.
@@ -67,10 +68,10 @@ fn has_moved(events: &[Event], in_keyspace: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder, Type};
 
     const FAULTS: [Fault; 3] = [Fault::Adopt, Fault::Move, Fault::Kill];
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use drover_checkers::history::{Event, Op, Process, Type, operations};
 use drover_client::Reason;
 use serde_json::Value;
 
 use crate::cluster::RANGES;
-use crate::event::{Event, Op, Process, Type, operations};
 
 /// An operation attempted this many times must succeed at least once.
 const MIN_ATTEMPTS: u64 = 50;
@@ -113,10 +113,10 @@ fn millis(ns: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder};
 
     const SECOND: u64 = 1_000_000_000;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use drover_checkers::history::{Event, Op, is_transaction, operations};
 use serde_json::Value;
 
 use super::replicas::Replicas;
-use crate::event::{Event, Op, is_transaction, operations};
 use crate::nemesis::{UNWATCHED, phase};
 
 /// The phases of a move that take time.
@@ -142,10 +142,10 @@ pub(super) fn crashes_at_steps(history: &[Event]) -> (BTreeMap<String, u64>, Vec
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder};
 
     /// Returns the history with its events spaced `ms` milliseconds apart.
     fn every(ms: u64, recorder: &Recorder) -> Vec<Event> {

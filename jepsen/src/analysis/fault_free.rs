@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::{Event, Op, Type};
 use drover_client::Reason;
 
-use crate::event::{Event, Op, Type};
 use crate::nemesis::{Fault, LONGER_PAUSE};
 use crate::run::Facts;
 
@@ -111,10 +111,10 @@ fn refusals(ops: &[Op<'_>]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder, operations};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder, operations};
     use crate::run::{Comparisons, Interventions};
 
     #[test]

@@ -4,9 +4,8 @@
 //! after the recovery time count, and several must succeed in a row. The upper limit is generous, because the machine
 //! may be busy; the simulation checks the exact recovery times.
 
+use drover_checkers::history::Event;
 use serde::{Deserialize, Serialize};
-
-use crate::event::Event;
 
 /// The field of a nemesis event that holds an [`Episode`].
 pub const EPISODE: &str = "episode";
@@ -79,11 +78,11 @@ pub(super) fn not_live(history: &[Event]) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Recorder;
     use serde_json::json;
 
     use super::*;
     use crate::analysis::analyze;
-    use crate::event::Recorder;
     use crate::run::{Facts, Test};
 
     /// Builds a series with one sample every five seconds: `+` succeeds and `-` fails.

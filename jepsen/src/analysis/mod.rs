@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use drover_checkers::history::{Event, Process, operations};
 use serde::{Deserialize, Serialize};
 
 use crate::check::{self, Finding, Valid, Verdict};
 use crate::cluster::Exit;
-use crate::event::{Event, Process, operations};
 use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, Work, points};
 use crate::ownership::Ownership;
 use crate::run::{Comparisons, Facts, Interventions, Test};
@@ -314,7 +314,7 @@ pub fn analyze_saved(dir: &Path) -> Result<Results> {
     };
     let test: Test = serde_json::from_str(&read("test.json")?).context("test.json")?;
     let mut facts: Facts = serde_json::from_str(&read("facts.json")?).context("facts.json")?;
-    let history = crate::event::load(&dir.join("history.jsonl"))?;
+    let history = drover_checkers::history::load(&dir.join("history.jsonl"))?;
     if facts.ownership.is_some() {
         facts.take_logs(dir, &test, &history);
     }
@@ -325,10 +325,10 @@ pub fn analyze_saved(dir: &Path) -> Result<Results> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
     use serde_json::json;
 
     use super::*;
-    use crate::event::{ClientInfo, Completion, Recorder, Type};
     use crate::nemesis::Fault;
 
     fn test(nemeses: Vec<Fault>) -> Test {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::Event;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::event::Event;
 
 /// The members of the groups.
 pub(super) struct Replicas {
@@ -59,10 +59,10 @@ impl Replicas {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Recorder;
     use serde_json::json;
 
     use super::*;
-    use crate::event::Recorder;
 
     #[test]
     fn placement_follows_membership_changes_and_replacements() {

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::Event;
+
 use super::Actions;
-use crate::event::Event;
 use crate::nemesis::{AUDIT, Fault, Work};
 use crate::run::Test;
 
@@ -54,11 +55,11 @@ fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Recorder;
     use serde_json::json;
 
     use super::*;
     use crate::analysis::actions;
-    use crate::event::Recorder;
 
     #[test]
     fn the_planner_must_do_every_kind_of_work() {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use drover_checkers::history::{Event, Op, Type};
 use serde_json::Value;
 
 use super::{Finding, may_have_happened};
-use crate::event::{Event, Op, Type};
 
 /// The event indices that bound when an element must or may exist.
 struct Element {
@@ -70,11 +70,11 @@ fn check_read(read: &Op<'_>, elements: &[Element]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Fail, Info, Invoke, Ok};
+    use drover_checkers::testing::{history, sequence};
     use serde_json::json;
 
-    use crate::check::testing::{history, sequence};
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{Fail, Info, Invoke, Ok};
     use crate::workload::Kind;
 
     #[test]

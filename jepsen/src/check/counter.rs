@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use drover_checkers::history::{Op, Type};
+
 use super::{Finding, indices, may_have_happened};
-use crate::event::{Op, Type};
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -61,11 +62,11 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Fail, Info, Ok};
+    use drover_checkers::testing::sequence;
     use serde_json::json;
 
-    use crate::check::testing::sequence;
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{Fail, Info, Ok};
     use crate::workload::Kind;
 
     #[test]

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use drover_checkers::history::Op;
 use drover_client::Timestamp;
 use serde_json::Value;
 
 use super::{Finding, indices, may_have_happened};
-use crate::event::Op;
 
 /// A write that happened, or may have.
 struct Write<'a> {
@@ -154,11 +154,11 @@ fn has_expired(since: u64, ttl_ms: Option<u64>, at: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{self, Info, Ok};
+    use drover_checkers::testing::sequence;
     use serde_json::{Value, json};
 
-    use crate::check::testing::sequence;
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{self, Info, Ok};
     use crate::workload::Kind;
 
     /// The timestamp of a millisecond.

@@ -1,25 +1,26 @@
 //! History checkers, which decide whether the clients' observations are possible. All are pure functions from events to
 //! a [`Verdict`].
 
-mod bank;
 mod clear;
 mod counter;
 mod expiry;
-mod isolation;
+mod monotonic;
 mod once;
 mod pairs;
-mod registers;
 mod sets;
 mod settle;
-mod timestamps;
 pub mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use drover_checkers::Finding;
+use drover_checkers::history::{Event, Op, indices, may_have_happened, operations};
+use drover_checkers::isolation::{self, Datatype};
+use drover_checkers::{Report, bank, register, timestamps};
+use drover_workloads::UNEXPECTED_VALUE;
 use serde::{Deserialize, Serialize};
 
-use crate::event::{Event, Op, Type, operations};
 use crate::workload::Kind;
 
 /// Time limit for one check.
@@ -37,23 +38,6 @@ pub enum Valid {
     Unknown,
     /// The history is impossible.
     False,
-}
-
-/// An anomaly in a history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// The kind of anomaly.
-    pub name: String,
-    /// A human-readable explanation.
-    pub explanation: String,
-    /// The indices of the events involved.
-    pub events: Vec<u64>,
-}
-
-impl Finding {
-    pub(crate) fn new(name: &str, explanation: impl Into<String>, events: Vec<u64>) -> Self {
-        Self { name: name.to_owned(), explanation: explanation.into(), events }
-    }
 }
 
 /// The result of checking one workload's history.
@@ -79,13 +63,14 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     for op in &ops {
         *counts.entry(format!("{} {}", op.invoke.f, op.kind().as_str())).or_default() += 1;
     }
-    let mut outcome = match kind {
-        Kind::Append | Kind::Wr => isolation::check(kind, &own, budget),
-        Kind::Register | Kind::Delete | Kind::Stale => registers::check(&ops, budget),
-        Kind::Bank => bank::check(&ops),
+    let mut report = match kind {
+        Kind::Append => isolation::check(Datatype::List, &own, budget),
+        Kind::Wr => isolation::check(Datatype::Register, &own, budget),
+        Kind::Register | Kind::Delete | Kind::Stale => register::check(&own, budget),
+        Kind::Bank => bank::check(&own),
         Kind::Set => sets::check(&ops).into(),
         Kind::Counter => counter::check(&ops).into(),
-        Kind::Monotonic => timestamps::lost(&ops).into(),
+        Kind::Monotonic => monotonic::lost(&ops).into(),
         Kind::LongFork => pairs::long_fork(&ops).into(),
         Kind::Predicate => pairs::predicate(&ops).into(),
         Kind::Expiry => expiry::check(&ops).into(),
@@ -93,20 +78,20 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
     };
-    outcome.findings.extend(timestamps::check(&ops));
-    outcome.findings.extend(strange_values(&ops));
-    if outcome.omitted > 0 {
-        counts.insert("changes left out".to_owned(), outcome.omitted);
+    report.findings.extend(timestamps::check(&own).findings);
+    report.findings.extend(strange_values(&ops));
+    if report.omitted > 0 {
+        counts.insert("changes left out".to_owned(), report.omitted);
     }
     if !ops.iter().any(|op| op.ok().is_some()) {
-        outcome.unknown.get_or_insert("no operation succeeded".to_owned());
+        report.unknown.get_or_insert("no operation succeeded".to_owned());
     }
-    outcome.verdict(counts)
+    verdict(report, counts)
 }
 
 /// Checks timestamps across all workloads.
 pub fn all_timestamps(events: &[Event]) -> Vec<Finding> {
-    let mut found = timestamps::check(&operations(events));
+    let mut found = timestamps::check(events).findings;
     shorten(&mut found);
     found
 }
@@ -122,86 +107,27 @@ fn shorten(findings: &mut Vec<Finding>) {
     }
 }
 
-#[derive(Debug, Default)]
-struct Outcome {
-    findings: Vec<Finding>,
-    unknown: Option<String>,
-    /// The number of changes left unchecked because too many outcomes were unknown.
-    omitted: u64,
-}
-
-impl Outcome {
-    fn verdict(mut self, counts: BTreeMap<String, u64>) -> Verdict {
-        let valid = match (self.findings.is_empty(), &self.unknown) {
-            (false, _) => Valid::False,
-            (true, Some(_)) => Valid::Unknown,
-            (true, None) => Valid::True,
-        };
-        shorten(&mut self.findings);
-        Verdict { valid, findings: self.findings, counts, unknown: self.unknown }
-    }
-}
-
-impl From<Vec<Finding>> for Outcome {
-    fn from(findings: Vec<Finding>) -> Self {
-        Outcome { findings, ..Outcome::default() }
-    }
+fn verdict(Report { mut findings, unknown, .. }: Report, counts: BTreeMap<String, u64>) -> Verdict {
+    let valid = match (findings.is_empty(), &unknown) {
+        (false, _) => Valid::False,
+        (true, Some(_)) => Valid::Unknown,
+        (true, None) => Valid::True,
+    };
+    shorten(&mut findings);
+    Verdict { valid, findings, counts, unknown }
 }
 
 /// Values that no client wrote.
 fn strange_values(ops: &[Op<'_>]) -> Vec<Finding> {
     let ends = ops.iter().filter_map(|op| op.end);
-    let strange = ends.filter(|end| end.error.as_ref().is_some_and(|error| error.contains("STRANGE VALUE")));
+    let strange = ends.filter(|end| end.error.as_ref().is_some_and(|error| error.contains(UNEXPECTED_VALUE)));
     strange.map(|end| Finding::new("strange-value", end.error.clone().unwrap_or_default(), vec![end.index])).collect()
-}
-
-/// The indices of an operation's events.
-fn indices(op: &Op<'_>) -> Vec<u64> {
-    std::iter::once(op.invoke.index).chain(op.end.map(|end| end.index)).collect()
-}
-
-/// Whether an operation may have had an effect.
-fn may_have_happened(op: &Op<'_>) -> bool {
-    matches!(op.kind(), Type::Ok | Type::Info)
-}
-
-#[cfg(test)]
-pub(crate) mod testing {
-    use serde_json::Value;
-
-    use crate::event::{ClientInfo, Completion, Event, Recorder, Type};
-
-    /// Builds a history from (process, type, f, value, timestamp) tuples.
-    pub fn history(workload: &'static str, lines: &[(u64, Type, &str, Value, u64)]) -> Vec<Event> {
-        let recorder = Recorder::new();
-        for (process, kind, f, value, ts) in lines {
-            let who = ClientInfo { process: *process, workload, node: None, in_keyspace: false };
-            match kind {
-                Type::Invoke => recorder.invoke(&who, f, value.clone()),
-                _ => {
-                    let ended = Completion { kind: *kind, value: value.clone(), ts: None, error: None };
-                    recorder.end(&who, f, ended.at(*ts));
-                }
-            }
-        }
-        recorder.history()
-    }
-
-    /// Builds a sequential history from (outcome, f, request, response, timestamp) tuples.
-    pub fn sequence(workload: &'static str, ops: &[(Type, &str, Value, Value, u64)]) -> Vec<Event> {
-        let lines: Vec<_> = ops
-            .iter()
-            .zip(0..)
-            .flat_map(|((kind, f, request, got, ts), process)| {
-                [(process, Type::Invoke, *f, request.clone(), 0), (process, *kind, *f, got.clone(), *ts)]
-            })
-            .collect();
-        history(workload, &lines)
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type;
+    use drover_checkers::testing;
     use serde_json::json;
 
     use super::*;
@@ -229,7 +155,7 @@ mod tests {
     #[test]
     fn an_unwritten_value_is_reported() {
         let mut events = testing::sequence("bank", &[(Type::Fail, "read", json!(null), json!(null), 0)]);
-        events[1].error = Some("INTERNAL: STRANGE VALUE b\"x\"".to_owned());
+        events[1].error = Some("INTERNAL: UNEXPECTED VALUE b\"x\"".to_owned());
         assert_eq!(workload(Kind::Bank, &events, BUDGET).valid, Valid::False);
     }
 }

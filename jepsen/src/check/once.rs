@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use drover_checkers::history::{Op, Type};
+
 use super::Finding;
-use crate::event::{Op, Type};
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let last = ops.iter().filter(|op| op.invoke.f == "holds").find_map(Op::ok);
@@ -27,11 +28,11 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Fail, Info, Ok};
+    use drover_checkers::testing::sequence;
     use serde_json::json;
 
-    use crate::check::testing::sequence;
     use crate::check::{BUDGET, workload};
-    use crate::event::Type::{Fail, Info, Ok};
     use crate::workload::Kind;
 
     #[test]

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use drover_testkit::check::{Observation, no_long_fork};
+use drover_checkers::history::Op;
+use drover_workloads::check::{Observation, no_long_fork};
 use serde_json::Value;
 
 use super::{Finding, indices, may_have_happened};
-use crate::event::Op;
 
 pub fn long_fork(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut pairs: BTreeMap<u64, Vec<(Observation, &Op<'_>)>> = BTreeMap::new();
@@ -118,11 +118,11 @@ pub fn predicate(ops: &[Op<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Fail, Info, Invoke, Ok};
+    use drover_checkers::testing::{history, sequence};
     use serde_json::json;
 
-    use crate::check::testing::{history, sequence};
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{Fail, Info, Invoke, Ok};
     use crate::workload::Kind;
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::Op;
 use serde_json::Value;
 
 use super::{Finding, may_have_happened};
-use crate::event::Op;
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut sets: BTreeMap<u64, Vec<&Op<'_>>> = BTreeMap::new();
@@ -73,11 +73,11 @@ fn check_one(ops: &[&Op<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Fail, Info, Invoke, Ok};
+    use drover_checkers::testing::{history, sequence};
     use serde_json::json;
 
-    use crate::check::testing::{history, sequence};
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{Fail, Info, Invoke, Ok};
     use crate::workload::Kind;
 
     #[test]

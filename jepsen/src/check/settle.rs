@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::Op;
+
 use super::Finding;
-use crate::event::Op;
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let ends = |is_last: bool| ops.iter().filter(move |op| (op.invoke.f == "held") == is_last).filter_map(Op::ok);
@@ -33,11 +34,11 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type::{Info, Ok};
+    use drover_checkers::testing::sequence;
     use serde_json::{Value, json};
 
-    use crate::check::testing::sequence;
     use crate::check::{BUDGET, Valid, workload};
-    use crate::event::Type::{Info, Ok};
     use crate::workload::Kind;
 
     #[test]

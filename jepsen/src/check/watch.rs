@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_checkers::history::Event;
+use drover_checkers::{Report, bank};
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Outcome, Verdict};
-use crate::event::Event;
-use crate::workload::{ACCOUNTS, INITIAL_BALANCE};
+use super::{Finding, Verdict, verdict};
 
 /// How a watcher consumes events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,23 +88,22 @@ type Anomaly = (&'static str, String);
 
 /// Reports the first anomaly of each watcher. The faults ended at `healed_at`, in nanoseconds since the run began.
 pub fn check(watches: &[Watched], history: &[Event], healed_at: u64) -> Verdict {
-    let mut outcome =
-        Outcome { unknown: watches.is_empty().then(|| "no watcher ran".to_owned()), ..Outcome::default() };
+    let mut report = Report { unknown: watches.is_empty().then(|| "no watcher ran".to_owned()), ..Report::default() };
     let mut counts = BTreeMap::new();
     for watched in watches {
         let who = format!("{:?} watcher of {:?} in {}", watched.mode, watched.keys, watched.keyspace);
         if let Err((name, what)) = replay(watched).and_then(|()| is_complete(watched, history)) {
-            outcome.findings.push(Finding::new(name, format!("{who}: {what}"), Vec::new()));
+            report.findings.push(Finding::new(name, format!("{who}: {what}"), Vec::new()));
         }
         let in_time = |batch: &Batch| watched.mode == Mode::Late || batch.time < healed_at;
         if watched.keys.is_empty() && !watched.batches.iter().any(|batch| in_time(batch) && !batch.changes.is_empty()) {
-            outcome.unknown = Some(format!("{who} got no event while the faults ran"));
+            report.unknown = Some(format!("{who} got no event while the faults ran"));
         }
         let scans = watched.batches.iter().filter(|batch| batch.scan.is_some());
         *counts.entry("scans".to_owned()).or_default() += scans.count() as u64;
         counts.insert(who, versions(watched).count() as u64);
     }
-    outcome.verdict(counts)
+    verdict(report, counts)
 }
 
 fn versions(watched: &Watched) -> impl Iterator<Item = &Version> {
@@ -155,11 +154,12 @@ fn replay(watched: &Watched) -> Result<(), Anomaly> {
 fn check_total(copy: &BTreeMap<&str, &Version>, at: u64) -> Result<(), Anomaly> {
     let accounts = copy.range("bank/".."bank0").map(|(_, version)| version.value.as_ref()?.parse().ok());
     let balances: Vec<Option<i64>> = accounts.collect();
-    let total: i64 = (0..ACCOUNTS).map(|_| INITIAL_BALANCE).sum();
-    if balances.is_empty() || balances.iter().copied().sum::<Option<i64>>() == Some(total) {
+    if balances.is_empty() {
         return Ok(());
     }
-    Err(("wrong-total", format!("the balances at {at} are {balances:?}, expected a total of {total}")))
+    let readable: Vec<i64> = balances.iter().flatten().copied().collect();
+    bank::check_snapshot(&readable, balances.len(), bank::TOTAL)
+        .map_err(|(name, why)| (name, format!("at {at}, {why}")))
 }
 
 /// Checks that the watcher got the stored versions and the acknowledged writes.
@@ -189,12 +189,12 @@ fn first_difference<T: PartialEq>(
 
 #[cfg(test)]
 mod tests {
+    use drover_checkers::history::Type;
+    use drover_checkers::testing::sequence;
     use serde_json::json;
 
     use super::*;
     use crate::check::Valid;
-    use crate::check::testing::sequence;
-    use crate::event::Type;
 
     /// Two accounts and a transfer at 20; then `x` expires at 40, is put again at 40, and is deleted.
     fn valid() -> Watched {

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use drover_checkers::history::Recorder;
 use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
 use drover_testkit::preload::Clock;
@@ -51,7 +52,6 @@ pub use replace::NOT_REPLACED;
 pub use target::Target;
 
 use crate::cluster::Cluster;
-use crate::event::Recorder;
 
 /// The outcome of an attempt to inject a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +126,7 @@ pub struct Pace {
     /// Minimum and maximum time between faults.
     pub rest_ms: (u64, u64),
     /// The number of operations that must succeed between two kills, partitions or splits.
-    pub operations: u64,
+    pub operations: usize,
 }
 
 impl Pace {

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
-
 pub use drover_testkit::net::{Faults, Noise, NoiseKind, halves, ring};
+
 use loopback::Loopback;
 
 /// The addresses of a node.

@@ -22,6 +22,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use drover_checkers::history::{Event, Type};
 use serde::{Deserialize, Serialize};
 
 pub use entries::check_entries;
@@ -29,7 +30,6 @@ pub use read::{Logs, parse};
 pub use terms::{LED_TWICE, Lead};
 pub use writes::{BELOW_COMPARED, HIDDEN, LOG_ORDER, check_writes};
 
-use crate::event::{Event, Type};
 use crate::routes::Row;
 
 /// Maximum number of problems reported per kind.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use drover_checkers::history::{Event, Recorder};
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -21,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 use crate::analysis::{self, Results};
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
-use crate::event::{Event, Recorder};
 use crate::nemesis::{
     ADOPTED_PREFIX, Fault, HealMarker, KEYSPACE, Nemesis, Pace, Probe, Target, prepare_adoption, prepare_planner,
     stop_planner,
@@ -290,7 +290,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
     facts.endings = cluster.exits();
     let history = recorder.history();
     facts.take_logs(&dir, test, &history);
-    event::save(&dir.join("history.jsonl"), &history)?;
+    history::save(&dir.join("history.jsonl"), &history)?;
     edn::save(&dir.join("history.edn"), &history)?;
     if let Err(error) = driven {
         facts.problems.push(format!("{error:#}"));

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use drover_checkers::history::{ClientInfo, Recorder, Type};
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::RANGES;
-use crate::event::{ClientInfo, Recorder, Type};
 use crate::workload::{CLEARED, Clients, Generator, Kind, perform, set_prefix};
 
 /// One client of a workload.

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_checkers::history::{Completion, Type};
 use drover_client::{End, Error, Idempotency, Interval, WriteAnswer, WriteKind, WriteOptions};
 use serde_json::Value;
 
 use super::Clients;
 use super::generate::Request;
-use crate::event::{Completion, Type};
 
 /// The key prefix of this workload.
 pub(crate) const CLEARED: &str = "t/";

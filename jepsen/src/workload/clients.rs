@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Interval};
-use drover_testkit::workload::unexpected_value;
+use drover_workloads::{WorkloadClient, unexpected_value};
 
 use super::Gateways;
 
@@ -32,6 +32,11 @@ impl Clients {
             *client = client.keyspace(name).await?;
         }
         Ok(clients)
+    }
+
+    /// Returns the connection that runs the register, transaction and bank workloads.
+    pub(super) fn protocol(&self) -> &dyn WorkloadClient {
+        &self.own
     }
 
     /// Whether the connections use a keyspace other than `default`.

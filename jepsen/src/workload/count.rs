@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_checkers::history::{Completion, Type};
 use drover_client::{CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind, WriteOptions};
-use drover_testkit::workload::parse_number;
+use drover_workloads::parse_number;
 use serde_json::json;
 
 use super::Clients;
 use super::generate::Request;
 use crate::cluster::RANGES;
-use crate::event::{Completion, Type};
 
 /// Maximum wait before abandoning an attempt.
 const ABANDON_AFTER_MS: u64 = 20;

@@ -3,7 +3,9 @@
 
 use std::collections::VecDeque;
 
-use drover_testkit::history::{Action, Expect, Reply, Seen};
+use drover_checkers::bank::ACCOUNTS;
+use drover_checkers::register::{Action, Reply, Seen};
+use drover_workloads::choose_expectation;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -12,10 +14,6 @@ use serde_json::{Value, json};
 use super::Kind;
 use crate::cluster::RANGES;
 
-/// The number of bank accounts.
-pub const ACCOUNTS: u64 = 8;
-/// The initial balance of each account.
-pub const INITIAL_BALANCE: i64 = 100;
 /// Keys per range in the `monotonic` workload.
 pub(super) const STAMPED: u64 = 6;
 /// Keys per set in the `expiry` workload.
@@ -192,12 +190,7 @@ impl Generator {
             n if n < read + write => ("write", Action::Write { value }),
             n if n < read + write + delete => ("delete", Action::Delete),
             _ => {
-                let expect = match (self.last, self.rng.random_range(0..6)) {
-                    (Some(seen), 0..=2) => Expect::Version(seen.commit_ts),
-                    (Some(Seen { value: Some(value), .. }), 3) => Expect::Value(value),
-                    (_, 4) => Expect::Present,
-                    _ => Expect::Absent,
-                };
+                let expect = choose_expectation(self.last, &mut self.rng);
                 let update = (!self.rng.random_ratio(1, 8)).then_some(value);
                 ("cas", Action::Cas { expect, update })
             }

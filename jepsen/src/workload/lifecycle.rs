@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use drover_checkers::bank::{ACCOUNTS, INITIAL_BALANCE};
+use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
+use drover_checkers::register::Action;
 use drover_client::Error;
-use drover_testkit::history::Action;
 use serde_json::{Value, json};
 
-use super::generate::{ACCOUNTS, INITIAL_BALANCE, Request};
+use super::generate::Request;
 use super::perform::{account, perform};
 use super::{Clients, Kind};
-use crate::cluster::{RANGES, READY_TIMEOUT};
-use crate::event::{ClientInfo, Completion, Recorder, Type};
+use crate::cluster::RANGES;
 
 /// How long to retry a final read.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,11 +24,8 @@ pub async fn set_up(kind: Kind, clients: &Clients) -> Result<(), Error> {
     if kind != Kind::Bank {
         return Ok(());
     }
-    let fill = |txn: drover_client::Transaction| async move {
-        (0..ACCOUNTS).for_each(|n| txn.put(clients.key(&account(n)), INITIAL_BALANCE.to_string()));
-        Ok::<_, Error>(())
-    };
-    clients.own.with_deadline(READY_TIMEOUT).transaction(fill).await
+    let keys: Vec<String> = (0..ACCOUNTS).map(|n| format!("{}{}", clients.prefix, account(n))).collect();
+    clients.protocol().open_accounts(&keys, INITIAL_BALANCE).await
 }
 
 /// Reads and records all keys that the clients used.

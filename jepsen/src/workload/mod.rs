@@ -14,7 +14,7 @@ use drover_client::Client;
 
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
-pub use generate::{ACCOUNTS, Generator, INITIAL_BALANCE, Request};
+pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;
 pub(crate) use perform::set_prefix;

@@ -1,12 +1,12 @@
 //! The `once` workload: puts to private keys. Only nodes retry; clients never do.
 
+use drover_checkers::history::Completion;
 use drover_client::{CompareAndSet, Error, Expectation, Update, WriteAnswer, WriteKind, WriteOptions};
 use serde_json::json;
 
 use super::Clients;
 use super::generate::Request;
 use crate::cluster::RANGES;
-use crate::event::Completion;
 
 /// Puts a key if it is absent, or lists the existing keys.
 pub(super) async fn once(clients: &Clients, request: &Request) -> Result<Completion, Error> {

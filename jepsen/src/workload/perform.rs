@@ -3,25 +3,30 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{CompareAndSet, Error, Expectation, Timestamp, Update, Versioned};
-use drover_testkit::history::{Action, Expect, Reply, Seen};
-use drover_testkit::workload::{parse_number, transfer, unexpected_value};
+use drover_checkers::bank::ACCOUNTS;
+use drover_checkers::history::{Completion, Type};
+use drover_checkers::isolation::Datatype;
+use drover_client::{Error, Timestamp};
+use drover_workloads::perform::{failed, register, transaction};
+use drover_workloads::{OnConflict, Snapshot, Transfer, parse_number, unexpected_value};
 use serde_json::{Map, Value, json};
 
 use super::clear::clear;
 use super::count::counter;
-use super::generate::{ACCOUNTS, Request, STAMPED, all_expiring};
+use super::generate::{Request, STAMPED, all_expiring};
 use super::once::once;
 use super::settle::settle;
 use super::{Clients, Kind};
 use crate::cluster::RANGES;
-use crate::event::{Completion, Type};
 
 /// Runs one operation and returns its completion for the history.
 pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Completion {
     let done = match kind {
-        Kind::Append | Kind::Wr => transaction(kind, clients, &request.value).await,
-        Kind::Register | Kind::Delete | Kind::Stale => register(clients, &request.value).await,
+        Kind::Append => transaction(clients.protocol(), clients.prefix, Datatype::List, &request.value).await,
+        Kind::Wr => transaction(clients.protocol(), clients.prefix, Datatype::Register, &request.value).await,
+        Kind::Register | Kind::Delete | Kind::Stale => {
+            register(clients.protocol(), clients.prefix, &request.value).await
+        }
         Kind::Bank => bank(clients, request).await,
         Kind::Set => set(clients, request).await,
         Kind::Counter => counter(clients, request).await,
@@ -33,90 +38,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
     };
-    done.unwrap_or_else(|error| failed(request, &error))
-}
-
-fn failed(request: &Request, error: &Error) -> Completion {
-    let kind = if error.is_unknown() { Type::Info } else { Type::Fail };
-    Completion { kind, value: request.value.clone(), ts: None, error: Some(error.to_string()) }
-}
-
-async fn transaction(kind: Kind, clients: &Clients, args: &Value) -> Result<Completion, Error> {
-    let txn = clients.own.begin();
-    let (mut seen, mut wrote) = (Vec::new(), false);
-    for operation in args.as_array().into_iter().flatten() {
-        let key = operation[1].as_str().unwrap_or_default().to_owned();
-        match operation[0].as_str() {
-            Some("r") => {
-                let value = txn.get(clients.key(&key)).await?;
-                seen.push(json!(["r", key, decode(kind, value.as_deref())?]));
-                continue;
-            }
-            Some("append") => {
-                let mut list = txn.get(clients.key(&key)).await?.map(|list| list.to_vec()).unwrap_or_default();
-                list.extend_from_slice(format!("{},", operation[2]).as_bytes());
-                txn.put(clients.key(&key), list);
-            }
-            _ => txn.put(clients.key(&key), operation[2].to_string()),
-        }
-        wrote = true;
-        seen.push(operation.clone());
-    }
-    let ts = txn.commit().await?;
-    let done = Completion::ok(seen.into());
-    Ok(if wrote { done.at(ts.raw()) } else { done })
-}
-
-fn decode(kind: Kind, value: Option<&[u8]>) -> Result<Value, Error> {
-    match (value, kind) {
-        (None, Kind::Append) => Ok(json!([])),
-        (None, _) => Ok(Value::Null),
-        (Some(list), Kind::Append) => {
-            let parts = list.split(|byte| *byte == b',').filter(|part| !part.is_empty());
-            parts.map(parse_number).collect::<Result<Vec<u64>, Error>>().map(Value::from)
-        }
-        (Some(value), _) => parse_number(value).map(Value::from),
-    }
-}
-
-async fn register(clients: &Clients, args: &Value) -> Result<Completion, Error> {
-    let key = args["key"].as_str().unwrap_or_default().to_owned();
-    let action = serde_json::from_value(args["action"].clone()).unwrap_or(Action::Read);
-    let answer = match action {
-        Action::Read => {
-            Reply::Read(clients.own.get(clients.key(&key)).await?.map(|version| seen(&version)).transpose()?)
-        }
-        Action::Write { value } => {
-            Reply::Written { commit_ts: clients.own.put(clients.key(&key), value.to_string()).await?.raw() }
-        }
-        Action::Delete => Reply::Written { commit_ts: clients.own.delete(clients.key(&key)).await?.raw() },
-        Action::Cas { expect, update } => {
-            let put = |value: u64| Update::Put { value: value.to_string().into(), ttl_ms: None };
-            let update = update.map_or(Update::Delete, put);
-            match clients.own.compare_and_set(clients.key(&key), expectation(expect), update).await? {
-                CompareAndSet::Written { commit_ts } => Reply::Written { commit_ts: commit_ts.raw() },
-                CompareAndSet::Failed { current } => Reply::CompareFailed(current.as_ref().map(seen).transpose()?),
-            }
-        }
-    };
-    let ts = match answer {
-        Reply::Written { commit_ts } => commit_ts,
-        Reply::Read(_) | Reply::CompareFailed(_) => 0,
-    };
-    Ok(Completion::ok(json!({"key": key, "action": action, "answer": answer})).at(ts))
-}
-
-fn seen(version: &Versioned) -> Result<Seen, Error> {
-    Ok(Seen { value: Some(parse_number(&version.value)?), commit_ts: version.commit_ts.raw() })
-}
-
-fn expectation(expect: Expect) -> Expectation {
-    match expect {
-        Expect::Absent => Expectation::Absent,
-        Expect::Present => Expectation::Present,
-        Expect::Value(value) => Expectation::Value(value.to_string().into()),
-        Expect::Version(commit_ts) => Expectation::Version(Timestamp::from_raw(commit_ts)),
-    }
+    done.unwrap_or_else(|error| failed(&request.value, &error))
 }
 
 pub(super) fn account(n: u64) -> String {
@@ -124,43 +46,26 @@ pub(super) fn account(n: u64) -> String {
 }
 
 async fn bank(clients: &Clients, request: &Request) -> Result<Completion, Error> {
-    let amount = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value).map(|n| n as i64));
-    match request.f {
-        "transfer" => {
-            let of = |name: &str| request.value[name].as_u64().unwrap_or(0);
-            let key = |name: &str| format!("{}{}", clients.prefix, account(of(name)));
-            let txn = clients.own.begin();
-            if !transfer(&txn, key("from"), key("to"), of("amount")).await? {
-                let value = request.value.clone();
-                return Ok(Completion {
-                    kind: Type::Fail,
-                    value,
-                    ts: None,
-                    error: Some("not enough money".to_owned()),
-                });
-            }
-            Ok(Completion::ok(request.value.clone()).at(txn.commit().await?.raw()))
-        }
-        "scan" => {
-            let snapshot = clients.own.snapshot(None);
-            let rows = clients.named(snapshot.scan(clients.below("bank/"), false, 0).await?)?;
-            let found = rows.into_iter().map(|(key, value)| {
-                let name = key.trim_start_matches("bank/").to_owned();
-                Ok((name, amount(Some(value))?.into()))
-            });
-            accounts(snapshot.read_ts().unwrap_or_default(), found)
-        }
-        _ => {
-            let got = clients.own.batch_get((0..ACCOUNTS).map(|n| clients.key(&account(n))).collect(), None).await?;
-            let found = got.versions.into_iter().enumerate().filter_map(|(n, version)| Some((n, version?)));
-            accounts(got.read_ts, found.map(|(n, version)| Ok((n.to_string(), amount(Some(version.value))?.into()))))
-        }
+    let Snapshot { read_ts, rows } = match request.f {
+        "transfer" => return transfer(clients, &request.value).await,
+        "scan" => clients.protocol().read_prefix(clients.key("bank/"), false).await?,
+        _ => clients.protocol().read_keys((0..ACCOUNTS).map(|n| clients.key(&account(n))).collect()).await?,
+    };
+    let mut accounts = Map::new();
+    for (key, balance) in clients.named(rows)? {
+        accounts.insert(key.trim_start_matches("bank/").to_owned(), parse_number(&balance)?.into());
     }
+    Ok(Completion::ok(json!({"read_ts": read_ts, "accounts": accounts})))
 }
 
-/// Builds the completion of a bank read.
-fn accounts(at: Timestamp, held: impl Iterator<Item = Result<(String, Value), Error>>) -> Result<Completion, Error> {
-    Ok(Completion::ok(json!({"read_ts": at.raw(), "accounts": held.collect::<Result<Map<String, Value>, Error>>()?})))
+async fn transfer(clients: &Clients, args: &Value) -> Result<Completion, Error> {
+    let of = |name: &str| args[name].as_u64().unwrap_or(0);
+    let [from, to] = ["from", "to"].map(|name| format!("{}{}", clients.prefix, account(of(name))));
+    let (kind, ts, error) = match clients.protocol().transfer(&from, &to, of("amount"), OnConflict::Fail).await? {
+        Transfer::Committed(ts) => (Type::Ok, ts, None),
+        Transfer::InsufficientFunds => (Type::Fail, None, Some("not enough money".to_owned())),
+    };
+    Ok(Completion { kind, value: args.clone(), ts, error })
 }
 
 /// Returns a set's key prefix. The first set's prefix matches the fixed initial splits.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_checkers::history::{Completion, Type};
 use drover_client::{Error, Idempotency, Reason, ScanQuery, Settled, Timestamp, WriteAnswer, WriteKind, WriteOptions};
 use serde_json::{Value, json};
 
 use super::Clients;
 use super::generate::Request;
 use crate::cluster::RANGES;
-use crate::event::{Completion, Type};
 
 /// The lifetime of an idempotency key, in cluster time.
 const VALID_MS: u64 = 2_000;

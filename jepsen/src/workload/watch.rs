@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use drover_checkers::history::Recorder;
 use drover_client::{ChangesQuery, Client, Error, Interval, ScanQuery, Timestamp, Versioned, WatchBatch, WatchQuery};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use super::Clients;
 use crate::check::watch::{Batch, Change, Mode, Version, Watched};
 use crate::cluster::READY_TIMEOUT;
-use crate::event::Recorder;
 
 /// The watchers of each side: the start of their keys, and how they consume events.
 const WATCHERS: [(&str, Mode); 4] =

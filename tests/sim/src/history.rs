@@ -58,12 +58,7 @@ pub enum EventKind {
         /// The numbers from the repeated read.
         again: Vec<u64>,
     },
-    /// A client started appending a unique element to all lists.
-    AppendStarted {
-        /// The element to append.
-        element: String,
-    },
-    /// An append finished.
+    /// A transaction that appends a unique element to all lists finished.
     AppendFinished {
         /// The element to append.
         element: String,
@@ -79,8 +74,8 @@ pub enum EventKind {
     },
     /// A transfer between two accounts finished.
     Transferred(Outcome),
-    /// A client read all accounts at one snapshot and got this total.
-    Counted(i64),
+    /// A client read all accounts at one snapshot and got these balances.
+    Audited(Vec<i64>),
     /// A client compared the digests of a group's replicas.
     Compared {
         /// The group.

@@ -6,7 +6,7 @@
 //! client ([`clients`]). [turmoil](https://docs.rs/turmoil) gives each host its own runtime, advances time and delivers
 //! messages. The seed determines the fault [`plan`]: crashes that lose all non-durable state, partitions, slow links,
 //! stalled disks and clock jumps. Meanwhile, a client moves ranges. A liveness [`scenario`] holds one fault instead.
-//! All [`properties`] are checked after each tick.
+//! The [`properties`] are checked after each tick, and at the end.
 //!
 //! The same seed produces the same [`trace`]. `docs/internals/design/0011-simulation.md` explains how, and what the
 //! simulation does not cover.

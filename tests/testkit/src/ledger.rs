@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use drover_kv::Error;
 
 /// The outcome of a write, as its client saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +17,11 @@ pub enum Outcome {
     Acknowledged,
     /// The write was not applied and never will be.
     Refused,
+}
+
+/// Classifies an error for a ledger.
+pub fn outcome_of(error: &Error) -> Outcome {
+    if error.is_unknown() { Outcome::Unknown } else { Outcome::Refused }
 }
 
 /// One write.

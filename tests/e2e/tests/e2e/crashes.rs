@@ -9,8 +9,8 @@ use drover_client::{Client, IdempotencyKeys, RetryPolicy};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::workload::Load;
 use tokio_util::sync::CancellationToken;
 
 /// Returns an infinite sequence of rows, spread over all groups.

@@ -13,8 +13,8 @@ use drover_kv::Reason;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::Load;
 use tokio_util::sync::CancellationToken;
 
 /// A size-limited tmpfs mount.

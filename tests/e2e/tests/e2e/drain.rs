@@ -6,7 +6,7 @@ use drover_client::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::ledger::Ledger;
-use drover_testkit::workload::Load;
+use drover_testkit::load::Load;
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use drover_checkers::history::{self, Event, Recorder, Type};
+use drover_checkers::{register, timestamps};
 use drover_client::{Client, IdempotencyKeys, RetryPolicy, Timestamp};
 use drover_keys::GroupId;
-use drover_testkit::check::{linearizable, timestamps_follow_real_time};
+use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterError, TIMEOUT};
-use drover_testkit::history::{Completion, Reply};
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::workload::{Mix, Registers};
-use drover_testkit::{Cluster, History, Recorder};
+use drover_workloads::{Mix, Registers};
 use tokio_util::sync::CancellationToken;
 
 const CHECK_BUDGET: Duration = Duration::from_secs(120);
@@ -29,10 +29,10 @@ async fn clients(cluster: &Cluster) -> Vec<Client> {
     clients
 }
 
-async fn record(cluster: &Cluster, workload: Registers, groups: &[GroupId], faults: &[Fault]) -> History {
+async fn record(cluster: &Cluster, workload: Registers, groups: &[GroupId], faults: &[Fault]) -> Vec<Event> {
     let (clients, seed) = (clients(cluster).await, workload.seed);
     let nemesis =
-        async |recorder: &Recorder| inject_faults(cluster, groups, faults, seed, 200, || recorder.answered()).await;
+        async |recorder: &Recorder| inject_faults(cluster, groups, faults, seed, 200, || recorder.acknowledged()).await;
     record_while(cluster, workload, clients, nemesis).await
 }
 
@@ -42,7 +42,7 @@ async fn record_while(
     workload: Registers,
     clients: Vec<Client>,
     nemesis: impl AsyncFnOnce(&Recorder) -> Result<(), ClusterError>,
-) -> History {
+) -> Vec<Event> {
     let recorder = Arc::new(Recorder::new());
     let stop = CancellationToken::new();
     let nemesis = async {
@@ -54,10 +54,10 @@ async fn record_while(
     cluster.wait_ready(TIMEOUT).await.unwrap();
     workload.final_read(&cluster.client().await.unwrap(), &recorder).await.unwrap();
     let history = recorder.history();
-    let tally = history.tally();
-    eprintln!("{tally:?}");
-    assert!(tally.answered > 500, "too few operations succeeded: {tally:?}");
-    history.save(&cluster.dir().join("history.jsonl")).unwrap();
+    let tally = [Type::Ok, Type::Fail, Type::Info].map(|kind| recorder.count(kind));
+    eprintln!("{tally:?} answered, refused, unknown");
+    assert!(tally[0] > 500, "too few operations succeeded: {tally:?}");
+    history::save(&cluster.dir().join("history.jsonl"), &history).unwrap();
     history
 }
 
@@ -71,8 +71,8 @@ async fn operations_are_linearizable_while_leaders_are_killed() {
     let cluster = Cluster::builder().start().await.unwrap();
     let workload = Registers { keys: keys(), mix: Mix::default(), seed: 11 };
     let history = record(&cluster, workload, &cluster.groups(), &[Fault::KillLeader; 5]).await;
-    linearizable(&history, CHECK_BUDGET).assert_correct();
-    timestamps_follow_real_time(&history).assert_correct();
+    register::check(&history, CHECK_BUDGET).assert_valid();
+    timestamps::check(&history).assert_valid();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,8 +81,8 @@ async fn a_paused_and_replaced_leader_serves_no_stale_reads() {
     let mix = Mix { read: 10, write: 4, delete: 0, cas: 0 };
     let workload = Registers { keys: keys(), mix, seed: 12 };
     let history = record(&cluster, workload, &cluster.data_groups(), &[Fault::StopLeader; 5]).await;
-    linearizable(&history, CHECK_BUDGET).assert_correct();
-    timestamps_follow_real_time(&history).assert_correct();
+    register::check(&history, CHECK_BUDGET).assert_valid();
+    timestamps::check(&history).assert_valid();
 }
 
 /// Messages in flight at the time of the partition arrive after the new leader has made progress.
@@ -92,8 +92,8 @@ async fn an_isolated_and_replaced_leader_serves_no_stale_reads() {
     let mix = Mix { read: 10, write: 4, delete: 0, cas: 0 };
     let workload = Registers { keys: keys(), mix, seed: 15 };
     let history = record(&cluster, workload, &cluster.data_groups(), &[Fault::IsolateLeader; 8]).await;
-    linearizable(&history, CHECK_BUDGET).assert_correct();
-    timestamps_follow_real_time(&history).assert_correct();
+    register::check(&history, CHECK_BUDGET).assert_valid();
+    timestamps::check(&history).assert_valid();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +102,7 @@ async fn timestamps_strictly_increase_across_oracle_failovers() {
     let workload = Registers { keys: keys(), mix: Mix { read: 0, write: 1, delete: 0, cas: 0 }, seed: 13 };
     let faults = [Fault::KillLeader, Fault::StopLeader, Fault::KillLeader, Fault::KillAll, Fault::StopLeader];
     let history = record(&cluster, workload, &[GroupId::DEFAULT], &faults).await;
-    timestamps_follow_real_time(&history).assert_correct();
+    timestamps::check(&history).assert_valid();
 }
 
 const HOUR_MS: i64 = 3_600_000;
@@ -140,16 +140,14 @@ async fn timestamps_strictly_increase_despite_hours_of_clock_skew() {
     let history = record_while(&cluster, workload, clients, async |recorder| {
         for (seed, (fault, hours)) in rounds.into_iter().enumerate() {
             shift(hours);
-            inject_faults(&cluster, &[GroupId::DEFAULT], &[fault], seed as u64, 200, || recorder.answered()).await?;
+            inject_faults(&cluster, &[GroupId::DEFAULT], &[fault], seed as u64, 200, || recorder.acknowledged())
+                .await?;
         }
         Ok(())
     })
     .await;
-    timestamps_follow_real_time(&history).assert_correct();
-    let issued = history.operations.iter().filter_map(|operation| match operation.completion() {
-        Completion::Answered(Reply::Written { commit_ts }) => Some(Timestamp::from_raw(commit_ts).physical().unix_ms()),
-        _ => None,
-    });
+    timestamps::check(&history).assert_valid();
+    let issued = history.iter().filter_map(|event| Some(Timestamp::from_raw(event.ts?).physical().unix_ms()));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let ahead_ms = issued.max().unwrap().saturating_sub(u64::try_from(now.as_millis()).unwrap());
     assert!(ahead_ms > HOUR_MS.unsigned_abs(), "the oracle never ran on a fast clock: {ahead_ms} ms");

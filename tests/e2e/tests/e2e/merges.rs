@@ -9,7 +9,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::moves::wait_ended;
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Bank, BankReport};
+use drover_workloads::{Bank, BankReport};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +79,7 @@ async fn routes_merge_move_and_split_again_under_transactions() {
         stop.cancel();
     };
     tokio::join!(bank.run(vec![client.clone(); 2], vec![client.clone()], &report, &stop), merging);
-    assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
+    bank.audit(&client).await.unwrap();
     cluster.wait_no_leftovers(false, TIMEOUT).await.unwrap();
     let rows = cluster.all_rows(NodeId(1)).await.unwrap();
     cluster.kill_all().unwrap();

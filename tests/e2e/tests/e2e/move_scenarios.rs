@@ -14,9 +14,9 @@ use drover_keys::{ClusterId, JobEpoch, StoreId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::workload::Mixed;
 use drover_transport::{LeaseTerms, PeerIdentities, PeerOptions, PeerPool, Tuning};
 use drover_wire::{GroupCall, GroupOp, decode_group_response, encode_group_request};
+use drover_workloads::Mixed;
 use tokio_util::sync::CancellationToken;
 
 /// The role of the node that a fault targets.

@@ -10,8 +10,8 @@ use drover_client::{
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::{Load, LoadReport};
 use drover_testkit::moves::Pace;
-use drover_testkit::workload::{Load, LoadReport};
 use tokio_util::sync::CancellationToken;
 
 use crate::registered::all_live;

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_checkers::history::{Recorder, Type};
+use drover_checkers::isolation::Datatype;
 use drover_client::Client;
 use drover_testkit::Cluster;
-use drover_testkit::check::strictly_serializable;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Mover, MoverReport};
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder};
+use drover_workloads::{Bank, BankReport, Transactions};
 use tokio_util::sync::CancellationToken;
 
 const KEYS: [&str; 4] = ["b", "k", "t", "y"];
@@ -56,34 +57,31 @@ async fn move_under_faults(
     moved
 }
 
-async fn histories(kind: Kind, seed: u64) {
+async fn histories(kind: Datatype, seed: u64) {
     let cluster = cluster().await;
     let keys = KEYS.map(str::to_owned).to_vec();
     let workload = Transactions { keys, kind, txns_per_key_set: 100, seed };
-    let (recorder, stop) = (Arc::new(TxnRecorder::default()), CancellationToken::new());
-    let nemesis = move_under_faults(&cluster, seed, &stop, || recorder.committed());
+    let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
+    let nemesis = move_under_faults(&cluster, seed, &stop, || recorder.acknowledged());
     tokio::join!(workload.run(clients(&cluster).await, &recorder, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    workload.final_read(&cluster.client().await.unwrap(), &recorder).await.unwrap();
-    let text = recorder.history();
-    std::fs::write(cluster.dir().join("history.jsonl"), &text).unwrap();
-    let tally = ["ok", "fail", "info"].map(|kind| recorder.count(kind));
+    workload.check(&cluster.client().await.unwrap(), &recorder, cluster.dir()).await;
+    let tally = [Type::Ok, Type::Fail, Type::Info].map(|kind| recorder.count(kind));
     eprintln!("{tally:?} committed, refused, unknown");
     assert!(tally[0] > 300, "too few transactions committed: {tally:?}");
-    strictly_serializable(&text, kind, Duration::from_secs(60)).unwrap_or_else(|found| panic!("{found}"));
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn lists_are_strictly_serializable_while_their_ranges_move() {
-    histories(Kind::List, 21).await;
+    histories(Datatype::List, 21).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn registers_are_strictly_serializable_while_their_ranges_move() {
-    histories(Kind::Register, 22).await;
+    histories(Datatype::Register, 22).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +95,7 @@ async fn the_bank_total_is_constant_while_accounts_move() {
     let writers = clients(&cluster).await;
     tokio::join!(bank.run(writers, vec![client.clone(); 2], &report, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
+    bank.audit(&client).await.unwrap();
     assert!(report.audits() > 20, "only {} checks of the total", report.audits());
     cluster.assert_replicas_equal().await.unwrap();
 }

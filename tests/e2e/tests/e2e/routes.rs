@@ -7,8 +7,8 @@ use drover_client::{CatalogVersion, Client, NodeId, Reason, RouteEventKind, Rout
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::Load;
 use tokio_util::sync::CancellationToken;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;

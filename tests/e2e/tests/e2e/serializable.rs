@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use drover_checkers::history::{Recorder, Type};
+use drover_checkers::isolation::Datatype;
 use drover_client::{Client, End, Error, Interval, JobPhase, Reason};
 use drover_testkit::Cluster;
-use drover_testkit::check::strictly_serializable;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::nemesis::{Fault, inject_faults};
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder};
+use drover_workloads::{Bank, BankReport, Transactions};
 use tokio_util::sync::CancellationToken;
 
 const FAULTS: [Fault; 7] = [
@@ -36,41 +37,34 @@ async fn clients(cluster: &Cluster) -> Vec<Client> {
     clients
 }
 
-fn assert_strictly_serializable(cluster: &Cluster, recorder: &TxnRecorder, kind: Kind) {
-    let text = recorder.history();
-    std::fs::write(cluster.dir().join("history.jsonl"), &text).unwrap();
-    let tally = ["ok", "fail", "info"].map(|kind| recorder.count(kind));
-    eprintln!("{tally:?} committed, refused, unknown");
-    assert!(tally[0] > 300, "too few transactions committed: {tally:?}");
-    strictly_serializable(&text, kind, Duration::from_secs(60)).unwrap_or_else(|found| panic!("{found}"));
-}
-
-async fn histories(kind: Kind, seed: u64) {
+async fn histories(kind: Datatype, seed: u64) {
     let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
     let keys = ["b", "k", "t", "y"].map(str::to_owned).to_vec();
     let workload = Transactions { keys, kind, txns_per_key_set: 100, seed };
-    let (recorder, stop) = (Arc::new(TxnRecorder::default()), CancellationToken::new());
+    let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
     let nemesis = async {
-        let injected = inject_faults(&cluster, &cluster.groups(), &FAULTS, seed, 60, || recorder.committed()).await;
+        let injected = inject_faults(&cluster, &cluster.groups(), &FAULTS, seed, 60, || recorder.acknowledged()).await;
         stop.cancel();
         injected.unwrap();
     };
     tokio::join!(workload.run(clients(&cluster).await, &recorder, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    workload.final_read(&cluster.client().await.unwrap(), &recorder).await.unwrap();
-    assert_strictly_serializable(&cluster, &recorder, kind);
+    workload.check(&cluster.client().await.unwrap(), &recorder, cluster.dir()).await;
+    let tally = [Type::Ok, Type::Fail, Type::Info].map(|kind| recorder.count(kind));
+    eprintln!("{tally:?} committed, refused, unknown");
+    assert!(tally[0] > 300, "too few transactions committed: {tally:?}");
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_appends_are_strictly_serializable() {
-    histories(Kind::List, 5).await;
+    histories(Datatype::List, 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn register_transactions_are_strictly_serializable() {
-    histories(Kind::Register, 6).await;
+    histories(Datatype::Register, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +83,7 @@ async fn the_bank_total_is_constant_in_every_snapshot() {
     let writers = clients(&cluster).await;
     tokio::join!(bank.run(writers, vec![client.clone(); 2], &report, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
+    bank.audit(&client).await.unwrap();
     assert!(report.audits() > 20, "only {} checks of the total", report.audits());
     cluster.assert_replicas_equal().await.unwrap();
 }

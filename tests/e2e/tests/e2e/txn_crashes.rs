@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use drover_checkers::history::{Recorder, Type};
+use drover_checkers::isolation::Datatype;
 use drover_client::{Client, GroupId};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
-use drover_testkit::check::{MultiKeyWrite, all_or_nothing, strictly_serializable};
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder, Wide};
+use drover_workloads::check::{MultiKeyWrite, all_or_nothing};
+use drover_workloads::{Bank, BankReport, Transactions, Wide};
 use tokio_util::sync::CancellationToken;
 
 /// The role of the node that crashes.
@@ -65,7 +67,7 @@ struct Fixture {
 
 /// The history and counters of the workloads around one crash.
 struct Load {
-    recorder: Arc<TxnRecorder>,
+    recorder: Arc<Recorder>,
     report: Arc<BankReport>,
     wide: Arc<AtomicUsize>,
 }
@@ -100,7 +102,7 @@ impl Fixture {
         };
         let lists = Transactions {
             keys: ["b", "k", "t", "y"].map(|letter| format!("{letter}/list/{round}/")).to_vec(),
-            kind: Kind::List,
+            kind: Datatype::List,
             txns_per_key_set: 60,
             seed: round,
         };
@@ -168,13 +170,9 @@ impl Fixture {
 
     async fn check(&self, lists: &Transactions, load: &Load, written: &[MultiKeyWrite]) {
         self.cluster.wait_unlocked(TIMEOUT).await.unwrap();
-        lists.final_read(&self.cluster.client().await.unwrap(), &load.recorder).await.unwrap();
-        let history = load.recorder.history();
-        std::fs::write(self.cluster.dir().join("history.jsonl"), &history).unwrap();
-        strictly_serializable(&history, Kind::List, Duration::from_secs(30)).unwrap_or_else(|found| panic!("{found}"));
+        lists.check(&self.cluster.client().await.unwrap(), &load.recorder, self.cluster.dir()).await;
         for node in self.cluster.node_ids() {
-            let totals = self.bank.totals(&self.cluster.client_of(node).await.unwrap()).await.unwrap();
-            assert_eq!(totals, [self.bank.total(); 2], "through node {node}");
+            self.bank.audit(&self.cluster.client_of(node).await.unwrap()).await.unwrap();
         }
         let rows = self.cluster.rows_through_every_node().await.unwrap();
         all_or_nothing(written, &rows).unwrap_or_else(|found| panic!("{found}"));
@@ -185,7 +183,7 @@ impl Fixture {
 impl Load {
     /// Waits until each workload has committed `more` further transactions.
     async fn advance(&self, more: usize) {
-        let now = || [self.recorder.committed(), self.report.transfers(), self.wide.load(Ordering::SeqCst)];
+        let now = || [self.recorder.acknowledged(), self.report.transfers(), self.wide.load(Ordering::SeqCst)];
         let before = now();
         wait_until("transactions to be committed", TIMEOUT, async || match now() {
             now if now.iter().zip(before).all(|(now, before)| *now >= before + more) => Ok(()),
@@ -198,7 +196,7 @@ impl Load {
 
 impl std::fmt::Display for Load {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [ok, fail, info] = ["ok", "fail", "info"].map(|kind| self.recorder.count(kind));
+        let [ok, fail, info] = [Type::Ok, Type::Fail, Type::Info].map(|kind| self.recorder.count(kind));
         write!(f, "lists {ok} committed, {fail} refused, {info} unknown; ")?;
         write!(f, "{} transfers, {} wide committed", self.report.transfers(), self.wide.load(Ordering::SeqCst))
     }

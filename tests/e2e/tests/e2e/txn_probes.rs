@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::check::{counted_once, no_long_fork, own_writes_are_read};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Outcome;
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::workload::{Gateway, IncrementReport, Increments, PairCount, Pairs, Sessions};
+use drover_workloads::check::{counted_once, no_long_fork, own_writes_are_read};
+use drover_workloads::{Gateway, IncrementReport, Increments, PairCount, Pairs, Sessions};
 use tokio_util::sync::CancellationToken;
 
 const FAULTS: [Fault; 6] = [

@@ -8,9 +8,10 @@ use drover_client::{Client, CompatAction, CompatResponse, End, GroupId, Interval
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Bank, Load};
+use drover_workloads::Bank;
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::Cli;
@@ -198,7 +199,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     let transfers = bank.run(vec![writers.clone()], Vec::new(), &report, &stop);
     tokio::join!(load.run(vec![writers; 4], &ledger, &stop), transfers, rolling);
     assert!(report.transfers() > 10, "only {} transfers", report.transfers());
-    assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
+    bank.audit(&client).await.unwrap();
     let (acknowledged, refused, unknown) = ledger.tally();
     assert!(acknowledged > 100, "only {acknowledged} writes");
     assert_eq!((refused, unknown), (0, 0));

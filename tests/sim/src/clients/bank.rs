@@ -7,14 +7,15 @@ use rand::Rng;
 use super::{Worker, outcome};
 use crate::history::EventKind;
 use crate::machine::now;
-use crate::properties::TOTAL;
 
-const ACCOUNTS: [&str; 6] = ["account-a", "bank", "cash", "money", "savings", "vault"];
+/// Transfers do not check for sufficient funds, so this exceeds what a run can withdraw.
+pub const INITIAL_BALANCE: i64 = 1_000_000;
+/// The keys of the accounts.
+pub const ACCOUNTS: [&str; 6] = ["account-a", "bank", "cash", "money", "savings", "vault"];
 
 impl Worker {
     /// Repeatedly transfers money between two random accounts.
     pub(super) async fn transfer(&mut self) -> Result<()> {
-        let share = TOTAL / ACCOUNTS.len() as i64;
         while self.should_continue() {
             self.pause(80).await;
             let from = self.random.random_range(0..ACCOUNTS.len());
@@ -30,7 +31,7 @@ impl Worker {
                 }
                 for (at, name) in ACCOUNTS.iter().enumerate() {
                     let before = match &held[at] {
-                        None => share,
+                        None => INITIAL_BALANCE,
                         Some(Ok(before)) => *before,
                         Some(Err(error)) => panic!("invalid account balance: {error}"),
                     };
@@ -47,31 +48,31 @@ impl Worker {
         Ok(())
     }
 
-    /// Repeatedly reads the total of all accounts at one snapshot.
-    pub(super) async fn count(&mut self) -> Result<()> {
+    /// Repeatedly reads all accounts at one snapshot.
+    pub(super) async fn audit(&mut self) -> Result<()> {
         while self.should_continue() {
             self.pause(150).await;
             let began = now();
-            if let Ok(total) = self.total().await? {
-                self.record(began, EventKind::Counted(total));
+            if let Ok(balances) = self.balances().await? {
+                self.record(began, EventKind::Audited(balances));
             }
         }
         Ok(())
     }
 
-    /// Returns the sum of all balances, or [`TOTAL`] if the accounts do not exist yet.
-    pub(super) async fn total(&self) -> Result<Result<i64, Error>> {
+    /// Returns the balances, or the initial ones if the accounts do not exist yet.
+    pub(super) async fn balances(&self) -> Result<Result<Vec<i64>, Error>> {
         let found = match self.client.batch_get(ACCOUNTS.map(bytes::Bytes::from).into(), None).await {
             Ok(found) => found,
             Err(error) => return Ok(Err(error)),
         };
         if found.versions.iter().all(Option::is_none) {
-            return Ok(Ok(TOTAL));
+            return Ok(Ok(vec![INITIAL_BALANCE; ACCOUNTS.len()]));
         }
-        let mut total = 0;
+        let mut balances = Vec::new();
         for version in found.versions.into_iter().flatten() {
-            total += std::str::from_utf8(&version.value)?.parse::<i64>()?;
+            balances.push(std::str::from_utf8(&version.value)?.parse()?);
         }
-        Ok(Ok(total))
+        Ok(Ok(balances))
     }
 }

@@ -9,7 +9,7 @@ use crate::history::{EventKind, Outcome};
 use crate::machine::now;
 
 /// The keys of the lists.
-const LISTS: [&str; 2] = ["early-list", "some-list"];
+pub const LISTS: [&str; 2] = ["early-list", "some-list"];
 
 fn elements(value: Option<&[u8]>) -> Result<Vec<String>> {
     let text = std::str::from_utf8(value.unwrap_or_default())?;
@@ -29,7 +29,6 @@ impl Worker {
                 continue;
             }
             let element = format!("{}{number}", &self.name[self.name.len() - 1..]);
-            self.record(now(), EventKind::AppendStarted { element: element.clone() });
             let began = now();
             let txn = self.client.begin();
             let mut before = Vec::new();

@@ -21,6 +21,9 @@ use crate::machine::now;
 use crate::node::PORT;
 use crate::scenario::Scenario;
 
+pub use bank::{ACCOUNTS, INITIAL_BALANCE};
+pub use lists::LISTS;
+
 /// How long clients keep running after the last fault ends.
 const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);
 /// Request deadline. Kept short so that some outcomes are unknown.
@@ -62,7 +65,7 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
     clients.push(worker(shared, "reader".to_owned(), Worker::read));
     clients.push(worker(shared, "teller0".to_owned(), Worker::transfer));
     clients.push(worker(shared, "teller1".to_owned(), Worker::transfer));
-    clients.push(worker(shared, "auditor".to_owned(), Worker::count));
+    clients.push(worker(shared, "auditor".to_owned(), Worker::audit));
     clients.push(worker(shared, "appender0".to_owned(), Worker::append));
     clients.push(worker(shared, "appender1".to_owned(), Worker::append));
     match &shared.scenario {

@@ -65,8 +65,8 @@ impl Worker {
         }
         self.read_lists().await?;
         let began = now();
-        let total = self.total().await??;
-        self.record(began, EventKind::Counted(total));
+        let balances = self.balances().await??;
+        self.record(began, EventKind::Audited(balances));
         for group in (1..=1 + DATA_GROUPS).map(GroupId) {
             let began = now();
             let mut found = self.client.compare_digests(group).await?;

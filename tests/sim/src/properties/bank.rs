@@ -1,14 +1,14 @@
-use super::{Property, Tick};
-use crate::history::{EventKind, Outcome};
+use drover_checkers::bank::check_snapshot;
 
-/// The sum of all balances, before and after every transfer.
-pub const TOTAL: i64 = 600;
+use super::{Property, Tick};
+use crate::clients::{ACCOUNTS, INITIAL_BALANCE};
+use crate::history::{EventKind, Outcome};
 
 /// Every snapshot of the accounts has the same total, while transactions transfer money across groups.
 #[derive(Default)]
 pub struct Bank {
     transferred: u64,
-    counted: u64,
+    audited: u64,
 }
 
 impl Property for Bank {
@@ -20,9 +20,10 @@ impl Property for Bank {
         for event in tick.events {
             match &event.kind {
                 EventKind::Transferred(Outcome::Done(_)) => self.transferred += 1,
-                EventKind::Counted(total) if *total == TOTAL => self.counted += 1,
-                EventKind::Counted(total) => {
-                    return Err(format!("the accounts total {total}, expected {TOTAL}: {event}"));
+                EventKind::Audited(balances) => {
+                    let total = INITIAL_BALANCE * ACCOUNTS.len() as i64;
+                    check_snapshot(balances, ACCOUNTS.len(), total).map_err(|(_, why)| format!("{why}: {event}"))?;
+                    self.audited += 1;
                 }
                 _ => {}
             }
@@ -31,7 +32,7 @@ impl Property for Bank {
     }
 
     fn check_final(&self) -> Result<(), String> {
-        let idle = self.transferred == 0 || self.counted == 0;
+        let idle = self.transferred == 0 || self.audited == 0;
         if idle { Err("no transfer or no audit succeeded".to_owned()) } else { Ok(()) }
     }
 }

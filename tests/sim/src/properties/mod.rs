@@ -23,8 +23,6 @@ use drover_keys::{GroupId, NodeId};
 use crate::history::Event;
 use crate::scenario::Scenario;
 
-pub use bank::TOTAL;
-
 /// A replica's applied state.
 #[derive(Clone)]
 pub struct Replica {

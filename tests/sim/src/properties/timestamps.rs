@@ -1,16 +1,13 @@
-use std::time::Duration;
-
-use drover_client::Timestamp;
+use drover_checkers::history::{Completion, Span, from_spans};
+use drover_checkers::timestamps;
+use serde_json::Value;
 
 use super::{Property, Tick};
 use crate::history::{EventKind, Outcome};
 
-/// Timestamps follow real time: a write that starts after any client's commit was acknowledged gets a higher timestamp.
+/// Commit timestamps are unique and follow real time.
 #[derive(Default)]
-pub struct Timestamps {
-    /// The time at which each timestamp was known to be issued. Both ascend.
-    known: Vec<(Duration, Timestamp)>,
-}
+pub struct Timestamps(Vec<Span>);
 
 impl Property for Timestamps {
     fn name(&self) -> &'static str {
@@ -24,16 +21,13 @@ impl Property for Timestamps {
             else {
                 continue;
             };
-            let before = self.known.partition_point(|(since, _)| *since < event.began);
-            if let Some((since, known)) = before.checked_sub(1).map(|last| self.known[last])
-                && *at <= known
-            {
-                return Err(format!("commit timestamp is not above {known}, acknowledged at {since:?}: {event}"));
-            }
-            if self.known.last().is_none_or(|(_, highest)| highest < at) {
-                self.known.push((event.ended, *at));
-            }
+            let completion = Completion { ts: Some(at.raw()), ..Completion::ok(Value::Null) };
+            self.0.push(Span { times: [event.began, event.ended], request: Value::Null, completion });
         }
         Ok(())
+    }
+
+    fn check_final(&self) -> Result<(), String> {
+        timestamps::check(&from_spans("write", &self.0)).into_result()
     }
 }

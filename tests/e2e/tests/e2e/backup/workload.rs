@@ -6,7 +6,7 @@ use drover_client::{End, JobPhase};
 use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::workload::{Bank, BankReport};
+use drover_workloads::{Bank, BankReport};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -66,7 +66,7 @@ async fn restores_equal_scans(moves: usize, faults: impl AsyncFnOnce(&Site, &Ban
         let mut expected = source.rows(Some(at)).await;
         expected.retain(|(.., expiry)| expiry.is_none_or(|expiry| expiry > last));
         assert_eq!(target.rows(None).await, expected, "at {at}");
-        assert_eq!(bank.totals(&target.client).await.unwrap(), [bank.total(); 2]);
+        bank.audit(&target.client).await.unwrap();
     }
     assert_eq!(target.rows(None).await.iter().filter(|(.., expiry)| expiry.is_some()).count(), 2);
 }

@@ -6,8 +6,9 @@ use drover_client::{GroupInfo, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Bank, BankReport, Load};
+use drover_workloads::{Bank, BankReport};
 use tokio_util::sync::CancellationToken;
 
 use super::{QUICK, nodes_of, set_policy, settled};
@@ -29,7 +30,7 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
         let before = report.transfers();
         let more = async || (report.transfers() > before + 5).then_some(()).ok_or(stage);
         wait_until("more transfers", TIMEOUT, more).await.unwrap();
-        assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2], "{stage}");
+        bank.audit(&client).await.expect(stage);
         assert_eq!(report.take_errors(), [], "{stage}");
     };
     let replicated_without = |gone: &'static [u64]| {

@@ -7,8 +7,8 @@ use drover_client::{Client, Interval, ScanQuery};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, TIMEOUT};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::Load;
 use tokio_util::sync::CancellationToken;
 
 use super::shows;

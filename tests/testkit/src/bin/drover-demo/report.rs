@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use drover_keys::{GroupId, NodeId};
 use drover_testkit::ledger::Audit;
-use drover_testkit::workload::LoadReport;
+use drover_testkit::load::LoadReport;
 
 use crate::growth::Growth;
 use crate::histogram;

@@ -13,8 +13,8 @@ use drover_keys::{End, GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::{Ledger, Outcome};
+use drover_testkit::load::{Load, LoadReport};
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::{Load, LoadReport};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 
