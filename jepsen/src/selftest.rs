@@ -244,8 +244,8 @@ pub const MUTANTS: &[Mutant] = &[
         ..LIGHT_PROBED
     },
     Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 45, ..PROBED },
-    Mutant { guards: "DestroyOnlyDropped", probes: &["just-come"], expected: "wrong-answer", tries: 3, ..PROBED },
-    Mutant { guards: "GoneStaysGone", probes: &["just-gone"], expected: "wrong-answer", tries: 3, ..PROBED },
+    Mutant { guards: "DestroyOnlyDropped", probes: &["just-added"], expected: "wrong-answer", tries: 3, ..PROBED },
+    Mutant { guards: "GoneStaysGone", probes: &["just-removed"], expected: "wrong-answer", tries: 3, ..PROBED },
     Mutant {
         guards: "StoredVoteLeadsNothing",
         workload: Kind::Register,
@@ -326,7 +326,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         guards: "UnknownSticks",
-        probes: &["turned-away"],
+        probes: &["rejected-retry"],
         settings: &["limits.max_parked_requests=0"],
         time_s: 25,
         ..PROBED
@@ -406,7 +406,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "SealOfThisEpoch", probes: &["old-seal"], time_s: 25, ..LIGHT_PROBED },
     Mutant {
         guards: "ScanBudget",
-        probes: &["long-look"],
+        probes: &["dead-versions"],
         time_s: 25,
         settings: &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s"],
         ..LIGHT_PROBED

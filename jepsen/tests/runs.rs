@@ -63,11 +63,11 @@ fn a_saved_run_with_faults_can_be_checked_again() {
     // An impossible history must fail the check.
     let path = dir.join("history.jsonl");
     let history = std::fs::read_to_string(&path).unwrap();
-    let strange = |line: &str| match line.contains("\"f\":\"read\"") && line.contains("\"ok\"") {
+    let forge = |line: &str| match line.contains("\"f\":\"read\"") && line.contains("\"ok\"") {
         true => line.replace("\"value\":[0,[", "\"value\":[0,[999999999,") + "\n",
         false => line.to_owned() + "\n",
     };
-    let forged: String = history.lines().map(strange).collect();
+    let forged: String = history.lines().map(forge).collect();
     std::fs::write(&path, forged).unwrap();
     let again = harness(&["check", &dir.display().to_string()]);
     assert_eq!(again.status.code(), Some(1), "{}", text(&again));

@@ -12,7 +12,7 @@ use crate::nemesis::{UNWATCHED, phase};
 const PHASES: [&str; 5] = ["backfill", "fence", "delta_copy", "cutover", "cleanup"];
 /// How long an observed phase stays reliable after the copy, in nanoseconds; no fence lasts longer. This is also the
 /// precision required of a cutover's time.
-const FRESH_NS: u64 = 1_000_000_000;
+const MAX_STALENESS_NS: u64 = 1_000_000_000;
 
 /// The first observation of a move in a phase. Transitions go unobserved while the job cannot be polled.
 struct Observation<'a> {
@@ -47,7 +47,7 @@ pub(super) fn in_flight_at_cutover(history: &[Event], handed_over: &BTreeMap<u64
         let before = written.iter().filter(|(ts, ..)| *ts > at).map(|(.., ended)| *ended).min()?;
         let spans = |op: &&&Op<'_>| op.invoke.time <= after && op.end.is_none_or(|end| end.time >= before);
         let count = transactions.iter().filter(spans).count() as u64;
-        (count > 0 || before.saturating_sub(after) <= FRESH_NS).then_some(count)
+        (count > 0 || before.saturating_sub(after) <= MAX_STALENESS_NS).then_some(count)
     };
     handed_over.iter().filter_map(|(job, at)| Some((*job, count_in_flight(*at)?))).collect()
 }
@@ -118,7 +118,7 @@ fn phase_at<'a>(observations: &[Observation<'a>], event: &Event) -> Option<&'a s
         // These phases can be long. If the next observation is past the cutover, their end is unknown.
         "planned" | "backfill" => behind.first().is_none_or(|next| !matches!(next.phase, "cleanup" | "done")),
         "done" | "abandoned" | UNWATCHED => false,
-        _ => event.time - seen.time <= FRESH_NS,
+        _ => event.time - seen.time <= MAX_STALENESS_NS,
     };
     is_known.then_some(seen.phase)
 }

@@ -112,7 +112,7 @@ pub(super) fn is_expected(line: &str, faults: &[Fault]) -> bool {
 
 /// Whether an armed crash point explains an exit. Exits caused by disk faults have already been discarded.
 pub fn is_explained(exit: &Exit, faults: &[Fault]) -> bool {
-    exit.said.contains(CRASH_MESSAGE) && faults.iter().any(|fault| fault.crashes_at_points())
+    exit.message.contains(CRASH_MESSAGE) && faults.iter().any(|fault| fault.crashes_at_points())
 }
 
 /// Whether a disk fault on the logging node explains a line. A line that names a file must name the affected one.
@@ -281,11 +281,12 @@ mod tests {
 
     #[test]
     fn only_an_armed_crash_explains_an_exit() {
-        let exit = |said: &str| Exit { node: 1, status: "signal: 6 (SIGABRT)".to_owned(), said: said.to_owned() };
+        let exit =
+            |message: &str| Exit { node: 1, status: "signal: 6 (SIGABRT)".to_owned(), message: message.to_owned() };
         let armed = exit(&format!("{CRASH_MESSAGE}txn.prepared"));
         assert!(is_explained(&armed, &[Fault::Kill, Fault::CrashTxn]) && !is_explained(&armed, &[Fault::Kill]));
-        for said in ["free(): invalid pointer", "drover server: cannot read identity: Input/output error"] {
-            assert!(!is_explained(&exit(said), Fault::ALL), "{said}");
+        for message in ["free(): invalid pointer", "drover server: cannot read identity: Input/output error"] {
+            assert!(!is_explained(&exit(message), Fault::ALL), "{message}");
         }
     }
 

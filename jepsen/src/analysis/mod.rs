@@ -1,5 +1,9 @@
 //! Analyzes a run and writes its reports. The only inputs are the test, the history and the recorded facts, so the
 //! analysis is repeatable.
+//!
+//! The checkers give each workload a verdict. The files here report problems beyond consistency: unavailability, log
+//! warnings and exits that no fault explains, and requested faults that never happened. A run is valid only if every
+//! verdict is valid and there is no problem.
 
 pub mod adoption;
 mod availability;
@@ -90,7 +94,7 @@ pub struct Results {
     #[serde(default)]
     pub comparisons: Comparisons,
     /// Counts of log lines at WARN or above.
-    pub loud: BTreeMap<String, u64>,
+    pub warnings: BTreeMap<String, u64>,
     /// The number of route map versions observed.
     pub maps_seen: u64,
     /// Route map versions that nodes skipped, summed over nodes.
@@ -153,12 +157,13 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     if let Some(ownership) = &facts.ownership {
         problems.extend(ownership.problems.iter().map(|problem| format!("ownership: {problem}")));
     }
-    let strange = facts.loud.iter().filter(|(line, _)| !is_expected(line, &test.nemeses));
-    problems.extend(strange.map(|(line, times)| format!("log, {times} times: {line}")));
-    let at_rest = facts.loud_at_rest.iter().filter(|(line, _)| !is_expected(line, &[]));
-    problems.extend(at_rest.map(|(line, times)| format!("log, {times} times after recovery: {line}")));
-    let ended = facts.endings.iter().filter(|exit| !is_explained(exit, &test.nemeses));
-    problems.extend(ended.map(|Exit { node, status, said }| format!("{UNEXPECTED_EXIT} {node}, {status}: {said}")));
+    let unexpected = facts.warnings.iter().filter(|(line, _)| !is_expected(line, &test.nemeses));
+    problems.extend(unexpected.map(|(line, times)| format!("log, {times} times: {line}")));
+    let after_recovery = facts.warnings_after_recovery.iter().filter(|(line, _)| !is_expected(line, &[]));
+    problems.extend(after_recovery.map(|(line, times)| format!("log, {times} times after recovery: {line}")));
+    let ended = facts.exits.iter().filter(|exit| !is_explained(exit, &test.nemeses));
+    problems
+        .extend(ended.map(|Exit { node, status, message }| format!("{UNEXPECTED_EXIT} {node}, {status}: {message}")));
     let handed_over = facts.ownership.as_ref().map(|found| found.handed_over.clone()).unwrap_or_default();
     let (in_flight_at_cutover, crashes_in_phase) =
         (in_flight_at_cutover(history, &handed_over), crashes_in_phase(history, test.nodes));
@@ -187,10 +192,10 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
         unavailable_ms,
         longest_unavailable_ms,
         in_flight_at_cutover,
-        recovery_ms: [facts.ready_after_ms, facts.settled_after_ms],
+        recovery_ms: [facts.ready_after_ms, facts.quiescent_after_ms],
         interventions: facts.interventions,
         comparisons: facts.comparisons,
-        loud: facts.loud.clone(),
+        warnings: facts.warnings.clone(),
         maps_seen: facts.maps_seen,
         maps_skipped: facts.maps_skipped,
         owners_seen: facts.owners_seen,
@@ -442,8 +447,8 @@ mod tests {
     #[test]
     fn recovery_problems_and_unexpected_warnings_fail_the_run() {
         let history = recorder().history();
-        let logged = |line: &str| Facts { loud: BTreeMap::from([(line.to_owned(), 1)]), ..Facts::default() };
-        let ended = Exit { node: 1, status: "signal: 11 (SIGSEGV)".to_owned(), said: "hello".to_owned() };
+        let logged = |line: &str| Facts { warnings: BTreeMap::from([(line.to_owned(), 1)]), ..Facts::default() };
+        let ended = Exit { node: 1, status: "signal: 11 (SIGSEGV)".to_owned(), message: "hello".to_owned() };
         let table = [
             (Facts { problems: vec!["locks are left".to_owned()], ..Facts::default() }, Valid::False),
             (logged("ERROR drover: the disk is on fire"), Valid::False),
@@ -451,9 +456,18 @@ mod tests {
             (logged("WARN drover: peer cannot be used"), Valid::False),
             (logged("WARN drover: the machine was suspended"), Valid::False),
             (logged("thread panicked at peer cannot be used"), Valid::False),
-            (Facts { loud_at_rest: logged("WARN drover: peer cannot be used").loud, ..Facts::default() }, Valid::False),
-            (Facts { loud_at_rest: logged("WARN drover: the disk is full").loud, ..Facts::default() }, Valid::False),
-            (Facts { endings: vec![ended], ..Facts::default() }, Valid::False),
+            (
+                Facts {
+                    warnings_after_recovery: logged("WARN drover: peer cannot be used").warnings,
+                    ..Facts::default()
+                },
+                Valid::False,
+            ),
+            (
+                Facts { warnings_after_recovery: logged("WARN drover: the disk is full").warnings, ..Facts::default() },
+                Valid::False,
+            ),
+            (Facts { exits: vec![ended], ..Facts::default() }, Valid::False),
         ];
         for (facts, valid) in table {
             assert_eq!(analyze(&test(vec![]), &facts, &history).unwrap().valid, valid, "{facts:?}");

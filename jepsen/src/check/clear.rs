@@ -64,8 +64,8 @@ fn check_read(read: &Op<'_>, elements: &[Element]) -> Option<Finding> {
         let what = format!("{name} exists, but was put before a range delete over it that has completed");
         return Some(Finding::new("came-back", what, vec![put.1, cleared.1, began, ended]));
     }
-    let strange = seen.iter().find(|name| !elements.iter().any(|e| e.name == **name && e.put.0 < ended));
-    strange.map(|name| Finding::new("never-added", format!("no client had put {name}"), vec![began, ended]))
+    let unexpected = seen.iter().find(|name| !elements.iter().any(|e| e.name == **name && e.put.0 < ended));
+    unexpected.map(|name| Finding::new("never-added", format!("no client had put {name}"), vec![began, ended]))
 }
 
 #[cfg(test)]

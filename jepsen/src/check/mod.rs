@@ -1,5 +1,9 @@
 //! History checkers, which decide whether the clients' observations are possible. All are pure functions from events to
 //! a [`Verdict`].
+//!
+//! [`workload`] selects one workload's events and runs its checker. Those for registers, transactions, the bank and
+//! timestamps are in `drover-checkers`; the files here check what only this suite runs. Every workload is also checked
+//! for timestamp order and malformed values. A history without a successful operation is never valid.
 
 mod clear;
 mod counter;
@@ -79,7 +83,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Once => once::check(&ops).into(),
     };
     report.findings.extend(timestamps::check(&own).findings);
-    report.findings.extend(strange_values(&ops));
+    report.findings.extend(unexpected_values(&ops));
     if report.omitted > 0 {
         counts.insert("changes left out".to_owned(), report.omitted);
     }
@@ -118,10 +122,12 @@ fn verdict(Report { mut findings, unknown, .. }: Report, counts: BTreeMap<String
 }
 
 /// Values that no client wrote.
-fn strange_values(ops: &[Op<'_>]) -> Vec<Finding> {
+fn unexpected_values(ops: &[Op<'_>]) -> Vec<Finding> {
     let ends = ops.iter().filter_map(|op| op.end);
-    let strange = ends.filter(|end| end.error.as_ref().is_some_and(|error| error.contains(UNEXPECTED_VALUE)));
-    strange.map(|end| Finding::new("strange-value", end.error.clone().unwrap_or_default(), vec![end.index])).collect()
+    let unexpected = ends.filter(|end| end.error.as_ref().is_some_and(|error| error.contains(UNEXPECTED_VALUE)));
+    unexpected
+        .map(|end| Finding::new("unexpected-value", end.error.clone().unwrap_or_default(), vec![end.index]))
+        .collect()
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub fn long_fork(ops: &[Op<'_>]) -> Vec<Finding> {
 }
 
 fn observation(op: &Op<'_>) -> Option<Observation> {
-    let value = &op.ok().filter(|end| end.f == "look")?.value;
+    let value = &op.ok().filter(|end| end.f == "read")?.value;
     let seen = value["seen"].as_array()?;
     Some(Observation {
         pair: value["pair"].as_u64()?,
@@ -55,7 +55,7 @@ fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
         }
     }
     let mut found = Vec::new();
-    for observation in ops.iter().filter(|op| op.invoke.f == "look" && op.ok().is_some()) {
+    for observation in ops.iter().filter(|op| op.invoke.f == "read" && op.ok().is_some()) {
         let (pair, seen) = (number(&observation.invoke.value, "pair"), shown(observation));
         for key in [(pair, 0), (pair, 1)].into_iter().filter(|key| !seen.contains(key)) {
             let Some((since, first)) = there.get(&key).filter(|(since, _)| *since < observation.invoke.index) else {
@@ -132,7 +132,7 @@ mod tests {
             (kind, "write", value.clone(), value, 0)
         };
         let observation =
-            |one: bool, other: bool| (Ok, "look", json!({"pair": 0}), json!({"pair": 0, "seen": [one, other]}), 0);
+            |one: bool, other: bool| (Ok, "read", json!({"pair": 0}), json!({"pair": 0, "seen": [one, other]}), 0);
         let table: [(Vec<_>, &[&str]); 9] = [
             (vec![observation(false, false), observation(true, false), observation(true, true)], &[]),
             (vec![observation(true, false), observation(false, true)], &["lost", "long-fork"]),
@@ -157,10 +157,10 @@ mod tests {
     fn concurrent_reads_can_fork_without_losing_writes() {
         let (request, seen) = (json!({"pair": 0}), |seen: [bool; 2]| json!({"pair": 0, "seen": seen}));
         let lines = [
-            (0, Invoke, "look", request.clone(), 0),
-            (1, Invoke, "look", request, 0),
-            (0, Ok, "look", seen([true, false]), 0),
-            (1, Ok, "look", seen([false, true]), 0),
+            (0, Invoke, "read", request.clone(), 0),
+            (1, Invoke, "read", request, 0),
+            (0, Ok, "read", seen([true, false]), 0),
+            (1, Ok, "read", seen([false, true]), 0),
         ];
         let findings = workload(Kind::LongFork, &history("long-fork", &lines), BUDGET).findings;
         let found: Vec<_> = findings.iter().map(|finding| (&finding.name[..], &finding.events[..])).collect();

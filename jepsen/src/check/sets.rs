@@ -59,12 +59,12 @@ fn check_one(ops: &[&Op<'_>]) -> Vec<Finding> {
             );
             found.push(Finding::new("lost", what, vec![since[first], op.invoke.index, *ended]));
         }
-        let strange = seen
+        let unexpected = seen
             .iter()
             .filter(|element| adds.get(element).is_none_or(|add| !may_have_happened(add) || add.invoke.index > *ended));
-        let strange: Vec<u64> = strange.copied().collect();
-        if !strange.is_empty() {
-            let what = format!("elements that were refused, or not added yet, were read: {strange:?}");
+        let unexpected: Vec<u64> = unexpected.copied().collect();
+        if !unexpected.is_empty() {
+            let what = format!("elements that were refused, or not added yet, were read: {unexpected:?}");
             found.push(Finding::new("never-added", what, vec![op.invoke.index, *ended]));
         }
     }

@@ -12,7 +12,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut reported: Vec<(&str, u64, u64)> = Vec::new();
     for end in ends(false) {
         let Some(key) = end.value["key"].as_str() else { continue };
-        let outcomes = ["first", "said", "again", "holds"].into_iter().filter_map(|name| end.value[name].as_u64());
+        let outcomes = ["first", "settled", "again", "holds"].into_iter().filter_map(|name| end.value[name].as_u64());
         reported.extend(outcomes.map(|ts| (key, ts, end.index)));
     }
     let keys: BTreeSet<&str> = reported.iter().map(|(key, ..)| *key).collect();
@@ -45,12 +45,18 @@ mod tests {
     fn a_settled_outcome_is_final() {
         let request = json!({"key": "k"});
         let settle = |outcomes: u64, again: Option<u64>, holds: Option<u64>| {
-            let value = json!({"key": "k", "not_after": 9, "said": outcomes, "again": again, "holds": holds});
+            let value = json!({"key": "k", "not_after": 9, "settled": outcomes, "again": again, "holds": holds});
             (Ok, "settle", request.clone(), value, 0)
         };
         // The put was acknowledged before the client gave up.
         let answered = |first: u64, outcomes: u64| {
-            (Ok, "settle", request.clone(), json!({"key": "k", "first": first, "said": outcomes, "holds": outcomes}), 0)
+            (
+                Ok,
+                "settle",
+                request.clone(),
+                json!({"key": "k", "first": first, "settled": outcomes, "holds": outcomes}),
+                0,
+            )
         };
         let late = |again: Option<u64>| (Ok, "late", request.clone(), json!({"key": "k", "again": again}), 0);
         let held = |held: Value| (Ok, "held", json!(null), held, 0);

@@ -20,21 +20,21 @@ pub struct Exit {
     /// The exit status or signal.
     pub status: String,
     /// The logged reason, or else the last log line.
-    pub said: String,
+    pub message: String,
 }
 
 impl Cluster {
     /// Records the exit of a process whose output starts at log offset `since`.
     pub(super) fn record_exit(&self, node: u64, since: u64, status: ExitStatus) {
-        let said = reason(&self.log_since(node, since.max(self.log_len(node).saturating_sub(TAIL))));
-        let exit = Exit { node, status: status.to_string(), said };
+        let message = reason(&self.log_since(node, since.max(self.log_len(node).saturating_sub(TAIL))));
+        let exit = Exit { node, status: status.to_string(), message };
         self.exits.lock().unwrap_or_else(PoisonError::into_inner).push(exit);
     }
 
     /// Discards the node's exits whose reason contains `words`, because an injected fault caused them.
     pub fn excuse_exit(&self, node: u64, words: &str) {
         let mut exits = self.exits.lock().unwrap_or_else(PoisonError::into_inner);
-        exits.retain(|exit| exit.node != node || !exit.said.contains(words));
+        exits.retain(|exit| exit.node != node || !exit.message.contains(words));
     }
 
     /// Returns the recorded exits.

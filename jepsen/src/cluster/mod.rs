@@ -1,4 +1,8 @@
 //! The nodes of a run: configuration, processes, signals.
+//!
+//! Each node is a `drover server` process with its own data directory and log, at an address from [`crate::net`]. The
+//! initial splits spread the workloads' keys over the data groups. An exit that no kill caused is recorded for the
+//! analysis, and dropping the [`Cluster`] kills every process.
 
 mod config;
 mod exit;

@@ -1,5 +1,9 @@
 //! Injects faults while the clients run. Each nemesis loops: wait, inject, hold, heal. Its random choices come from the
 //! seed, but the affected nodes also depend on current leadership.
+//!
+//! Nemeses run concurrently. An attempt to inject a fault returns its outcome (installed, skipped or unclear) and the
+//! action that undoes it. The history records each attempt and each undo, so the analysis can tell whether a fault
+//! happened. An error makes an attempt unclear, never installed.
 
 mod act;
 mod adopt;

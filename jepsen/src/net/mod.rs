@@ -1,4 +1,8 @@
 //! The network between nodes, and its faults.
+//!
+//! The active faults are one value, [`Faults`], in which each nemesis changes only its own entries. `netns` applies it
+//! with a network namespace and packet filter rules for each node; `loopback` applies it with TCP proxies and needs no
+//! privileges. Dropping the network removes everything that it created.
 
 mod loopback;
 mod netns;

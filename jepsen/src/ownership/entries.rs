@@ -169,11 +169,11 @@ fn handed_over(active: &Change, changes: &[Change], clocks_agree: bool) -> Resul
     let Some(base) = changes.iter().filter(|change| change.job == active.job).find(scanned) else {
         return Err(format!("{what}, but the source checksum is missing"));
     };
-    let (rows, sum) = (base.rows.wrapping_add(closed.rows), base.sum.wrapping_add(closed.sum));
-    if closed.armed_at != active.armed_at || (rows, sum) != (active.rows, active.sum) {
+    let (rows, checksum) = (base.rows.wrapping_add(closed.rows), base.checksum.wrapping_add(closed.checksum));
+    if closed.armed_at != active.armed_at || (rows, checksum) != (active.rows, active.checksum) {
         return Err(format!(
-            "{what} with {} rows, checksum {:032x}; the source had {rows}, {sum:032x}",
-            active.rows, active.sum
+            "{what} with {} rows, checksum {:032x}; the source had {rows}, {checksum:032x}",
+            active.rows, active.checksum
         ));
     }
     Ok(())
@@ -204,7 +204,7 @@ pub(super) mod tests {
             armed_at: 5,
             floor: if step == "activate-range" { 70 } else { 0 },
             rows: 1,
-            sum: 100,
+            checksum: 100,
             at: format!("2026-01-01T00:00:{:02}.000000Z", index),
         }
     }
@@ -220,7 +220,7 @@ pub(super) mod tests {
             change(2, 21, "seal", range, 1),
             change(2, 22, "arm-read-fence", range, 1),
             change(2, 30, "release-range", range, 1),
-            Change { rows: 2, sum: 200, ..change(3, 23, "activate-range", range, 9) },
+            Change { rows: 2, checksum: 200, ..change(3, 23, "activate-range", range, 9) },
         ]
     }
 
@@ -280,7 +280,7 @@ pub(super) mod tests {
             (|all| all[5].epoch = 0, "no group fenced it"),
             (|all| all.push(change(2, 25, "clear", ("c", "f"), 1)), "continued with clear"),
             (|all| all[7].at = "2026-01-01T00:00:21.999999Z".to_owned(), "fenced it at"),
-            (|all| all[7].sum += 1, "the source had"),
+            (|all| all[7].checksum += 1, "the source had"),
             (|all| drop(all.remove(0)), "the source checksum is missing"),
             (|all| all[7].version = 1, "two owners at one version"),
             (|all| all[6].version = 2, "releases [c, f)"),
@@ -301,7 +301,7 @@ pub(super) mod tests {
         let mut reported: Vec<(u64, Change)> = moved().into_iter().map(|change| (1, change)).collect();
         reported.extend(moved().into_iter().map(|change| (2, later(change))));
         assert_eq!(check_entries(&reported, true).problems, Vec::<String>::new());
-        reported.push((3, Change { sum: 7, ..moved().remove(7) }));
+        reported.push((3, Change { checksum: 7, ..moved().remove(7) }));
         assert!(check_entries(&reported, true).problems[0].starts_with("node 3 logged"));
     }
 }

@@ -70,8 +70,8 @@ pub struct Change {
     /// The number of rows in the checksum, modulo 2^64.
     pub rows: u64,
     /// The checksum, modulo 2^128.
-    #[serde(deserialize_with = "read::hex")]
-    pub sum: u128,
+    #[serde(rename = "sum", deserialize_with = "read::hex")]
+    pub checksum: u128,
     /// The wall-clock time of the log line.
     #[serde(rename = "timestamp")]
     pub at: String,

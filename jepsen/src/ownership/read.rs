@@ -74,7 +74,7 @@ mod tests {
         let mut logs = Logs::default();
         parse(log, 3, &mut logs);
         let [(3, change)] = &logs.changes[..] else { panic!("{logs:?}") };
-        assert_eq!((change.group, change.job, change.version, change.sum), (2, 4, 9, 255));
+        assert_eq!((change.group, change.job, change.version, change.checksum), (2, 4, 9, 255));
         let [write, second] = &logs.writes[..] else { panic!("{logs:?}") };
         assert_eq!(second.ts, 78);
         assert_eq!((write.key.as_str(), write.observed, write.ts, write.is_new()), ("c/x", 9, 77, true));

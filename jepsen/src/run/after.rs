@@ -85,7 +85,7 @@ fn interventions(watched: &BTreeMap<u64, Watched>, now: &[SplitJob]) -> Interven
 }
 
 /// Waits until all jobs have ended and no transaction holds a lock.
-pub(super) async fn settle(client: &Client, healed: Instant, facts: &mut Facts) -> Interventions {
+pub(super) async fn wait_quiescent(client: &Client, healed: Instant, facts: &mut Facts) -> Interventions {
     let until = until(healed);
     let watched = end_moves(client, until, facts).await;
     let ended = client.jobs(&JobFilter::default()).await.unwrap_or_default();

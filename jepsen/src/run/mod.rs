@@ -1,4 +1,8 @@
 //! Runs one test: starts the cluster, clients and nemeses, then heals, reads all data and analyzes the history.
+//!
+//! A [`Test`] holds the parameters. Clients and nemeses write one history, and all other observations become [`Facts`].
+//! The run's directory keeps all three, and the verdict depends on nothing else. The final reads start only after the
+//! faults are healed and the clients have stopped.
 
 mod after;
 mod rounds;
@@ -33,7 +37,7 @@ use crate::workload::{Clients, Generator, Kind, Watchers, bound_to, final_reads,
 use crate::{diagnostic, edn, event};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
-use after::{compare_replicas, compare_while_busy, nothing_left, settle, wait_for_owners};
+use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent};
 use rounds::run_nemeses;
 use setup::{RemoveDir, clean_work, environment, settings, stamp};
 use worker::{Worker, hot_keys};
@@ -182,7 +186,7 @@ pub struct Facts {
     /// Milliseconds from healing until all nodes were ready.
     pub ready_after_ms: Option<u64>,
     /// Milliseconds from healing until no jobs or locks remained.
-    pub settled_after_ms: Option<u64>,
+    pub quiescent_after_ms: Option<u64>,
     /// The operator actions that moves needed after healing.
     #[serde(default)]
     pub interventions: Interventions,
@@ -192,20 +196,20 @@ pub struct Facts {
     /// When the nemeses stopped, in nanoseconds since the run began.
     pub healed_at: u64,
     /// Counts of log lines at WARN or above, by normalized text.
-    pub loud: BTreeMap<String, u64>,
+    pub warnings: BTreeMap<String, u64>,
     /// Each node's log length in bytes after recovery. Times would not work, because a skewed clock may already have
     /// logged later ones.
     #[serde(default)]
-    pub logged_before_rest: Vec<u64>,
+    pub log_bytes_at_recovery: Vec<u64>,
     /// Each node's log length after the final checks, before shutdown.
     #[serde(default)]
-    pub logged_at_rest: Vec<u64>,
+    pub log_bytes_at_end: Vec<u64>,
     /// The warnings and errors logged between those two offsets.
     #[serde(default)]
-    pub loud_at_rest: BTreeMap<String, u64>,
+    pub warnings_after_recovery: BTreeMap<String, u64>,
     /// Exits that the harness did not cause with a kill.
     #[serde(default)]
-    pub endings: Vec<Exit>,
+    pub exits: Vec<Exit>,
     /// The number of route map versions observed.
     pub maps_seen: u64,
     /// Route map versions that nodes skipped, summed over nodes.
@@ -228,11 +232,11 @@ pub struct Facts {
 impl Facts {
     /// Extracts warnings and ownership from the logs in a run's directory.
     pub(crate) fn take_logs(&mut self, dir: &Path, test: &Test, history: &[Event]) {
-        self.loud = count_warnings(dir, (1..=test.nodes).map(|node| (node, 0..u64::MAX)));
+        self.warnings = count_warnings(dir, (1..=test.nodes).map(|node| (node, 0..u64::MAX)));
         // An interrupted run has no end offsets.
-        let ends = self.logged_at_rest.iter().copied().chain(std::iter::repeat(u64::MAX));
-        let at_rest = self.logged_before_rest.iter().zip(ends).map(|(from, to)| *from..to);
-        self.loud_at_rest = count_warnings(dir, (1..).zip(at_rest));
+        let ends = self.log_bytes_at_end.iter().copied().chain(std::iter::repeat(u64::MAX));
+        let after_recovery = self.log_bytes_at_recovery.iter().zip(ends).map(|(from, to)| *from..to);
+        self.warnings_after_recovery = count_warnings(dir, (1..).zip(after_recovery));
         // Skewed clocks cannot order events across nodes.
         let clocks_agree = !test.nemeses.contains(&Fault::Clock);
         let logs = ownership::read(dir, test.nodes);
@@ -287,7 +291,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
     let driven = drive(test, &kinds, &cluster, &recorder, &mut facts, stop).await;
     // Whatever happened, the logs and the history are kept.
     let finished = cluster.finish(&dir);
-    facts.endings = cluster.exits();
+    facts.exits = cluster.exits();
     let history = recorder.history();
     facts.take_logs(&dir, test, &history);
     history::save(&dir.join("history.jsonl"), &history)?;
@@ -397,7 +401,7 @@ async fn drive(
     let healed_at = Instant::now();
     facts.healed_at = recorder.history().last().map_or(0, |event| event.time);
     let ready = heal(cluster).await;
-    let rests = Instant::now() + RECONNECT_TIME;
+    let reconnected = Instant::now() + RECONNECT_TIME;
     facts.ready_after_ms = ready.is_ok().then(|| millis(healed_at));
     // Run the remaining checks even if recovery failed, unless nodes crash at every start.
     let is_lost = ready.is_err() && cluster.exits().iter().any(|exit| !analysis::is_explained(exit, &test.nemeses));
@@ -419,10 +423,10 @@ async fn drive(
     let (differences, comparisons) = compared.await.context("the replica comparison task failed")?;
     facts.problems.extend(differences);
     facts.comparisons = comparisons;
-    facts.interventions = settle(&client, healed_at, facts).await;
-    facts.settled_after_ms = Some(millis(healed_at));
-    tokio::time::sleep_until(rests.into()).await;
-    facts.logged_before_rest = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
+    facts.interventions = wait_quiescent(&client, healed_at, facts).await;
+    facts.quiescent_after_ms = Some(millis(healed_at));
+    tokio::time::sleep_until(reconnected.into()).await;
+    facts.log_bytes_at_recovery = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     for (kind, keys) in &keys {
         let process = processes.fetch_add(1, Ordering::Relaxed);
         for side in &sides {
@@ -437,7 +441,7 @@ async fn drive(
     }
     nothing_left(cluster, healed_at, facts).await;
     compare_replicas(&client, healed_at, facts).await;
-    facts.logged_at_rest = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
+    facts.log_bytes_at_end = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     healed.cancel();
     watcher.await.context("the route watcher failed")?;
     (facts.maps_seen, facts.maps_skipped, facts.owners_seen) = (maps.seen(), maps.skipped(), maps.owners_seen());
@@ -458,14 +462,14 @@ async fn heal(cluster: &Cluster) -> Result<()> {
 
 /// Counts the warnings and errors in the given byte range of each node's log.
 fn count_warnings(dir: &Path, nodes: impl Iterator<Item = (u64, Range<u64>)>) -> BTreeMap<String, u64> {
-    let mut loud = BTreeMap::new();
+    let mut warnings = BTreeMap::new();
     for (node, part) in nodes {
         let Ok(log) = std::fs::read(dir.join(format!("n{node}.log"))) else { continue };
         let [from, to] = [part.start, part.end].map(|at| usize::try_from(at).unwrap_or(usize::MAX).min(log.len()));
         let text = String::from_utf8_lossy(log.get(from..to).unwrap_or_default());
-        analysis::warnings(&text).into_iter().for_each(|line| *loud.entry(line).or_default() += 1);
+        analysis::warnings(&text).into_iter().for_each(|line| *warnings.entry(line).or_default() += 1);
     }
-    loud
+    warnings
 }
 
 pub(crate) fn millis(since: Instant) -> u64 {

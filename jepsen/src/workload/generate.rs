@@ -91,7 +91,7 @@ impl Generator {
             }
             self.snapshots.push((set, at));
         }
-        if self.kind == Kind::Settle && !value["said"].is_null() {
+        if self.kind == Kind::Settle && !value["settled"].is_null() {
             self.sent.push_back(json!({"key": value["key"], "not_after": value["not_after"]}));
         }
     }
@@ -137,7 +137,7 @@ impl Generator {
             },
             Kind::LongFork => match self.rng.random_ratio(1, 4) {
                 true => Request { f: "write", value: json!({"pair": self.keys, "which": self.rng.random_range(0..2)}) },
-                false => Request { f: "look", value: json!({"pair": self.keys}) },
+                false => Request { f: "read", value: json!({"pair": self.keys}) },
             },
             Kind::Predicate => {
                 let which = self.rng.random_range(0..2);

@@ -82,7 +82,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::Once => vec![Request { f: "holds", value: Value::Null }],
         Kind::Counter => ["holds", "sent"].map(|f| Request { f, value: Value::Null }).to_vec(),
         Kind::Monotonic => vec![Request { f: "versions", value: Value::Null }],
-        Kind::LongFork => sets.map(|n| Request { f: "look", value: json!({"pair": n}) }).collect(),
+        Kind::LongFork => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Predicate => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Settle => vec![Request { f: "held", value: Value::Null }],
         Kind::Clear => vec![Request { f: "read", value: Value::Null }],

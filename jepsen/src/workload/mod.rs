@@ -1,4 +1,10 @@
 //! Client workloads.
+//!
+//! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
+//! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; the others
+//! use features of the native client.
+//!
+//! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
 mod clear;
 mod clients;

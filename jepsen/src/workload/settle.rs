@@ -55,7 +55,7 @@ pub(super) async fn settle(clients: &Clients, request: &Request) -> Result<Compl
     let holds = own.get(key.clone()).await.ok().map(|version| version.map_or(0, |version| version.commit_ts.raw()));
     let (key, not_after) = (&request.value["key"], not_after.raw());
     let value = json!({
-        "key": key, "not_after": not_after, "first": first, "said": settled, "again": again, "holds": holds
+        "key": key, "not_after": not_after, "first": first, "settled": settled, "again": again, "holds": holds
     });
     Ok(Completion::ok(value).at(settled.or(first).unwrap_or(0)))
 }

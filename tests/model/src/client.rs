@@ -100,7 +100,7 @@ impl World {
     /// Lists the enabled client requests.
     pub(crate) fn requests(&self, scenario: &Scenario, emit: &mut dyn FnMut(Request)) {
         let now = Timestamp::from_raw(self.clock);
-        let fresh = Timestamp::from_raw(self.clock + 1);
+        let next_ts = Timestamp::from_raw(self.clock + 1);
         let routes = self.routes(scenario);
         // One route held both keys before the move split it, and holds them again after a merge.
         let version = if scenario.merges { self.catalog.version() } else { CatalogVersion::FIRST };
@@ -108,20 +108,20 @@ impl World {
         let both = scenario.beside.then_some((undivided, Scope::Both));
         for (route, scope) in routes.iter().map(|route| (*route, Scope::Key)).chain(both) {
             if self.budget.writes > 0 {
-                emit(Request::Write { route, scope, at: fresh });
+                emit(Request::Write { route, scope, at: next_ts });
                 let low = self.lowest(route.group, scope);
                 if scenario.low_timestamps && low <= now {
                     emit(Request::Write { route, scope, at: low });
                 }
                 // Models a delayed entry that later entries overtook.
                 let lowest = self.unused(self.served(route.group, scope));
-                if scenario.low_timestamps && lowest < low.min(fresh) {
+                if scenario.low_timestamps && lowest < low.min(next_ts) {
                     emit(Request::Write { route, scope, at: lowest });
                 }
             }
             if self.budget.compares > 0 && scope == Scope::Key {
-                emit(Request::Compare { route, at: fresh });
-                emit(Request::Validate { route, at: fresh });
+                emit(Request::Compare { route, at: next_ts });
+                emit(Request::Validate { route, at: next_ts });
             }
             if self.budget.slow_reads > 0 && scope == Scope::Key {
                 emit(Request::BeginRead { route });
@@ -134,7 +134,7 @@ impl World {
             }
         }
         if self.budget.compares > 0 && scenario.beside {
-            emit(Request::CompareBeside { at: fresh });
+            emit(Request::CompareBeside { at: next_ts });
         }
         if self.budget.slow_reads < scenario.slow_reads {
             GROUPS.into_iter().for_each(|group| emit(Request::EndRead { group }));

@@ -39,7 +39,7 @@ pub struct View<'a> {
     /// The leader of the target.
     pub target: &'a Group,
     /// The next timestamp that the oracle would issue.
-    pub fresh: Timestamp,
+    pub next_ts: Timestamp,
     /// Number of tracked rows per chunk.
     pub chunk: usize,
 }
@@ -177,8 +177,8 @@ impl View<'_> {
 
     fn scan(&self) -> Vec<Message> {
         let Some((_, source)) = self.armed() else { return Vec::new() };
-        let sum = self.replica.rows.sum(source.shard, &source.interval, source.safe_point);
-        let RowChecksum { hash, rows } = sum.minus(source.change);
+        let checksum = self.replica.rows.checksum(source.shard, &source.interval, source.safe_point);
+        let RowChecksum { hash, rows } = checksum.minus(source.change);
         self.event(JobEvent::Scanned(BaseChecksum { armed_at: source.armed_at, hash, rows }))
     }
 
@@ -188,7 +188,7 @@ impl View<'_> {
             return Vec::new();
         };
         self.event(JobEvent::HandOver(HandoverTerms {
-            floor_ts: self.fresh,
+            floor_ts: self.next_ts,
             history_start: owned.history_start.max(owned.safe_point),
             txn_horizon: owned.txn_horizon,
             record_horizon: state.record_horizon,

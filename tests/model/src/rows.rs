@@ -230,11 +230,11 @@ impl Rows {
     }
 
     /// The checksum of all rows exported from an interval.
-    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> RowChecksum {
+    pub fn checksum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> RowChecksum {
         let both = [RowKind::Version, RowKind::Record].into_iter();
         let rows = both.flat_map(|kind| self.exported(kind, shard, interval, safe_point));
-        rows.fold(RowChecksum::default(), |sum, row| {
-            sum.plus(RowChecksum::of_change(row.kind, &row.key, None, row.value.as_deref()))
+        rows.fold(RowChecksum::default(), |checksum, row| {
+            checksum.plus(RowChecksum::of_change(row.kind, &row.key, None, row.value.as_deref()))
         })
     }
 

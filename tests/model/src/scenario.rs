@@ -225,8 +225,8 @@ pub const STRAYS: Scenario =
     Scenario { name: "strays", writes: 1, reads: true, strays: 1, in_flight: 2, epochs: 2, ..QUIET };
 
 /// The catalog wrongly records the copy as closed.
-pub const MISTAKES: Scenario = Scenario {
-    name: "mistakes",
+pub const FAULTY_CATALOG: Scenario = Scenario {
+    name: "faulty-catalog",
     in_flight: 2,
     writes: 1,
     reads: true,
@@ -281,7 +281,7 @@ pub const FORGOTTEN: Scenario = Scenario {
 pub const ATTEMPTS: Scenario = Scenario { name: "attempts", attempts: 2, late_rollbacks: true, rounds: true, ..QUIET };
 
 /// A lock becomes a version after the group served a newer read of another key.
-pub const SETTLING: Scenario = Scenario { name: "settling", attempts: 1, beside: true, compares: 1, ..QUIET };
+pub const RESOLUTION: Scenario = Scenario { name: "resolution", attempts: 1, beside: true, compares: 1, ..QUIET };
 
 /// A read stalls after the gates while garbage is collected and the range moves away and back.
 pub const SLOW_READS: Scenario =
@@ -292,7 +292,7 @@ pub const DEAD_ROWS: Scenario =
     Scenario { name: "dead-rows", versions: 3, writes: 2, collections: 1, dead_rows: true, ..QUIET };
 
 /// A faulty migrator sends invalid steps.
-pub const MISSTEPS: Scenario = Scenario { name: "missteps", writes: 1, faulty_steps: true, ..QUIET };
+pub const FAULTY_MIGRATOR: Scenario = Scenario { name: "faulty-migrator", writes: 1, faulty_steps: true, ..QUIET };
 
 /// The operator requests a move that a node does not support.
 pub const UNABLE: Scenario = Scenario { name: "unable", writes: 1, build: Build::WithoutMoves, ..QUIET };
@@ -346,16 +346,16 @@ pub const SMALL: [Scenario; 29] = [
     GARBAGE,
     LOSSES,
     STRAYS,
-    MISTAKES,
+    FAULTY_CATALOG,
     SCANS,
     COMPARES,
     SNAPSHOTS,
     FORGOTTEN,
     ATTEMPTS,
-    SETTLING,
+    RESOLUTION,
     SLOW_READS,
     DEAD_ROWS,
-    MISSTEPS,
+    FAULTY_MIGRATOR,
     UNABLE,
     ROLLED_BACK,
     MERGE,

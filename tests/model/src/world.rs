@@ -179,7 +179,7 @@ impl World {
             source,
             replica: replica.unwrap_or(source),
             target: self.group(job.target),
-            fresh: Timestamp::from_raw(self.clock + 1),
+            next_ts: Timestamp::from_raw(self.clock + 1),
             chunk,
         }
     }

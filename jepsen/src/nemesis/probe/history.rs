@@ -147,7 +147,7 @@ impl Nemesis {
 
     /// A put's response is lost, and its retry arrives during a cutover. Needs `limits.max_parked_requests=0`, so that
     /// the gateway cannot park it.
-    pub(super) async fn turned_away(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+    pub(super) async fn rejected_retry(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
         let leader = self.leader_of(fixture.source).await?;
         let driver =

@@ -194,7 +194,7 @@ impl Nemesis {
             .then(|| format!("node {id} lost its replica of group {group} while still a voter")))
     }
 
-    pub(super) async fn just_come(&self, rng: &mut StdRng) -> ProbeResult {
+    pub(super) async fn just_added(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
         self.remove_follower(&follower).await?;
@@ -205,7 +205,7 @@ impl Nemesis {
         self.wait_members(group, |members| follower.votes(members)).await.map(|()| None)
     }
 
-    pub(super) async fn just_gone(&self, rng: &mut StdRng) -> ProbeResult {
+    pub(super) async fn just_removed(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
         let logged = self.crash_and_isolate(node, Place::ReplicaRemoveCleared, self.remove_follower(&follower)).await;

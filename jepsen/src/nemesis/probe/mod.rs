@@ -1,6 +1,8 @@
 //! Probes: scripted scenarios with one correct result. Each forces an interleaving that random faults rarely produce.
 //!
 //! Probes use their own keys, which sort between those of the workloads.
+//!
+//! A probe returns the violation that it found, which fails the run. Failing to set up a scenario is not a violation.
 
 mod disks;
 mod floors;
@@ -118,9 +120,9 @@ probes! {
     /// A new leader with longer retention must not serve an expired snapshot.
     LongerRetention: "longer-retention";
     /// A node that restarts with an older catalog must keep the replica that it just opened.
-    JustCome: "just-come";
+    JustAdded: "just-added";
     /// A node that restarts with an older catalog must not restore the replica that it just removed.
-    JustGone: "just-gone";
+    JustRemoved: "just-removed";
     /// Binary keys must survive a restart.
     OddKeys: "odd-keys";
     /// A move must be rejected while a node lacks the capability.
@@ -168,7 +170,7 @@ probes! {
     /// A put routed by a map from before its range moved away and back must not apply (Composed-1).
     OldMap: "old-map";
     /// A put whose response was lost must not fail definitely when its retry cannot be parked.
-    TurnedAway: "turned-away";
+    RejectedRetry: "rejected-retry";
     /// A late request to lift a fence must not lift a newer fence.
     LateLift: "late-lift";
     /// A lagging replica must compute its digest at the requested entry.
@@ -198,7 +200,7 @@ probes! {
     /// The final delta must not come from a replica that knows only an older epoch's seal.
     OldSeal: "old-seal";
     /// One chunk must not scan an unbounded number of dead versions.
-    LongLook: "long-look";
+    DeadVersions: "dead-versions";
     /// A new leader with a stale topology must not add a removed replica back.
     OldMembers: "old-members";
     /// A deposed leader must not confirm the removal of a voter that it never knew. Needs five nodes.
@@ -415,8 +417,8 @@ impl Nemesis {
                 Probe::UnderSafePoint => self.under_safe_point(rng, stop).await,
                 Probe::UnderOwner => self.under_owner(rng, stop).await,
                 Probe::LongerRetention => self.longer_retention(rng, stop).await,
-                Probe::JustCome => self.with_members(self.just_come(rng)).await,
-                Probe::JustGone => self.with_members(self.just_gone(rng)).await,
+                Probe::JustAdded => self.with_members(self.just_added(rng)).await,
+                Probe::JustRemoved => self.with_members(self.just_removed(rng)).await,
                 Probe::OddKeys => self.odd_keys(rng).await,
                 Probe::Unable => self.unable(rng).await,
                 Probe::OldBuild => self.old_build(rng).await,
@@ -439,7 +441,7 @@ impl Nemesis {
                 Probe::OldOwner => self.old_owner(rng, stop).await,
                 Probe::OldMap => self.old_map(rng, stop).await,
                 Probe::CutKey => self.cut_key(rng, stop).await,
-                Probe::TurnedAway => self.turned_away(rng, stop).await,
+                Probe::RejectedRetry => self.rejected_retry(rng, stop).await,
                 Probe::LateLift => self.late_lift(rng, stop).await,
                 Probe::LateDigest => self.late_digest(rng).await,
                 Probe::Outrun => self.outrun(rng, stop).await,
@@ -452,7 +454,7 @@ impl Nemesis {
                 Probe::TooLate => self.too_late(rng).await,
                 Probe::Emptied => self.emptied(rng, stop).await,
                 Probe::OldSeal => self.old_seal(rng, stop).await,
-                Probe::LongLook => self.long_look(rng, stop).await,
+                Probe::DeadVersions => self.dead_versions(rng, stop).await,
                 Probe::OldMembers => self.with_members(self.old_members(rng)).await,
                 Probe::Deposed => self.with_members(self.deposed(stop)).await,
                 Probe::Truncated => self.truncated(rng, stop).await,

@@ -154,10 +154,10 @@ impl Nemesis {
         Ok(left.map(|_| format!("{} survived a range delete", fixture.moves)))
     }
 
-    /// Moves a range away and back, fetching routes through `fresh`.
-    async fn away_and_back(&self, fixture: &Fixture, fresh: &Client, stop: &CancellationToken) -> Result<()> {
+    /// Moves a range away and back, fetching routes through `current`.
+    async fn away_and_back(&self, fixture: &Fixture, current: &Client, stop: &CancellationToken) -> Result<()> {
         self.wait_for_job(self.begin_move(&fixture.move_request).await?, stop).await?;
-        let back = self.rebuild_move(fresh, fixture.move_request.clone(), fixture.source).await?;
+        let back = self.rebuild_move(current, fixture.move_request.clone(), fixture.source).await?;
         self.wait_for_job(self.begin_move(&back).await?, stop).await
     }
 
@@ -211,7 +211,7 @@ impl Nemesis {
         self.wait_for_safe_point(&fixture, then).await.map(|()| fixture)
     }
 
-    pub(super) async fn long_look(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+    pub(super) async fn dead_versions(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.dead_fixture(rng).await?;
         required(self.client.put(format!("{}z", fixture.moves), vec![b'v'; TRAILING_BYTES]).await)?;
         let second = Held::at(self, "move.later_chunk.unsent", &drivers(&self.cluster))?;

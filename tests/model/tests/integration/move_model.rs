@@ -118,7 +118,7 @@ fn a_chunk_with_a_stray_row_is_safe() {
 #[test]
 #[ignore = "deep tier"]
 fn a_copy_wrongly_recorded_as_closed_is_not_served() {
-    check(scenario::MISTAKES);
+    check(scenario::FAULTY_CATALOG);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn scans_and_writes_across_the_range_boundary_are_safe() {
 
 #[test]
 fn a_committed_lock_resolves_despite_newer_reads_of_other_keys() {
-    check(scenario::SETTLING);
+    check(scenario::RESOLUTION);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_copy_makes_progress_past_dead_versions() {
 
 #[test]
 fn steps_from_a_faulty_migrator_do_no_harm() {
-    check(scenario::MISSTEPS);
+    check(scenario::FAULTY_MIGRATOR);
 }
 
 #[test]

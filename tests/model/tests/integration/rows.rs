@@ -114,7 +114,10 @@ fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
 fn compare(store: &Arc<GroupStore>, rows: &Rows, shard: ShardId, safe_point: Timestamp) {
     let snapshot = store.snapshot();
     for interval in [moving(), Interval::all()] {
-        assert_eq!(snapshot.checksum(shard, &interval, safe_point).unwrap(), rows.sum(shard, &interval, safe_point));
+        assert_eq!(
+            snapshot.checksum(shard, &interval, safe_point).unwrap(),
+            rows.checksum(shard, &interval, safe_point)
+        );
         let stored = all_of(|kind, after| {
             let chunk = snapshot.export(kind, shard, &interval, safe_point, after, ONE).unwrap();
             (chunk.rows, chunk.cursor, chunk.done)
@@ -180,12 +183,12 @@ proptest! {
         copied.extend(copied.last().cloned());
         let mut batch = store.batch();
         for row in &copied {
-            let Ok(sum) = rows.import(COPY, row, false);
-            prop_assert_eq!(batch.import(COPY, row, false).unwrap(), sum);
+            let Ok(checksum) = rows.import(COPY, row, false);
+            prop_assert_eq!(batch.import(COPY, row, false).unwrap(), checksum);
         }
         batch.commit().unwrap();
         compare(&store, &rows, COPY, Timestamp::ZERO);
-        prop_assert_eq!(rows.sum(COPY, &moving(), safe_point), rows.sum(SHARD, &moving(), safe_point));
+        prop_assert_eq!(rows.checksum(COPY, &moving(), safe_point), rows.checksum(SHARD, &moving(), safe_point));
 
         // Collect garbage in the range. Pinned rows must survive.
         let rule = |shard, safe_point, pinned| GcRule { shard, interval: moving(), safe_point, pinned };

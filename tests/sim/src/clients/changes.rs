@@ -64,8 +64,8 @@ impl Worker {
             let group = &groups[self.random.random_range(0..groups.len())];
             let (id, nodes) = (GroupId(group.group_id), group.replicas.iter().map(|replica| NodeId(replica.node_id)));
             let members: Vec<NodeId> = nodes.collect();
-            let settled = group.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes);
-            let summary = if members.len() > REPLICAS && settled {
+            let stable = group.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes);
+            let summary = if members.len() > REPLICAS && stable {
                 let node = members[self.random.random_range(0..members.len())];
                 let removed = self.client.remove_replicas(id, &[node], "sim").await;
                 format!("remove node {node} from group {id}: {:?}", removed.map(drop).map_err(|error| error.reason))

@@ -1,4 +1,8 @@
 //! Simulated clients. Each runs the real Rust client on its own host.
+//!
+//! Workload clients record their results in the [`History`], while others move ranges and replace replicas. When all
+//! have stopped, the verifier waits for the cluster to quiesce and reads the data again. A client's random choices
+//! depend only on the seed and its name.
 
 mod bank;
 mod changes;

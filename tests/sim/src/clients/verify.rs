@@ -83,8 +83,8 @@ impl Worker {
 
     /// Returns whether all replicas are active voters, with none joining or leaving.
     async fn membership_is_stable(&self) -> bool {
-        let settled = |replica: &GroupReplica| replica.state() == ReplicaState::Active && replica.votes;
+        let is_voter = |replica: &GroupReplica| replica.state() == ReplicaState::Active && replica.votes;
         let groups = self.client.groups().await;
-        groups.is_ok_and(|groups| groups.iter().all(|group| group.replicas.iter().all(settled)))
+        groups.is_ok_and(|groups| groups.iter().all(|group| group.replicas.iter().all(is_voter)))
     }
 }

@@ -1,4 +1,8 @@
 //! Properties that runs must satisfy, one per file.
+//!
+//! After each tick, a [`Property`] receives the new client events and the replicas that applied entries. Most fail at
+//! the tick of the violation. `lists` and `timestamps` collect a history, which `drover-checkers` checks at the end.
+//! Properties only observe, so they never change a trace.
 
 mod acknowledged;
 mod agreement;

@@ -1,5 +1,8 @@
 //! Moves ranges while a test runs: random ranges ([`random_move`], [`Mover`]), or one range back and forth
 //! ([`Shuttle`]).
+//!
+//! Both submit jobs through the public client, as an operator does, and poll them until they end. Every wait for a job
+//! has a timeout.
 
 mod random;
 mod shuttle;

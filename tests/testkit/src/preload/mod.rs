@@ -340,7 +340,7 @@ mod tests {
                 long begin = ms(), back = 0, last = begin;
                 if (!strcmp(of[at], "write")) printf("%d ", write(fd, "0123456789", 10) < 0 ? errno : 0);
                 if (!strcmp(of[at], "sync")) printf("%d ", fdatasync(fd) < 0 ? errno : 0);
-                if (!strcmp(of[at], "room")) printf("%d ", fallocate(fd, 0, 0, 4096) < 0 ? errno : 0);
+                if (!strcmp(of[at], "allocate")) printf("%d ", fallocate(fd, 0, 0, 4096) < 0 ? errno : 0);
                 if (!strcmp(of[at], "read")) printf("%d ", read(fd, &word, 1) < 0 ? errno : 0);
                 if (!strcmp(of[at], "pread")) printf("%d ", pread(fd, &word, 1, 0) < 0 ? errno : 0);
                 if (!strcmp(of[at], "clock")) { usleep(200000); printf("%ld ", ms() - begin); }
@@ -409,7 +409,7 @@ mod tests {
     #[test]
     fn only_selected_calls_under_the_directory_fail() {
         let rig = Rig::new();
-        assert_eq!(rig.probe("data/a", &["write", "sync", "room"]), [0, 0, 0]);
+        assert_eq!(rig.probe("data/a", &["write", "sync", "allocate"]), [0, 0, 0]);
         rig.control.fail(Call::Write, 1, "").unwrap();
         assert_eq!(rig.probe("beside", &["write"]), [0]);
         assert_eq!(rig.probe("data/LOG", &["write"]), [0], "RocksDB's info log is exempt");
@@ -420,10 +420,10 @@ mod tests {
         assert_eq!(rig.control.failed().unwrap(), Some(Failed { call: Call::Write, file }));
         rig.control.fail(Call::Allocate, 2, "b.raftlog").unwrap();
         assert_eq!(rig.control.failed().unwrap(), None);
-        assert_eq!(rig.probe("data/a", &["room"]), [0]);
-        assert_eq!(rig.probe("data/b.raftlog", &["room", "write"]), [EIO, 0]);
+        assert_eq!(rig.probe("data/a", &["allocate"]), [0]);
+        assert_eq!(rig.probe("data/b.raftlog", &["allocate", "write"]), [EIO, 0]);
         rig.control.clear_io_faults().unwrap();
-        assert_eq!(rig.probe("data/b.raftlog", &["room"]), [0]);
+        assert_eq!(rig.probe("data/b.raftlog", &["allocate"]), [0]);
     }
 
     #[test]
