@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use drover_checkers::history::{Event, Recorder};
+use drover_checkers::history::{self, Event, Recorder};
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{Clients, Generator, Kind, Watchers, bound_to, final_reads, set_splits, set_up};
-use crate::{diagnostic, edn, event};
+use crate::{diagnostic, edn};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
 use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent};
