@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
+use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_keys::ClusterId;
-use drover_server::config::{self, SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_open_files};
 use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
@@ -31,7 +31,7 @@ const INSECURE: &str = "insecure";
 const EXIT_WITH_PARENT: &str = "exit-with-parent";
 const SHIFT_CLOCK: &str = "shift-clock-ms";
 
-/// Arguments of `drover server`. Every setting in `drover_server::config` has a flag.
+/// Arguments of `drover server`. Every setting in `drover_config` has a flag.
 #[derive(Debug)]
 pub struct ServerArgs {
     file: Option<PathBuf>,
@@ -89,7 +89,7 @@ impl Args for ServerArgs {
             )
             .args(SHORT_FLAGS.iter().map(short_arg))
             .args([insecure, file, found, parent, shift])
-            .args(config::all().map(setting_arg))
+            .args(drover_config::all().map(setting_arg))
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
@@ -109,7 +109,7 @@ impl FromArgMatches for ServerArgs {
             found: matches.get_flag(FOUND),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
-            flags: config::all().filter_map(given).chain(insecure).collect(),
+            flags: drover_config::all().filter_map(given).chain(insecure).collect(),
             short_flags: SHORT_FLAGS.iter().filter_map(short).collect(),
         })
     }
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn every_setting_has_a_flag_and_unknown_flags_are_rejected() {
-        for setting in config::all() {
+        for setting in drover_config::all() {
             let args = parse(&[&format!("--{}", setting.flag()), "value"]).unwrap();
             assert_eq!(args.flags, [(setting.path, "value".to_owned())]);
         }

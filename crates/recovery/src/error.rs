@@ -1,7 +1,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use drover_server::datadir::DataDirError;
+use drover_datadir::DataDirError;
 
 /// Why a step of a recovery failed. Only [`RecoveryError::Interrupted`] leaves a change behind.
 #[derive(Debug, thiserror::Error)]

@@ -1,33 +1,33 @@
-//! The composition root: assembles a node from the protocol and storage crates.
+//! The composition root: assembles a node, and serves Drover's own gRPC and HTTP APIs.
 //!
 //! # Model
 //!
-//! [`node::run`] takes a [`config::Config`] and a locked [`datadir::DataDir`], builds the node, and runs the gRPC
-//! [`services`] until [`lifecycle::Shutdown`] stops it. The other modules monitor free space ([`disk`]), serve health
-//! and metrics over HTTP ([`admin`], [`metrics`]), and bind the ports ([`listen`]). [`start::run`] opens the
-//! directory first, and founds or joins a cluster if the node has no ids.
+//! [`start::run`] opens the data directory, and founds or joins a cluster if the node has no ids. [`node::run`] then
+//! builds the node and runs it until [`lifecycle::Shutdown`] stops it. Both ports reach data through `drover_front`.
 //!
-//! # Formats
-//!
-//! This crate defines the `identity`, `replicas`, `nodes`, `promise` and `start.toml` files (see [`datadir`]). Lower
-//! layers define the other files on disk.
+//! | modules | job |
+//! |---|---|
+//! | [`start`] | the first start, and the port of a node that waits for its cluster |
+//! | [`node`] | replicas, background tasks, startup and shutdown |
+//! | `grpc`, [`admin`] | the gRPC port and the HTTP port |
+//! | [`services`] | the methods of the API |
+//! | `planner` | drives the pure planner |
+//! | `status`, `access` | what a node reports, and who may call which method |
+//! | [`tls`], [`listen`], [`lifecycle`] | sockets and the process |
 //!
 //! # Invariants
 //!
+//! - A module imports only from the rows below its own. A test in `xtask` refuses cycles.
 //! - The node validates the whole configuration before it opens, creates or locks anything.
 //! - The node locks the data directory and checks its identity before it reads any other file in it.
 //! - Any panic aborts the process.
 //!
 //! Command line parsing belongs to the `drover` binary.
 
+mod access;
 pub mod admin;
-pub mod auth;
-mod budget;
-pub mod config;
 mod connections;
-pub mod datadir;
-pub mod disk;
-pub mod durable;
+mod dial;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -35,8 +35,13 @@ mod grpc;
 pub mod health;
 pub mod lifecycle;
 pub mod listen;
-pub mod metrics;
 pub mod node;
+mod planner;
+mod released;
 pub mod services;
 pub mod start;
+mod status;
 pub mod tls;
+
+#[doc(hidden)]
+pub use released::{auth, config, datadir, disk, durable, metrics};

@@ -4,6 +4,8 @@ mod guards;
 #[cfg(test)]
 mod hazards;
 #[cfg(test)]
+mod layers;
+#[cfg(test)]
 mod links;
 #[cfg(test)]
 mod purity;

@@ -41,7 +41,7 @@ const FSM: (&str, &[&str]) = (
 );
 
 /// Returns each workspace package's direct dependencies, excluding dev-dependencies.
-fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
+pub fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let args = ["metadata", "--no-deps", "--offline", "--format-version", "1"];
     let output = Command::new(cargo).args(args).current_dir(root()).output().unwrap();

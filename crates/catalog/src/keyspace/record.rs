@@ -79,6 +79,14 @@ pub enum DriverStep {
 }
 
 impl KeyspaceRecord {
+    /// Longer than the longest pause that a switch may take.
+    const STALLED_AFTER_MS: u64 = 120_000;
+
+    /// Whether an adoption holds back garbage collection without making progress.
+    pub fn is_stalled(&self, now: PhysicalMs) -> bool {
+        self.holds_gc && now >= self.progressed_at.saturating_add_ms(Self::STALLED_AFTER_MS)
+    }
+
     /// Creates a record without an adoption.
     pub fn new(keyspace: Keyspace) -> Self {
         Self {

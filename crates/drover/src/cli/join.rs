@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Args;
 use drover_client::{ClusterId, NewNode, NodeId};
-use drover_server::datadir::NewDataDir;
+use drover_datadir::NewDataDir;
 use drover_server::node::{CAPABILITIES, build_version};
 use serde_json::json;
 
@@ -138,7 +138,7 @@ fn configuration(
 
 #[cfg(test)]
 mod tests {
-    use drover_server::config::{Config, Sources};
+    use drover_config::{Config, Sources};
 
     use super::*;
 

@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drover_server::config::{Config, ConfigError, Sources};
-use drover_server::durable;
+use drover_config::{Config, ConfigError, Sources};
+use drover_datadir::durable;
 
 use created::CreatedPaths;
 use plan::{Plan, PlanArgs};

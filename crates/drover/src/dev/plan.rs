@@ -264,7 +264,7 @@ mod as_text {
 
 #[cfg(test)]
 mod tests {
-    use drover_server::config::{Config, Sources};
+    use drover_config::{Config, Sources};
     use proptest::prelude::*;
 
     use super::*;

@@ -8,8 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use drover_config::Address;
 use drover_keys::NodeId;
-use drover_server::config::Address;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Bytes at the end of a log that are shown when a node fails.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use drover_config::Address;
 use drover_keys::NodeId;
-use drover_server::config::Address;
 
 use crate::http::get;
 

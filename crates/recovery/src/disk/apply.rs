@@ -12,12 +12,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use drover_datadir::durable;
+use drover_datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED};
+use drover_datadir::{Identity, keyspaces};
 use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_keys::NodeId;
 use drover_raftlog::{LogOptions, NodeLog};
-use drover_server::datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED};
-use drover_server::datadir::{Identity, keyspaces};
-use drover_server::durable;
 
 use super::replay::Replayer;
 use super::{SCRATCH, failed, files, lock, rewrite};

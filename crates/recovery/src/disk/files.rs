@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use drover_server::datadir::keyspaces;
-use drover_server::datadir::offline::{GROUPS, IDENTITY, RAFTLOG, REPLICAS, REVERTED};
+use drover_datadir::keyspaces;
+use drover_datadir::offline::{GROUPS, IDENTITY, RAFTLOG, REPLICAS, REVERTED};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Adds the path to an error.

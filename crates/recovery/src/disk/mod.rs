@@ -19,8 +19,8 @@ use std::io;
 use std::path::Path;
 
 pub use apply::{Recovered, apply};
+use drover_datadir::{DirLock, Identity, keyspaces, offline};
 use drover_hlc::{PhysicalMs, Timestamp};
-use drover_server::datadir::{DirLock, Identity, keyspaces, offline};
 use replay::Replayer;
 
 use crate::error::{RecoveryError, refused};

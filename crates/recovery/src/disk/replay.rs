@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
+use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
 use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, apply_batch};
 use drover_keys::{GroupId, ReplicaId};
 use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
-use drover_server::datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio::runtime::Runtime;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
+use drover_datadir::DataDir;
 use drover_fsm::{Command, Grant, TimedWrite};
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, LogicalKey, NodeId, ReplicaId, RouteId, ShardId};
 use drover_kv::{
@@ -12,7 +13,6 @@ use drover_kv::{
 };
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Membership, Node, Payload, decode_log_id};
-use drover_server::datadir::DataDir;
 use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tempfile::TempDir;
@@ -192,7 +192,7 @@ fn damage_on_a_survivor_is_reported_and_costs_only_what_it_must() {
         // In a table, this is a data block, which opening the store does not read.
         let length = if condition == Condition::Lost { 16 } else { bytes.len() };
         bytes.iter_mut().take(length).for_each(|byte| *byte ^= 0xff);
-        drover_server::durable::write(&path, &bytes).unwrap();
+        drover_datadir::durable::write(&path, &bytes).unwrap();
         let plan = plan_for(damaged.path());
         assert!(
             plan.ranges[0].condition == condition && plan.warnings.concat().contains(warning),

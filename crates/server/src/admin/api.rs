@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use drover_config::Config;
+use drover_front::Ingress;
 use drover_kv::{Error, Reason};
 use drover_transport::PeerPool;
 use tokio_util::sync::CancellationToken;
@@ -10,19 +12,18 @@ use tokio_util::sync::CancellationToken;
 use super::attempts::Attempts;
 use super::compat::LastKnown;
 use super::origin::OriginPolicy;
-use crate::auth::Authority;
-use crate::config::Config;
-use crate::node::planner::PlannerDriver;
+use crate::planner::PlannerDriver;
 use crate::services::balance::BalanceService;
 use crate::services::keyspaces::KeyspacesService;
-use crate::services::{ClusterService, CompatService, DistributionService, Nodes};
+use crate::services::{ClusterService, CompatService, DistributionService, Sessions};
+use crate::status::Nodes;
 use crate::tls::NodeTls;
 
 pub(crate) struct Api {
     pub(super) origins: OriginPolicy,
     pub(super) tls: Arc<NodeTls>,
     pub(super) attempts: Attempts,
-    early_authority: Arc<Authority>,
+    pub(super) ingress: Arc<Ingress>,
     services: OnceLock<Arc<Services>>,
 }
 
@@ -38,12 +39,12 @@ pub struct Services {
 }
 
 impl Api {
-    pub(crate) fn new(config: &Config, tls: Arc<NodeTls>) -> Arc<Self> {
+    pub(crate) fn new(config: &Config, tls: Arc<NodeTls>, ingress: Arc<Ingress>) -> Arc<Self> {
         Arc::new(Self {
             origins: OriginPolicy::new(config),
             tls,
             attempts: Attempts::default(),
-            early_authority: Authority::without_catalog(),
+            ingress,
             services: OnceLock::new(),
         })
     }
@@ -60,8 +61,20 @@ impl Api {
         let services = Arc::clone(self.services.get_or_init(|| {
             Arc::new(Services {
                 nodes: nodes(),
-                cluster: ClusterService::new(config.cluster.id, nodes(), front(), Arc::clone(peers)),
-                distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
+                cluster: ClusterService::with(
+                    Sessions::FromPort,
+                    config.cluster.id,
+                    nodes(),
+                    front(),
+                    Arc::clone(peers),
+                ),
+                distribution: DistributionService::with(
+                    Sessions::FromPort,
+                    config.cluster.id,
+                    front(),
+                    nodes(),
+                    config.job_options(),
+                ),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService::new(front()),
                 keyspaces: KeyspacesService(front()),
@@ -77,10 +90,6 @@ impl Api {
                 metrics.traffic.sample(&metrics.requests)
             );
         }));
-    }
-
-    pub(super) fn authority(&self) -> &Arc<Authority> {
-        self.services.get().map_or(&self.early_authority, |services| &services.nodes.view().authority)
     }
 
     pub(super) fn services(&self) -> Result<Arc<Services>, Error> {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use drover_front::Session;
 use ring::digest::{SHA256, digest};
 
 use super::api::Services;
-use crate::auth::Caller;
 
 pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
@@ -15,7 +15,7 @@ pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 #[derive(Clone)]
 pub struct Call {
     pub services: Arc<Services>,
-    pub caller: Caller,
+    pub session: Session,
     /// The name for the audit log.
     pub actor: String,
     /// The same for all requests of one user with one idempotency key.
@@ -23,18 +23,18 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn new(services: Arc<Services>, caller: Caller, actor: String, headers: &HeaderMap) -> Self {
+    pub fn new(services: Arc<Services>, session: Session, actor: String, headers: &HeaderMap) -> Self {
         let request_id = match headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty()) {
             Some(key) => digest(&SHA256, &[actor.as_bytes(), key.as_bytes()].join(&0)).as_ref()[..16].to_vec(),
             None => rand::random::<[u8; 16]>().to_vec(),
         };
-        Self { services, caller, actor, request_id: request_id.into() }
+        Self { services, session, actor, request_id: request_id.into() }
     }
 
     /// Wraps a message as the gRPC server does.
     pub fn request<M>(&self, message: M) -> tonic::Request<M> {
         let mut request = tonic::Request::new(message);
-        request.extensions_mut().insert(self.caller.clone());
+        request.extensions_mut().insert(crate::services::Call::new(Some(self.session.clone())));
         request
     }
 }

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::call::Call;
 use super::error::{ApiError, Reply};
 use super::v1::fields::version;
-use crate::node::NodeView;
+use crate::status::NodeView;
 
 /// Outlasts an election, but answers before the usual ten seconds of an HTTP client.
 const TIMEOUT_MS: u32 = 5_000;

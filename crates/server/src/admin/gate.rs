@@ -8,6 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use drover_front::Connection;
 use drover_kv::{Error, Reason};
 
 use super::Api;
@@ -15,6 +16,7 @@ use super::attempts::Attempt;
 use super::call::Call;
 use super::error::{ApiError, Failed};
 use super::origin::check_same_origin;
+use crate::access::{credentials, operation_of};
 use crate::tls::ConnectionInfo;
 
 /// The RPC whose rule also covers routes that have no RPC of their own. It needs the `monitor` role.
@@ -40,6 +42,7 @@ pub(super) enum Rule {
 pub(super) async fn guard(
     State((api, rule)): State<(Arc<Api>, Rule)>,
     Extension(info): Extension<Arc<ConnectionInfo>>,
+    Extension(connection): Extension<Arc<Connection>>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -49,7 +52,7 @@ pub(super) async fn guard(
     };
     let is_read = request.method().is_safe();
     let handled = async {
-        if let Some(call) = admit(&api, rule, &info, request.headers(), attempt.as_mut()).await? {
+        if let Some(call) = admit(&api, rule, &connection, &info, request.headers(), attempt.as_mut()).await? {
             request.extensions_mut().insert(call);
         }
         Ok::<_, ApiError>(next.run(request).await)
@@ -66,13 +69,21 @@ pub(super) async fn guard(
 async fn admit(
     api: &Api,
     rule: Rule,
+    connection: &Connection,
     info: &ConnectionInfo,
     headers: &HeaderMap,
     attempt: Option<&mut Attempt<'_>>,
 ) -> Result<Option<Call>, ApiError> {
     match rule {
         Rule::Probe => {}
-        Rule::Metrics => api.authority().authenticate(info, headers).await?.authorize_method(GET_STATUS).await?,
+        Rule::Metrics => {
+            connection
+                .authenticate(credentials(info, headers))
+                .await?
+                .caller()
+                .require(operation_of(GET_STATUS)?)
+                .await?
+        }
         Rule::Static => {
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             // Other sites may link to the console.
@@ -83,13 +94,13 @@ async fn admit(
         Rule::Rpc(method) | Rule::Audited(method, _) => {
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
-            let caller = api.authority().authenticate(info, headers).await?;
-            let actor = caller.name().unwrap_or("http").to_owned();
+            let session = connection.authenticate(credentials(info, headers)).await?;
+            let actor = session.caller().name().unwrap_or("http").to_owned();
             if let Some(attempt) = attempt {
                 attempt.actor = Some(actor.clone());
             }
-            caller.authorize_method(method).await?;
-            return Ok(Some(Call::new(api.services()?, caller, actor, headers)));
+            session.caller().require(operation_of(method)?).await?;
+            return Ok(Some(Call::new(api.services()?, session, actor, headers)));
         }
     }
     Ok(None)

@@ -18,7 +18,6 @@ mod gate;
 mod openapi;
 mod origin;
 mod probes;
-mod readiness;
 mod router;
 mod v1;
 
@@ -31,6 +30,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use drover_front::{Authority, Connection, Ingress};
+use drover_metrics::Metrics;
 use drover_tls::Protocol;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -45,11 +46,10 @@ use tower::ServiceExt;
 pub(crate) use api::Api;
 use error::ApiError;
 use probes::Probes;
-pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 
-use crate::connections::{ConnectionLimits, Connections, Slot};
+use crate::connections::ConnectionLimits;
 use crate::listen::{ListenError, accept, listen};
-use crate::metrics::Metrics;
+pub use crate::status::{Check, Readiness, ReadinessReport, ReadinessSlot};
 use crate::tls::NodeTls;
 
 /// A connection that sends no request for this long is closed.
@@ -96,16 +96,21 @@ impl AdminServer {
         metrics: Arc<Metrics>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
-        let connections = Connections::new(0, ConnectionLimits::of_process().admin, metrics.admission.port("admin"));
+        let ingress = match &self.api {
+            Some(api) => Arc::clone(&api.ingress),
+            // Only the probes are served, so this one never opens.
+            None => Ingress::new(Arc::clone(&metrics), Authority::new(true), 0),
+        };
+        let port = ingress.transient_port("admin", ConnectionLimits::of_process().admin);
         let router = router::build(Probes { readiness, metrics }, self.api.as_ref());
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
         let accepting = async {
             loop {
                 let stream = accept(&self.listener).await;
-                if let Some(slot) = connections.admit().await {
+                if let Some(slot) = port.connect().await {
                     tasks.spawn(serve_connection(
                         stream,
-                        slot,
+                        Arc::new(slot),
                         Arc::clone(&self.tls),
                         router.clone(),
                         stopping.clone(),
@@ -125,10 +130,10 @@ impl AdminServer {
     }
 }
 
-/// Serves one connection. It never keeps its slot, so that a probe always gets in.
+/// Serves one connection.
 async fn serve_connection(
     stream: TcpStream,
-    slot: Slot,
+    slot: Arc<Connection>,
     tls: Arc<NodeTls>,
     router: Router,
     stopping: CancellationToken,
@@ -140,8 +145,9 @@ async fn serve_connection(
     };
     // `accept` logs a refusal.
     let Ok(Ok((stream, info))) = accepted else { return };
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&info));
+        request.extensions_mut().insert(Arc::clone(&slot));
         let (checked, router) = (tls.check_transport(&info, request.uri().path()), router.clone());
         async move {
             match checked {

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
+use drover_config::Config;
 
-use crate::config::Config;
 use crate::tls::ConnectionInfo;
 
 /// Where requests for the API and the console may come from.

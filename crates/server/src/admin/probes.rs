@@ -6,11 +6,11 @@ use axum::Extension;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use drover_kv::{Error, Reason};
+use drover_metrics::Metrics;
 use drover_seams::blocking;
 
 use super::error::ApiError;
 use super::{ReadinessReport, ReadinessSlot};
-use crate::metrics::Metrics;
 
 #[derive(Clone)]
 pub(super) struct Probes {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1::{GetRequest, PutRequest};
-use futures::TryStreamExt;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tonic::Status;
@@ -14,14 +13,13 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::ServiceExt;
 
-use super::connection::Connection;
+use super::connection::{Connection, Slot};
 use super::direct::DirectCall;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
-use super::peer::{is_from_peer, is_internal};
-use crate::auth::Caller;
-use crate::connections::Slot;
-use crate::services::{CallMemory, check_cluster_header, grpc_timeout, kv, session, unread};
+use super::peer::is_internal;
+use crate::access::admit;
+use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
 
 /// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
 /// leaves a sixteenth instead, since the call may have waited behind uploads before its headers arrived.
@@ -62,70 +60,46 @@ async fn route(
     request: Request<Incoming>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
-    let (server, is_peer, is_internal) = (&connection.server, is_from_peer(&request), is_internal(&request));
+    let is_internal = is_internal(&request);
     let (mut head, body) = request.into_parts();
-    let admitted = server.authority.admit(&head).await?;
-    // A connection that has not authenticated stays replaceable, and takes no client's slot.
-    if !(is_peer || admitted.is_probe || slot.keep_as_client()) {
-        return Err(too_many_clients());
-    }
+    let admitted = admit(slot, &head).await?;
     if is_internal {
         // Links charge each forwarded operation, and replication has its own limits.
         return Ok(generated(connection, Request::from_parts(head, Body::new(body))).await.map(outbound::uncharged));
     }
     let messages = Messages::new(Arc::clone(connection), body, &admitted);
-    // tonic's codec would keep buffers of a session's largest messages for as long as the session lasts.
-    if head.uri.path() == "/drover.v1.Kv/Session" {
-        let responses = session::serve(Arc::clone(&server.front), admitted.caller, messages.into_session());
-        return Ok(outbound::streamed(connection, responses));
-    }
-    if head.uri.path() == "/drover.v1.Watch/Watch" {
-        let responses = server.watch.watch(admitted.caller, Arc::clone(&connection.responses), messages.into_stream());
-        return Ok(outbound::streamed(connection, responses));
-    }
-    if head.uri.path() == "/drover.v1.Watch/WatchOne" {
-        let timeout = grpc_timeout(&MetadataMap::from_headers(head.headers));
-        return Box::pin(watch_one(connection, admitted.caller, messages, timeout)).await;
-    }
-    let memory = CallMemory::new(Arc::clone(&server.budget), Arc::clone(&connection.responses));
-    // tonic's router and codec cost about a tenth of these calls. It still tells a compressing client to stop.
-    if head.headers.get("grpc-encoding").is_none_or(|encoding| encoding == "identity") {
-        let call = |headers| DirectCall { connection, caller: &admitted.caller, headers, memory: &memory };
+    if let Some(session) = &admitted.session {
+        // tonic tells a client that compresses a unary call to stop.
+        let is_plain = head.headers.get("grpc-encoding").is_none_or(|encoding| encoding == "identity");
+        let direct = |headers, messages| DirectCall {
+            connection,
+            session,
+            timeout: grpc_timeout(&MetadataMap::from_headers(headers)),
+            messages,
+        };
         match head.uri.path() {
-            "/drover.v1.Kv/Get" => return Box::pin(call(head.headers).run::<GetRequest, _>(messages, kv::get)).await,
-            "/drover.v1.Kv/Put" => return Box::pin(call(head.headers).run::<PutRequest, _>(messages, kv::put)).await,
+            "/drover.v1.Kv/Session" => return Ok(direct(head.headers, messages).multiplex()),
+            "/drover.v1.Watch/Watch" => return direct(head.headers, messages).watch(),
+            "/drover.v1.Watch/WatchOne" => return Box::pin(direct(head.headers, messages).watch_one()).await,
+            "/drover.v1.Kv/Get" if is_plain => {
+                return Box::pin(direct(head.headers, messages).unary::<GetRequest, _>(kv::get)).await;
+            }
+            "/drover.v1.Kv/Put" if is_plain => {
+                return Box::pin(direct(head.headers, messages).unary::<PutRequest, _>(kv::put)).await;
+            }
             _ => {}
         }
     }
-    head.extensions.insert(Arc::clone(&memory));
-    head.extensions.insert(admitted.caller.clone());
-    let request = Request::from_parts(head, messages.into_body(Arc::clone(&memory)));
-    let response = generated(connection, request).await;
-    Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), memory.take_response())))
-}
-
-async fn watch_one(
-    connection: &Arc<Connection>,
-    caller: Caller,
-    messages: Messages,
-    timeout: Option<Duration>,
-) -> Result<Response<Outbound>, Status> {
-    let request = messages.into_stream().try_next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
-    let responses =
-        connection.server.watch.watch_one(caller, Arc::clone(&connection.responses), request, timeout).await?;
-    Ok(outbound::streamed(connection, responses))
+    let call = Call::new(admitted.session.clone());
+    head.extensions.insert(Arc::clone(&call));
+    let response = generated(connection, Request::from_parts(head, messages.into_body(Arc::clone(&call)))).await;
+    Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), call.response.lock().take())))
 }
 
 /// Calls one of tonic's generated services.
 async fn generated(connection: &Connection, request: Request<Body>) -> Response<Body> {
     let Ok(response) = connection.server.routes.clone().oneshot(request).await;
     unread::rewrite_response(response)
-}
-
-fn too_many_clients() -> Status {
-    let message = "this node has too many client connections (server.max_connections, or its open file limit); nothing \
-                   happened, close idle connections or use another node";
-    error_to_status(&Error::definite(Reason::Overloaded, message).retry_after_ms(100))
 }
 
 fn deadline_passed() -> Status {

@@ -5,6 +5,7 @@ use std::io::{self, Cursor};
 use std::pin::pin;
 use std::sync::Arc;
 
+use drover_front::Memory;
 use drover_seams::net;
 use drover_tls::Protocol;
 use drover_wire::error_to_status;
@@ -23,8 +24,6 @@ use super::cork::Cork;
 use super::outbound::{Outbound, Progress};
 use super::peer::{PingTimer, is_from_peer};
 use super::{GrpcServer, call};
-use crate::budget::Pool;
-use crate::connections::Slot;
 use crate::tls::{ConnectionInfo, NodeTls};
 
 /// The length of the bytes that open every HTTP/2 connection.
@@ -32,6 +31,9 @@ const PREFACE_BYTES: usize = 24;
 /// Sessions per connection that may wait for request memory. The connection's flow control window is four times a
 /// stream's, so their unread data cannot block the requests that they wait for.
 const WAITING_SESSIONS: usize = 2;
+
+/// A socket's place on the port. Tasks that can outlive the socket keep only a [`Connection`].
+pub(super) type Slot = drover_front::Connection;
 
 /// An accepted connection.
 pub(super) enum Socket {
@@ -46,7 +48,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 /// The state that the calls of one connection share.
 pub(super) struct Connection {
     pub server: Arc<GrpcServer>,
-    pub responses: Arc<Pool>,
+    pub memory: Memory,
     pub progress: Arc<Progress>,
     pub waiting_sessions: Semaphore,
 }
@@ -70,7 +72,7 @@ impl Service<Request<Incoming>> for Calls {
         }
         request.extensions_mut().insert(Arc::clone(&self.info));
         if is_from_peer(&request) {
-            self.slot.keep();
+            self.slot.keep_as_peer();
             self.pings.start();
         }
         call::serve(Arc::clone(&self.connection), request, Arc::clone(&self.slot)).map(Ok).boxed()
@@ -79,7 +81,7 @@ impl Service<Request<Incoming>> for Calls {
 
 pub(super) async fn serve(server: Arc<GrpcServer>, socket: Socket, slot: Slot, stop: CancellationToken) {
     let connection = Arc::new(Connection {
-        responses: Arc::new(server.budget.connection_responses()),
+        memory: slot.memory().clone(),
         progress: Arc::default(),
         waiting_sessions: Semaphore::new(WAITING_SESSIONS),
         server,
@@ -95,7 +97,7 @@ pub(super) async fn serve(server: Arc<GrpcServer>, socket: Socket, slot: Slot, s
         }
         () = blocks_others(&connection) => {
             tracing::info!("closing the connection of a client that does not read, because memory is exhausted");
-            connection.server.metrics.closed("slow_client");
+            slot.record_close("slow_client");
         }
     }
 }
@@ -103,7 +105,7 @@ pub(super) async fn serve(server: Arc<GrpcServer>, socket: Socket, slot: Slot, s
 async fn run(connection: &Arc<Connection>, socket: Socket, slot: Arc<Slot>, stop: CancellationToken) -> io::Result<()> {
     let server = &connection.server;
     let opened = tokio::time::timeout(server.handshake_timeout, handshake(&server.tls, socket)).await;
-    let (stream, info) = opened.inspect_err(|_| server.metrics.closed("handshake_timeout"))??;
+    let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
     let _counted = (!info.is_tls).then(|| server.front.metrics().tls.plaintext());
     let (mut http2, pings, connection) = (server.http2.clone(), PingTimer::default(), Arc::clone(connection));
     http2.timer(pings.clone());
@@ -144,7 +146,7 @@ async fn blocks_others(connection: &Connection) {
     loop {
         let due = connection.progress.due();
         tokio::time::sleep(connection.server.slow_client_timeout).await;
-        if connection.progress.sent() < due && connection.responses.is_exhausted() {
+        if connection.progress.sent() < due && connection.memory.are_responses_exhausted() {
             return;
         }
     }

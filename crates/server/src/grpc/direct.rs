@@ -1,44 +1,59 @@
-//! Serves a unary data call without tonic's generated service.
+//! Serves the busiest calls without tonic's generated services. Their router and codec cost about a tenth of a get or
+//! a put, and the codec would keep buffers of a stream's largest messages for as long as the stream lasts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use drover_coordinator::Answer;
+use drover_front::{Answer, Request, Session};
 use drover_kv::Error;
-use drover_wire::{Request, WireError, error_to_status};
-use hyper::{HeaderMap, Response};
+use drover_wire::{WireError, error_to_status};
+use futures::TryStreamExt;
+use hyper::Response;
 use prost::Message;
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 use super::connection::Connection;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
-use crate::auth::Caller;
-use crate::services::{CallMemory, grpc_timeout};
+use crate::services::{multiplex, unread, watch};
 
-/// An admitted call whose request is still unread.
+/// An admitted call whose messages are still unread.
 pub(super) struct DirectCall<'a> {
-    pub connection: &'a Connection,
-    pub caller: &'a Caller,
-    pub headers: HeaderMap,
-    pub memory: &'a Arc<CallMemory>,
+    pub connection: &'a Arc<Connection>,
+    pub session: &'a Session,
+    pub timeout: Option<Duration>,
+    pub messages: Messages,
 }
 
 impl DirectCall<'_> {
-    /// Reads a request of type `M`, runs it, and encodes the result of `respond`.
-    pub(super) async fn run<M: Message + Default, R: Message>(
+    /// Reads a request of type `M`, runs it, and converts its answer with `encode`.
+    pub(super) async fn unary<M: Message + Default, R: Message>(
         self,
-        messages: Messages,
-        respond: fn(Answer) -> Result<R, Error>,
+        encode: fn(Answer) -> Result<R, Error>,
     ) -> Result<Response<Outbound>, Status>
     where
         Request: TryFrom<M, Error = WireError>,
     {
-        let request = Request::try_from(messages.into_unary::<M>(self.memory).await?);
-        let timeout = grpc_timeout(&MetadataMap::from_headers(self.headers));
-        let result = self.connection.server.front.run_within(self.caller, request, timeout, Some(self.memory)).await;
+        let (message, received) = self.messages.into_unary::<M>().await?;
+        let request = Request::try_from(message).map_err(|error| error_to_status(&error.into()))?;
+        let result = self.session.execute_received(request, self.timeout, Some(received)).await;
         result
-            .and_then(|(answer, charge)| Ok(outbound::unary(self.connection, &respond(answer)?, charge)))
+            .and_then(|reply| Ok(outbound::unary(self.connection, &encode(reply.answer)?, reply.charge)))
             .map_err(|error| error_to_status(&error))
+    }
+
+    pub(super) fn multiplex(self) -> Response<Outbound> {
+        let front = Arc::clone(&self.connection.server.front);
+        outbound::streamed(self.connection, multiplex::serve(front, self.session.clone(), self.messages.into_session()))
+    }
+
+    pub(super) fn watch(self) -> Result<Response<Outbound>, Status> {
+        Ok(outbound::streamed(self.connection, watch::watch(self.session, self.messages.into_stream())?))
+    }
+
+    pub(super) async fn watch_one(self) -> Result<Response<Outbound>, Status> {
+        let request =
+            self.messages.into_stream().try_next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
+        Ok(outbound::streamed(self.connection, watch::watch_one(self.session, request, self.timeout).await?))
     }
 }

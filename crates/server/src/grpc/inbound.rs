@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use drover_front::Received;
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1::SessionRequest;
@@ -19,9 +20,8 @@ use tonic::body::Body;
 
 use super::connection::Connection;
 use super::outbound::{HEADER_BYTES, MIN_PROGRESS_BYTES};
-use crate::auth::{ActorStamp, Admitted};
-use crate::budget::Charge;
-use crate::services::{CallMemory, session, unread};
+use crate::access::{ActorStamp, Admitted};
+use crate::services::{Call, multiplex, unread};
 
 /// The largest request from a caller without credentials.
 const PROBE_BYTES: usize = 1 << 10;
@@ -39,41 +39,37 @@ pub(super) struct Messages {
 
 impl Messages {
     pub(super) fn new(connection: Arc<Connection>, body: Incoming, admitted: &Admitted) -> Self {
-        let limit = if admitted.is_probe { PROBE_BYTES } else { connection.server.message_bytes };
+        let limit = if admitted.session.is_none() { PROBE_BYTES } else { connection.server.message_bytes };
         Self { connection, body, unread: Bytes::new(), may_wait: false, limit, actor: admitted.actor_stamp() }
     }
 
-    /// The body for a generated service. `memory` keeps the charge of the request.
-    pub(super) fn into_body(self, memory: Arc<CallMemory>) -> Body {
-        Body::new(StreamBody::new(stream::try_unfold((self, memory), |(mut messages, memory)| async move {
+    /// The body for a generated service. `call` keeps the charge of the request.
+    pub(super) fn into_body(self, call: Arc<Call>) -> Body {
+        Body::new(StreamBody::new(stream::try_unfold((self, call), |(mut messages, call)| async move {
             let Some((message, charge)) = messages.next().await? else { return Ok::<_, Status>(None) };
-            memory.set_request(charge);
-            Ok(Some((Frame::data(message), (messages, memory))))
+            call.received.get_or_init(|| charge);
+            Ok(Some((Frame::data(message), (messages, call))))
         })))
     }
 
     /// The request of a unary call. Like tonic, it reads to the end of the stream and discards further messages.
-    pub(super) async fn into_unary<M: Message + Default>(mut self, memory: &CallMemory) -> Result<M, Status> {
+    pub(super) async fn into_unary<M: Message + Default>(mut self) -> Result<(M, Received), Status> {
         let decode = |message: Bytes| M::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed);
         let (message, charge) = self.next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
-        memory.set_request(charge);
         let request = decode(message)?;
         while let Some((further, _charge)) = self.next().await? {
             decode(further)?;
         }
-        Ok(request)
+        Ok((request, charge))
     }
 
     /// The decoded messages of a session.
-    pub(super) fn into_session(self) -> session::Requests {
+    pub(super) fn into_session(self) -> multiplex::Requests {
         stream::try_unfold(self, |mut messages| async move {
             let Some((message, charge)) = messages.next().await? else { return Ok(None) };
             let request = SessionRequest::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed)?;
-            let connection = &messages.connection;
-            let memory = CallMemory::new(Arc::clone(&connection.server.budget), Arc::clone(&connection.responses));
-            memory.set_request(charge);
             messages.may_wait = true;
-            Ok(Some(((request, Some(memory)), messages)))
+            Ok(Some(((request, Some(charge)), messages)))
         })
         .boxed()
     }
@@ -89,7 +85,7 @@ impl Messages {
     }
 
     /// Reads the next message, including its header.
-    async fn next(&mut self) -> Result<Option<(Bytes, Charge)>, Status> {
+    async fn next(&mut self) -> Result<Option<(Bytes, Received)>, Status> {
         if !self.has_data().await? {
             return Ok(None);
         }
@@ -103,18 +99,18 @@ impl Messages {
         if length > limit {
             return Err(unread::oversized(format!("it has {length} bytes, the limit is {limit} bytes")));
         }
-        let (total, requests) = (HEADER_BYTES + length, &server.budget.requests);
-        let charge = match requests.try_charge(total) {
-            None if self.may_wait => Box::pin(wait_for_memory(&connection, total)).await,
-            charge => charge,
+        let (total, memory) = (HEADER_BYTES + length, &connection.memory);
+        let charge = match self.may_wait.then(|| connection.waiting_sessions.try_acquire()) {
+            Some(Ok(_waiting)) => memory.receive_or_wait(total, server.stream_window_bytes).await,
+            Some(Err(_)) | None => memory.receive(total),
         };
-        let charge = charge.ok_or_else(|| error_to_status(&requests.refuse()))?;
+        let charge = charge.map_err(|error| error_to_status(&error))?;
         message.reserve_exact(length);
         while message.len() < total {
             let due = total.min(message.len() + MIN_PROGRESS_BYTES);
             match tokio::time::timeout(server.slow_client_timeout, self.fill(&mut message, due)).await {
                 Ok(filled) => filled?,
-                Err(_) if requests.is_exhausted() => return Err(too_slow()),
+                Err(_) if memory.are_requests_exhausted() => return Err(too_slow()),
                 Err(_) => {}
             }
         }
@@ -145,13 +141,6 @@ impl Messages {
         }
         Ok(true)
     }
-}
-
-async fn wait_for_memory(connection: &Connection, bytes: usize) -> Option<Charge> {
-    let server = &connection.server;
-    let _waiting = connection.waiting_sessions.try_acquire().ok()?;
-    let _window = server.budget.backlog.try_charge(server.stream_window_bytes)?;
-    server.budget.requests.charge(bytes).await
 }
 
 fn too_slow() -> Status {

@@ -1,8 +1,15 @@
 //! The gRPC port: accepts connections, and moves messages between them and the services within the memory budget.
 //!
+//! # Model
+//!
 //! It drives hyper itself, because tonic's server can neither treat peers and clients differently nor leave deadlines
 //! to the services. `connection` serves one socket and `call` one HTTP/2 stream. `inbound` and `outbound` charge the
 //! messages.
+//!
+//! # Invariants
+//!
+//! - A call is authenticated, and its method's rule applied, before any of its body is read.
+//! - A client's request is charged from the moment its length is known, and its response until the socket has taken it.
 
 mod call;
 mod connection;
@@ -15,6 +22,8 @@ mod peer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_config::Config;
+use drover_front::{Front, Ingress, Port};
 use drover_keys::ClusterId;
 use drover_transport::{MAX_PENDING_RESETS, Tuning};
 use futures::StreamExt;
@@ -23,16 +32,10 @@ use hyper_util::rt::TokioExecutor;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-pub use peer::{connect_to_peer, is_from_peer, peer_endpoint};
+pub use peer::is_from_peer;
 
-use crate::auth::Authority;
-use crate::budget::Budget;
-use crate::config::Config;
-use crate::connections::{ConnectionLimits, Connections};
+use crate::connections::ConnectionLimits;
 use crate::listen::{Incoming, accept};
-use crate::metrics::PortMetrics;
-use crate::services::Front;
-use crate::services::watch::WatchService;
 use crate::tls::NodeTls;
 use connection::Socket;
 
@@ -41,12 +44,8 @@ pub struct GrpcServer {
     cluster: ClusterId,
     routes: Routes,
     front: Arc<Front>,
-    watch: Arc<WatchService>,
-    budget: Arc<Budget>,
     tls: Arc<NodeTls>,
-    authority: Arc<Authority>,
-    connections: Arc<Connections>,
-    metrics: PortMetrics,
+    port: Port,
     http2: http2::Builder<TokioExecutor>,
     message_bytes: usize,
     stream_window_bytes: usize,
@@ -61,9 +60,8 @@ impl GrpcServer {
         tuning: &Tuning,
         routes: Routes,
         front: Arc<Front>,
-        budget: Arc<Budget>,
+        ingress: &Arc<Ingress>,
         tls: Arc<NodeTls>,
-        authority: Arc<Authority>,
     ) -> Arc<Self> {
         let server = &config.server;
         let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
@@ -79,17 +77,12 @@ impl GrpcServer {
             .max_local_error_reset_streams(None);
         let limits = ConnectionLimits::of_process();
         let clients = limits.clients.min(usize::try_from(server.max_connections).unwrap_or(usize::MAX));
-        let metrics = front.metrics().admission.port("grpc");
         Arc::new(Self {
             cluster: config.cluster.id,
             routes: routes.prepare(),
-            watch: WatchService::new(config, Arc::clone(&front)),
             front,
-            budget,
             tls,
-            authority,
-            connections: Connections::new(clients, limits.reserved, metrics.clone()),
-            metrics,
+            port: ingress.port("grpc", clients, limits.reserved),
             http2,
             message_bytes: config.message_bytes(),
             stream_window_bytes: tuning.stream_window_bytes as usize,
@@ -116,7 +109,7 @@ impl GrpcServer {
     }
 
     async fn admit(self: &Arc<Self>, socket: Socket, stop: &CancellationToken) {
-        if let Some(slot) = self.connections.admit().await {
+        if let Some(slot) = self.port.connect().await {
             tokio::spawn(connection::serve(Arc::clone(self), socket, slot, stop.clone()));
         }
     }

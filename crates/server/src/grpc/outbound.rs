@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
+use drover_front::budget::Charge;
 use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
@@ -16,7 +17,6 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::connection::Connection;
-use crate::budget::Charge;
 
 /// The header of a gRPC message: a compression flag and a length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -89,7 +89,7 @@ pub(super) fn uncharged(body: Body) -> Outbound {
 pub(super) fn charged(connection: &Arc<Connection>, body: Body, mut reserved: Option<Charge>) -> Outbound {
     let connection = Arc::clone(connection);
     let mut chunk = move |bytes: Bytes| {
-        let charge = reserved.take().unwrap_or_else(|| connection.responses.force(bytes.len()));
+        let charge = reserved.take().unwrap_or_else(|| connection.memory.charge_response(bytes.len()));
         Chunk::new(&connection, bytes, vec![charge])
     };
     body.map_frame(move |frame| frame.map_data(&mut chunk)).boxed_unsync()
@@ -115,7 +115,7 @@ pub(super) fn streamed<M: Message + 'static>(
 /// Encodes the response of a successful unary call. `reserved` covers it, if the service has charged it.
 pub(super) fn unary(connection: &Connection, message: &impl Message, reserved: Option<Charge>) -> Response<Outbound> {
     let bytes = encode(message);
-    let charge = reserved.unwrap_or_else(|| connection.responses.force(bytes.len()));
+    let charge = reserved.unwrap_or_else(|| connection.memory.charge_response(bytes.len()));
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
     let frames = [Frame::data(Chunk::new(connection, bytes, vec![charge])), Frame::trailers(trailers)];
     response(StreamBody::new(stream::iter(frames.map(Ok))).boxed_unsync())

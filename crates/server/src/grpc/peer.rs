@@ -5,33 +5,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use drover_tls::Dialer;
 use hyper::Request;
 use hyper::header::USER_AGENT;
 use hyper::rt::{Sleep, Timer};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint, Error};
 
+use crate::dial::NODE_AGENT;
 use crate::tls::ConnectionInfo;
-
-/// The user agent of a node that calls another's client API.
-const NODE_AGENT: &str = "drover-node";
-
-/// The endpoint through which this node calls the client API of the node at `address`.
-///
-/// # Errors
-/// If the address is invalid.
-pub fn peer_endpoint(address: &str) -> Result<Endpoint, Error> {
-    Endpoint::from_shared(format!("http://{address}"))?.user_agent(NODE_AGENT)
-}
-
-/// Connects to a [`peer_endpoint`].
-///
-/// # Errors
-/// If the address is invalid or the connection fails.
-pub async fn connect_to_peer(dialer: &Dialer, address: &str) -> Result<Channel, Error> {
-    dialer.connect(peer_endpoint(address)?).await
-}
 
 /// Whether a call belongs to the protocol between nodes.
 pub(super) fn is_internal<B>(request: &Request<B>) -> bool {

@@ -2,8 +2,8 @@
 
 use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
 
+use super::WAITING_TO_JOIN;
 use super::cluster::{Cluster, Group};
-use crate::start::WAITING_TO_JOIN;
 
 /// The policy, if the cluster is known to have a planner. The manual commands work without one.
 fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {

@@ -18,6 +18,9 @@ use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus,
 use serde::Serialize;
 use utoipa::ToSchema;
 
+/// Starts the status of a node that has found its cluster but has no id yet. The health check recognizes it.
+pub(crate) const WAITING_TO_JOIN: &str = "waiting to join cluster";
+
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]

@@ -1,5 +1,6 @@
 use std::io::{self, IsTerminal, Write};
 
+use drover_config::{Log, LogFormat};
 use drover_keys::{escape_controls, escape_json_controls};
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
@@ -8,8 +9,6 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{self, FormatFields};
 use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{EnvFilter, Layer, Registry, layer::SubscriberExt, util::SubscriberInitExt};
-
-use crate::config::{Log, LogFormat};
 
 /// A failure to initialize logging.
 #[derive(Debug, thiserror::Error)]

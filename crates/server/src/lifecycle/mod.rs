@@ -1,4 +1,8 @@
 //! Process startup and shutdown: logging, panics, the open file limit, signals and draining.
+//!
+//! [`Shutdown`] waits for a stop request or a fatal error. After a request it runs the node's [`Drain`], which a timeout
+//! or a second request cuts short, so stopping never waits for a peer or a client indefinitely. A panic aborts the
+//! process instead, because a task that ended halfway may have left shared state inconsistent.
 
 mod drain;
 mod logging;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_front::Front;
 use drover_transport::PeerPool;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,7 +13,6 @@ use super::health::set_health;
 use super::peers::PeerService;
 use super::replicas::{Replicas, Successors};
 use crate::lifecycle::Drain;
-use crate::services::Front;
 
 /// Timeout for notifying peers of the shutdown and learning which of them keep running.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_datadir::disk::DiskState;
 use drover_raftgroup::Group;
 use drover_rafttypes::{TypeConfig, Vote};
 use drover_transport::{EndpointError, RaftEndpoint, Snapshot};
@@ -29,7 +30,6 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::reversion::Reversion;
-use crate::disk::DiskState;
 
 /// How long a stopping replica waits for peer RPCs in flight.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use drover_front::budget::{Budget, Charge, Reservation, SMALL_BYTES, signature};
 use drover_kv::Error;
 use drover_transport::NodeService;
 use drover_wire::proto::storage::v1::operation::Kind;
 use drover_wire::proto::v1::{self, group_request, group_response};
 use prost::Message;
-
-use crate::budget::{Budget, Charge, Reservation, SMALL_BYTES, signature};
 
 /// Runs `request` on `service`, and returns its response with the charge. Small messages always pass: links limit their
 /// number, and they include the steps that keep transactions and moves alive.

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_datadir::disk::DiskState;
 use drover_keys::NodeId;
 use drover_wire::proto::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::replicas::{Replicas, Successors};
-use crate::disk::DiskState;
-use crate::services::Nodes;
+use crate::status::Nodes;
 
 /// Delay between attempts. A transfer may fail, and a full node may win a later election.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

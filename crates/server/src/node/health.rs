@@ -7,7 +7,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::NodeView;
-use crate::admin::{Readiness, ReadinessReport};
+use crate::status::{Readiness, ReadinessReport};
 
 /// Interval between updates of the gRPC health service.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);

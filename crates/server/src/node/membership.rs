@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use rand::Rng;
 use tokio::sync::watch;
 
-use super::topology::TopologyCache;
+use crate::status::topology::TopologyCache;
 
 /// The catalog's desired membership for one group.
 pub struct CatalogPlan {

@@ -1,15 +1,22 @@
 //! Assembles, runs and stops a node.
 //!
-//! Startup binds the ports first, so a port conflict fails before any store opens. A replica receives messages only
-//! once it may participate in its group. Shutdown transfers leadership, finishes admitted requests, stops the replicas
-//! and closes the log, in that order.
+//! # Model
+//!
+//! `run_node` builds the components from the bottom up, and starts one background task per duty. `replicas` opens and
+//! removes replicas as the `catalog` says, `peers` serves other nodes, and `presence` sends the heartbeats.
+//!
+//! # Invariants
+//!
+//! - Startup binds the ports first, so a port conflict fails before any store opens.
+//! - A replica receives messages only once it may participate in its group.
+//! - Shutdown transfers leadership, finishes admitted requests, stops the replicas and closes the log, in that order.
 
 mod build;
 mod catalog;
-mod clock;
 mod drain;
 mod endpoint;
 mod environment;
+mod error;
 mod forwarded;
 mod full_disk;
 mod gc_floor;
@@ -17,9 +24,10 @@ mod health;
 mod identities;
 mod leftovers;
 mod locks;
+mod member;
 mod membership;
+mod options;
 mod peers;
-pub(crate) mod planner;
 mod ports;
 mod presence;
 mod replicas;
@@ -27,99 +35,54 @@ mod reversion;
 mod saved_keyspaces;
 mod serve;
 mod stall;
-mod statistics;
-mod status;
 mod strays;
-mod topology;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_coordinator::{
-    Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, ParkingLimits, Replica, RouteCache,
-};
+use drover_config::Config;
+use drover_coordinator::{Coordinator, Dispatcher, GroupDirectory, Replica, RouteCache};
+use drover_datadir::disk::DiskWatch;
+use drover_datadir::{DataDir, Role, StartRecord};
+use drover_front::{Front, FrontParts, WatchLimits};
 use drover_oracle::OracleClient;
 use drover_raftgroup::SharedTimestamps;
-use drover_raftlog::{LogDir, LogError, LogOptions, NodeLog};
+use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_seams::{blocking, is_simulated};
-use drover_transport::{IdentityError, LeaseTerms, PeerIdentities, PeerOptions, PeerPool, Tuning};
+use drover_transport::{PeerIdentities, PeerPool};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::Authority;
-use crate::budget::Budget;
-use crate::config::Config;
-use crate::datadir::{DataDir, DataDirError, Role, StartRecord};
-use crate::disk::DiskWatch;
 use crate::lifecycle::{Ended, Shutdown};
-use crate::listen::ListenError;
-use crate::services::{Front, FrontParts, Nodes};
-use crate::start::Member;
+use crate::planner::PlannerDriver;
+use crate::status::Nodes;
+use crate::status::clock::Observed;
+use crate::status::topology::{self, TopologyCache};
 use crate::tls::NodeTls;
 
 pub use build::version as build_version;
-pub use clock::{NodeClock, SystemClock, shift_clock};
 pub use environment::{Environment, OpenLog};
+pub use error::NodeError;
 pub(crate) use health::set_health;
 pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
-pub(crate) use statistics::StatisticsReporter;
-pub use status::NodeView;
 
-// Name in release 0.2.
 #[doc(hidden)]
-pub use Environment as Surroundings;
+pub use crate::released::node::*;
+pub use crate::status::NodeView;
+pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
 
 use catalog::CatalogCaches;
-use clock::Observed;
 use drain::Node;
+use error::fail;
 use health::report_health;
+use member::Member;
+use options::{coordinator_options, millis, peer_options, seeds};
 use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, TimeParts};
 use reversion::Reversion;
 use stall::StallMonitor;
-use topology::TopologyCache;
-
-/// Why a node failed to start or had to exit.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// A port cannot be opened.
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    /// The configuration does not yield a valid initial catalog.
-    #[error("bootstrap: {0}")]
-    Bootstrap(#[from] drover_kv::Error),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Data(#[from] DataDirError),
-    /// The Raft log cannot be opened.
-    #[error("the Raft log cannot be opened, so no replica on this node can start: {0}")]
-    Log(#[from] LogError),
-    /// The stores of the replicas cannot be set up.
-    #[error("the stores of this node cannot be set up: {0}")]
-    Store(#[from] drover_mvcc::StoreError),
-    /// The `peers` file cannot be read.
-    #[error("cannot use the peers file: {0}")]
-    Peers(#[from] IdentityError),
-    /// An address is invalid, or the gRPC server failed.
-    #[error("the gRPC server failed: {0}")]
-    Grpc(#[from] tonic::transport::Error),
-    /// A system call failed.
-    #[error("{what}: {source}")]
-    Io {
-        /// The failed operation.
-        what: &'static str,
-        /// The operating system's error.
-        source: std::io::Error,
-    },
-    /// The cluster rejected this node.
-    #[error("the cluster refuses this node: {0}")]
-    Refused(drover_kv::Error),
-    /// An essential component failed or exited.
-    #[error("{0}")]
-    Failed(String),
-}
 
 /// The outcome of a requested shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +120,7 @@ pub fn run_in(
     environment: Environment,
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
     async move {
-        let ports = Ports::open(&config, NodeTls::new(&config)?).await?;
+        let ports = Ports::open(&config, NodeTls::new(&config).map_err(NodeError::Failed)?).await?;
         run_node(config, data, None, ports, shutdown, environment).await
     }
     .boxed()
@@ -174,7 +137,7 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let Ports { grpc, admin, api, metrics, readiness, tls, stop } = ports;
+    let Ports { grpc, admin, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -210,9 +173,8 @@ pub(crate) async fn run_node(
     let (cluster, replica_is_current) = (config.cluster.id, Arc::default());
     let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current, dialer };
     let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
-    let budget = Budget::new(usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX));
     let service = PeerService::new(
-        Arc::clone(&budget),
+        Arc::clone(ingress.budget()),
         Arc::clone(&peers),
         Arc::clone(&directory),
         Arc::clone(&routes),
@@ -249,12 +211,10 @@ pub(crate) async fn run_node(
         stalled,
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
-    let authority = match config.enforces_authentication() {
-        true => Authority::start(Arc::clone(front.coordinator()), &metrics, stop.clone()),
-        false => Authority::without_catalog(),
-    };
+    let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout);
+    ingress.open(Arc::clone(&front), watches, stop.clone());
     let view = NodeView {
-        authority,
+        authority: Arc::new(crate::released::auth::Authority(Arc::clone(ingress.authority()))),
         node: config.node.id,
         grpc_address: config.advertised_grpc().as_str().to_owned(),
         admin_address: config.advertised_admin().as_str().to_owned(),
@@ -297,7 +257,7 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
-    let planner = planner::PlannerDriver::new(Arc::clone(&nodes), config.job_options());
+    let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
     }
@@ -307,7 +267,7 @@ pub(crate) async fn run_node(
         Arc::clone(&planner),
         Arc::clone(&service),
         Arc::clone(&member),
-        budget,
+        &ingress,
         stop.clone(),
     )?;
 
@@ -382,106 +342,4 @@ async fn open_raftlog(config: &Config, data: &DataDir, open: OpenLog) -> Result<
         .await
         .map_err(|error| NodeError::Failed(format!("opening the Raft log did not finish: {error}")))?
         .map_err(NodeError::Log)
-}
-
-fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
-    let server = &config.server;
-    let window = u32::try_from(server.http2_stream_window_bytes.0).unwrap_or(u32::MAX);
-    let batch = usize::try_from(config.limits.batch_bytes.0).unwrap_or(usize::MAX);
-    let tuning = Tuning::default();
-    let round_trips = if config.tls_stage().is_some() { 7 } else { 5 };
-    PeerOptions {
-        cluster_id: config.cluster.id,
-        node_id: config.node.id,
-        store_id: data.store_id(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        grpc_address: config.advertised_grpc().as_str().to_owned(),
-        admin_address: config.advertised_admin().as_str().to_owned(),
-        lease: LeaseTerms {
-            promise_ms: millis(config.raft.election_max),
-            trust_ms: millis(config.raft.election_max.saturating_sub(config.raft.lease_margin)),
-        },
-        tuning: Tuning {
-            keep_alive_interval_ms: millis(server.http2_keepalive_interval),
-            keep_alive_timeout_ms: millis(server.http2_keepalive_timeout),
-            // Each round trip is shorter than the election timeout.
-            connect_timeout_ms: tuning.connect_timeout_ms.max(millis(config.raft.election_min * (round_trips + 1))),
-            // Fit the largest entry plus its encoding overhead, and an event with two of the largest values.
-            max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2).saturating_add(1 << 20)),
-            stream_window_bytes: window.max(tuning.stream_window_bytes),
-            snapshot_bytes_per_second: Some(config.raft.snapshot_bytes_per_second.0),
-            ..tuning
-        },
-    }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn coordinator_options(config: &Config) -> CoordinatorOptions {
-    CoordinatorOptions {
-        limits: config.request_limits(),
-        txn_lock_ttl: config.txn.lock_ttl,
-        scan_rows: config.limits.scan_rows,
-        parking: ParkingLimits {
-            requests: usize::try_from(config.limits.max_parked_requests).unwrap_or(usize::MAX),
-            bytes: usize::try_from(config.limits.parked_bytes.0).unwrap_or(usize::MAX),
-        },
-        ..CoordinatorOptions::default()
-    }
-}
-
-/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node.
-async fn fail(
-    server: tokio::task::JoinHandle<()>,
-    log: Arc<NodeLog>,
-    announced: tokio::task::JoinHandle<Option<drover_kv::Error>>,
-    mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::Error>>,
-    reversion: Reversion,
-) -> NodeError {
-    let refused = async {
-        match announced.await {
-            Ok(Some(error)) => NodeError::Refused(error),
-            // The node is being stopped.
-            Ok(None) => std::future::pending().await,
-            Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),
-        }
-    };
-    let replaced = async {
-        match replaced.wait_for(Option::is_some).await.map(|known| known.clone()) {
-            Ok(Some(error)) => NodeError::Refused(error),
-            Ok(None) | Err(_) => std::future::pending().await,
-        }
-    };
-    let log_failed = async {
-        loop {
-            if let Some(error) = log.failure() {
-                return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::select! {
-        ended = server => match ended {
-            Ok(()) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
-            Err(error) => NodeError::Failed(format!("the gRPC server task failed: {error}")),
-        },
-        error = log_failed => error,
-        error = refused => error,
-        error = replaced => error,
-        error = reversion.failure() => error,
-    }
-}
-
-/// Candidate peer addresses: those in the configuration and those last saved in the data directory.
-fn seeds(config: &Config, data: &DataDir) -> Vec<String> {
-    let me = config.advertised_grpc();
-    let created = config.bootstrap.nodes.iter().map(|node| &node.grpc);
-    let configured = created.chain(&config.cluster.join.0).map(|address| address.as_str().to_owned());
-    let mut seeds: Vec<String> =
-        configured.chain(data.known_nodes()).filter(|address| address != me.as_str()).collect();
-    seeds.sort_unstable();
-    seeds.dedup();
-    seeds
 }

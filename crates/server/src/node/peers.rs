@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::{GroupDirectory, RouteCache, is_misrouted};
+use drover_datadir::disk::{DiskState, DiskUse};
+use drover_front::budget::Budget;
+use drover_front::disk_full;
 use drover_fsm::{
     decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_response,
 };
@@ -26,9 +29,6 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::{NodeClock, forwarded};
-use crate::budget::Budget;
-use crate::disk::{DiskState, SpaceUse};
-use crate::services::disk_full;
 
 /// Timeout for serving a peer's timestamp request.
 const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -158,7 +158,7 @@ impl NodeService for PeerService {
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
         let _in_flight = (!is_checksum && !is_poll).then(|| self.calls.token());
         let result = match call {
-            Ok(call) if self.disk.borrow().refuses(space_use(&call.op)) => Err(disk_full()),
+            Ok(call) if self.disk.borrow().is_too_full_for(disk_use(&call.op)) => Err(disk_full()),
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
                 self.directory.serve(call, deadline).await
@@ -234,21 +234,21 @@ impl NodeService for PeerService {
 }
 
 /// The disk space that a request needs. An undecodable command passes here and is refused later.
-fn space_use(op: &GroupOp) -> SpaceUse {
+fn disk_use(op: &GroupOp) -> DiskUse {
     match op {
         GroupOp::Write(op) => match &op.kind {
             // Otherwise its locks would block other requests for as long as the disk is full.
-            WriteKind::Txn(step) if step.ends_a_transaction() => SpaceUse::Nothing,
-            WriteKind::Settle { .. } => SpaceUse::Little,
-            kind if kind.only_deletes() => SpaceUse::Little,
-            _ => SpaceUse::Room,
+            WriteKind::Txn(step) if step.ends_a_transaction() => DiskUse::Negligible,
+            WriteKind::Settle { .. } => DiskUse::Temporary,
+            kind if kind.only_deletes() => DiskUse::Temporary,
+            _ => DiskUse::Permanent,
         },
         GroupOp::Catalog { command } => match decode_catalog_command(command.clone()) {
-            Ok(command) if !command.kind.is_allowed_on_full_disk() => SpaceUse::Room,
-            Ok(_) | Err(_) => SpaceUse::Nothing,
+            Ok(command) if !command.kind.is_allowed_on_full_disk() => DiskUse::Permanent,
+            Ok(_) | Err(_) => DiskUse::Negligible,
         },
-        GroupOp::Keyspace { step: KeyspaceStep::Backfill(_), .. } => SpaceUse::Room,
-        GroupOp::Keyspace { .. } => SpaceUse::Nothing,
+        GroupOp::Keyspace { step: KeyspaceStep::Backfill(_), .. } => DiskUse::Permanent,
+        GroupOp::Keyspace { .. } => DiskUse::Negligible,
         // Let running moves finish: their steps need almost no space and free more than they use.
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }
@@ -261,7 +261,7 @@ fn space_use(op: &GroupOp) -> SpaceUse {
         | GroupOp::Describe { .. }
         | GroupOp::ReadCatalog { .. }
         | GroupOp::JudgeCatalog { .. }
-        | GroupOp::JobProgress { .. } => SpaceUse::Nothing,
+        | GroupOp::JobProgress { .. } => DiskUse::Negligible,
     }
 }
 

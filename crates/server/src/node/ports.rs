@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use drover_config::Config;
+use drover_front::{Authority, Ingress};
+use drover_metrics::Metrics;
 use drover_seams::is_simulated;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{AdminServer, Api, ReadinessSlot};
-use crate::config::Config;
 use crate::listen::{Incoming, ListenError, listen_for_nodes};
-use crate::metrics::Metrics;
 use crate::tls::NodeTls;
 
 /// The bound gRPC port and the running admin server.
@@ -18,6 +19,7 @@ pub(crate) struct Ports {
     /// A simulated node has no admin server.
     pub admin: Option<JoinHandle<std::io::Result<()>>>,
     pub api: Arc<Api>,
+    pub ingress: Arc<Ingress>,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<ReadinessSlot>,
     pub tls: Arc<NodeTls>,
@@ -28,19 +30,21 @@ pub(crate) struct Ports {
 impl Ports {
     pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
         let stop = CancellationToken::new();
-        let api = Api::new(config, Arc::clone(&tls));
+        let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
+        let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
+        let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
+        let api = Api::new(config, Arc::clone(&tls), Arc::clone(&ingress));
         let admin = match is_simulated() {
             true => None,
             false => Some(AdminServer::bind(config.node.admin_listen).await?.with_api(Arc::clone(&api))),
         };
         let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
-        let metrics = Arc::new(Metrics::new());
         tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());
         let admin = admin.map(|admin| {
             let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
             tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
         });
-        Ok(Self { grpc, admin, api, metrics, readiness, tls, stop })
+        Ok(Self { grpc, admin, api, ingress, metrics, readiness, tls, stop })
     }
 }

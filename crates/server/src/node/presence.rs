@@ -17,8 +17,8 @@ use rand::Rng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::Readiness;
-use crate::grpc::connect_to_peer;
+use crate::dial::connect_to_peer;
+use crate::status::Readiness;
 
 /// This build's capabilities. Some commands require a capability on every node.
 pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_RANGES];

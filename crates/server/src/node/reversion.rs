@@ -6,16 +6,16 @@
 
 use std::path::{Path, PathBuf};
 
+use drover_datadir::durable;
 use drover_keys::GroupId;
 use drover_keys::advice::REPLACE_NODE;
 use drover_seams::blocking;
 use tokio::sync::watch;
 
 use super::NodeError;
-use crate::durable;
 
 /// Holds the evidence, as text.
-const MARKER: &str = crate::datadir::offline::REVERTED;
+const MARKER: &str = drover_datadir::offline::REVERTED;
 
 /// Carries the evidence from the replica that found it to the node.
 #[derive(Clone)]

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_coordinator::RouteCache;
+use drover_datadir::{DataDir, keyspaces};
 use drover_keys::CatalogVersion;
 use drover_seams::blocking;
-
-use crate::datadir::{DataDir, keyspaces};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 

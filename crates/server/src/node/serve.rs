@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drover_config::Config;
 use drover_coordinator::{GroupDirectory, Replica};
+use drover_datadir::disk::DiskState;
+use drover_front::Ingress;
 use drover_keys::{GroupId, NodeId};
+use drover_metrics::{Metrics, follow_total};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
@@ -27,25 +31,21 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
+use super::member::Member;
 use super::peers::PeerService;
-use super::planner::PlannerDriver;
-use super::status::sample;
 use super::strays::Strays;
 use super::{NodeClock, NodeError};
-use crate::budget::Budget;
-use crate::config::Config;
-use crate::disk::DiskState;
 use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
-use crate::metrics::{Metrics, follow_total};
+use crate::planner::PlannerDriver;
 use crate::services::auth::AuthService;
 use crate::services::balance::BalanceService;
 use crate::services::history::HistoryService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
 use crate::services::reservations::ReservationService;
-use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
-use crate::start::Member;
+use crate::services::{ClusterService, CompatService, DistributionService, KvService, Sessions, TxnService};
+use crate::status::sample;
 
 /// Spawns the gRPC server, which runs until `stop`.
 ///
@@ -57,30 +57,39 @@ pub fn start(
     planner: Arc<PlannerDriver>,
     peer_service: Arc<PeerService>,
     member: Arc<Member>,
-    budget: Arc<Budget>,
+    ingress: &Arc<Ingress>,
     stop: CancellationToken,
 ) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
     let peers = peer_service.pool();
     let nodes = Arc::clone(&planner.nodes);
     let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
-    let authority = Arc::clone(&nodes.view().authority);
     let front = Arc::clone(&nodes.view().front);
     let tls = Arc::clone(&nodes.view().tls);
-    let view_front = Arc::clone(&front);
-    let txn_front = Arc::clone(&front);
     let message_bytes = config.message_bytes();
-    let kv = KvServer::new(KvService::new(Arc::clone(&front)))
+    let kv = KvServer::new(KvService::with(Sessions::FromPort, Arc::clone(&front)))
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(usize::MAX);
-    let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), Arc::clone(&front), Arc::clone(&peers));
+    let cluster = ClusterService::with(
+        Sessions::FromPort,
+        config.cluster.id,
+        Arc::clone(&nodes),
+        Arc::clone(&front),
+        Arc::clone(&peers),
+    );
     let cluster = ClusterServer::new(cluster).max_decoding_message_size(message_bytes);
     let merge = MergeServer::new(MergeService::new(Arc::clone(&front), Arc::clone(&nodes), config.job_options()));
-    let distribution =
-        DistributionService::new(config.cluster.id, Arc::clone(&view_front), nodes, config.job_options());
+    let distribution = DistributionService::with(
+        Sessions::FromPort,
+        config.cluster.id,
+        Arc::clone(&front),
+        nodes,
+        config.job_options(),
+    );
     let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
-    let compat = CompatServer::new(CompatService::new(view_front)).max_decoding_message_size(message_bytes);
-    let reservations = ReservationsServer::new(ReservationService(Arc::clone(&txn_front)));
-    let txn = TxnServer::new(TxnService::new(txn_front)).max_decoding_message_size(message_bytes);
+    let compat = CompatServer::new(CompatService::new(Arc::clone(&front))).max_decoding_message_size(message_bytes);
+    let reservations = ReservationsServer::new(ReservationService);
+    let txn = TxnServer::new(TxnService::with(Sessions::FromPort, Arc::clone(&front)))
+        .max_decoding_message_size(message_bytes);
     let internal = InternalServer::new(Arc::clone(&peers), peer_service);
     let (health, health_service) = tonic_health::server::health_reporter();
     let described = || {
@@ -109,9 +118,7 @@ pub fn start(
         .add_service(health_service)
         .add_service(reflection)
         .add_service(reflection_alpha);
-    let observed = Arc::clone(&budget);
-    front.metrics().on_scrape(move |metrics| metrics.admission.observe(&observed));
-    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget, tls, authority);
+    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, ingress, tls);
     Ok((tokio::spawn(server.serve(incoming, stop)), health))
 }
 

@@ -6,15 +6,15 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::access::{ACCESS_SINCE, AccessCommand, Token, TokenId};
 use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogReply, RequestId};
+use drover_front::token::{self, Bearer};
+use drover_front::{Caller, Front, Identity, source};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, auth_server::Auth};
 use drover_wire::{catalog_refusal_to_error, decode_role_change, decode_user_change, encode_grant, error_to_status};
 use tonic::{Request, Response, Status};
 
-use super::Front;
+use super::Sessions;
 use super::distribution::{actor, deadline, request_id, unexpected_reply};
-use crate::auth::token::{self, Bearer};
-use crate::auth::{Caller, source};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -65,8 +65,8 @@ impl AuthService {
 
     async fn issue(&self, caller: Caller, request: v1::CreateTokenRequest) -> Result<v1::CreateTokenResponse, Error> {
         let deadline = deadline(request.timeout_ms);
-        let created = self.0.coordinator().fresh(deadline).await?.physical();
-        let (Bearer { id, user, hash }, text) = token::generate(&request.user);
+        let created = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
+        let (Bearer { id, user, hash, .. }, text) = token::generate(&request.user);
         let token = Token { id, user, hash, created, expires: created.saturating_add_ms(request.ttl_ms) };
         let info = Some(token_info(&token));
         self.propose(caller, AccessCommand::CreateToken(token), RequestId(rand::random()), deadline).await?;
@@ -74,7 +74,7 @@ impl AuthService {
     }
 
     async fn tokens(&self, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
-        let now = self.0.coordinator().fresh(deadline).await?.physical();
+        let now = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
         let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
         let mut tokens: Vec<_> = access.tokens.values().filter(|token| token.expires > now).map(token_info).collect();
         tokens.sort_by_key(|token| token.created_unix_ms);
@@ -101,10 +101,17 @@ fn respond<T>(result: Result<T, Error>) -> Reply<T> {
     result.map(Response::new).map_err(|error| error_to_status(&error))
 }
 
+pub(crate) fn encode_identity(me: Identity) -> v1::WhoAmIResponse {
+    let (token_id, expires_unix_ms) =
+        me.token.map(|(id, expires)| (id.to_string(), expires.unix_ms())).unwrap_or_default();
+    let grants = me.grants.iter().map(drover_wire::encode_grant).collect();
+    v1::WhoAmIResponse { user: me.user, enforced: me.enforced, roles: me.roles, grants, token_id, expires_unix_ms }
+}
+
 #[tonic::async_trait]
 impl Auth for AuthService {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
-        respond(Caller::of(&request).describe().await)
+        respond(Sessions::FromPort.caller(&request)?.identity().await.map(encode_identity))
     }
 
     async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
@@ -112,19 +119,19 @@ impl Auth for AuthService {
     }
 
     async fn change_user(&self, request: Request<v1::ChangeUserRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         let command = decode_user_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn change_role(&self, request: Request<v1::ChangeRoleRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         let command = decode_role_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateTokenResponse> {
-        respond(self.issue(Caller::of(&request), request.into_inner()).await)
+        respond(self.issue(Sessions::FromPort.caller(&request)?, request.into_inner()).await)
     }
 
     async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
@@ -132,7 +139,7 @@ impl Auth for AuthService {
     }
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         respond(self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await)
     }
 }

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::distribution::{actor, deadline, request_id, unexpected_reply};
 use super::{Nodes, policy_text};
-use crate::node::planner::{Inputs, PlannerDriver};
+use crate::planner::{Inputs, PlannerDriver};
 
 /// Marks a forwarded request, which is not forwarded again.
 const FORWARDED: &str = "drover-forwarded";

@@ -14,15 +14,16 @@ use ring::hmac;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use super::Sessions;
 use super::distribution::check_cluster;
 use super::{Front, Nodes, leaders, membership};
-use crate::auth::Caller;
 
 /// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `drover.v1.Cluster`.
 pub struct ClusterService {
+    sessions: Sessions,
     cluster: ClusterId,
     nodes: Arc<Nodes>,
     front: Arc<Front>,
@@ -33,9 +34,15 @@ pub struct ClusterService {
 
 impl ClusterService {
     /// Creates the service.
-    pub fn new(cluster: ClusterId, nodes: Arc<Nodes>, front: Arc<Front>, peers: Arc<PeerPool>) -> Self {
+    pub(crate) fn with(
+        sessions: Sessions,
+        cluster: ClusterId,
+        nodes: Arc<Nodes>,
+        front: Arc<Front>,
+        peers: Arc<PeerPool>,
+    ) -> Self {
         let directory = Arc::clone(&nodes.view().directory);
-        Self { cluster, nodes, front, directory, peers }
+        Self { sessions, cluster, nodes, front, directory, peers }
     }
 
     fn group(&self, id: u64) -> Result<GroupId, Error> {
@@ -151,7 +158,7 @@ impl Cluster for ClusterService {
         request: tonic::Request<v1::GetNodeStatusRequest>,
     ) -> Result<Response<v1::GetNodeStatusResponse>, Status> {
         let cluster_id = self.cluster.to_string();
-        let permissions = Caller::of(&request).permissions().map_err(|error| error_to_status(&error))?;
+        let permissions = self.sessions.caller(&request)?.permissions().map_err(|error| error_to_status(&error))?;
         let node = match permissions.is_monitor() {
             true => self.nodes.local(request.get_ref().statistics).await,
             // Every client needs to know which node it has reached.
@@ -173,7 +180,8 @@ impl Cluster for ClusterService {
         &self,
         request: tonic::Request<v1::CompareDigestsRequest>,
     ) -> Result<Response<v1::CompareDigestsResponse>, Status> {
-        let reads_all = Caller::of(&request).permissions().is_ok_and(|permissions| permissions.keys.reads_everything);
+        let reads_all =
+            self.sessions.caller(&request)?.permissions().is_ok_and(|permissions| permissions.keys.reads_everything);
         let mut compared = self.compare(request.into_inner()).await.map_err(|error| error_to_status(&error))?;
         if !reads_all {
             blind(&mut compared.digests);

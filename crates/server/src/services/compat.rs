@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
+use drover_front::Front;
 use drover_keys::NodeId;
 use drover_kv::{Certainty, Error, Reason};
 use drover_wire::proto::v1;
@@ -13,7 +14,6 @@ use drover_wire::proto::v1::compat_server::Compat;
 use drover_wire::{CatalogPart, error_to_status};
 use tonic::{Request, Response, Status};
 
-use super::Front;
 use super::distribution::{actor, request_id, unexpected_reply};
 
 /// Timeout for calls that specify none.

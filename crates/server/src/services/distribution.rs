@@ -9,6 +9,7 @@ use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId, Route, RouteMap};
 use drover_coordinator::{Repeat, RouteCache};
+use drover_front::{Caller, Permissions};
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, RouteId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::distribution_server::Distribution;
@@ -21,10 +22,10 @@ use futures::Stream;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
+use super::Sessions;
 use super::jobs::Jobs;
 use super::keyspaces::routes::{locations, mapping, mapping_in};
 use super::{Front, Nodes};
-use crate::auth::{Caller, Permissions};
 
 /// Maximum routes per response or snapshot part.
 const PAGE: usize = 1_000;
@@ -39,6 +40,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `drover.v1.Distribution`.
 pub struct DistributionService {
+    sessions: Sessions,
     cluster: ClusterId,
     front: Arc<Front>,
     jobs: Jobs,
@@ -48,9 +50,15 @@ type Events = Pin<Box<dyn Stream<Item = Result<v1::RouteEvent, Status>> + Send>>
 
 impl DistributionService {
     /// Creates the service. `defaults` supplies the move options that a request omits.
-    pub fn new(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
+    pub(crate) fn with(
+        sessions: Sessions,
+        cluster: ClusterId,
+        front: Arc<Front>,
+        nodes: Arc<Nodes>,
+        defaults: JobOptions,
+    ) -> Self {
         let jobs = Jobs::new(Arc::clone(&front), nodes, defaults);
-        Self { cluster, front, jobs }
+        Self { sessions, cluster, front, jobs }
     }
 
     fn routes(&self) -> &Arc<RouteCache> {
@@ -324,7 +332,7 @@ impl Distribution for DistributionService {
         &self,
         request: Request<v1::ListRoutesRequest>,
     ) -> Result<Response<v1::ListRoutesResponse>, Status> {
-        self.list(Caller::of(&request), request.into_inner())
+        self.list(self.sessions.caller(&request)?, request.into_inner())
             .await
             .map(Response::new)
             .map_err(|error| error_to_status(&error))
@@ -333,7 +341,7 @@ impl Distribution for DistributionService {
     async fn watch_routes(&self, request: Request<v1::WatchRoutesRequest>) -> Result<Response<Events>, Status> {
         let front = Arc::clone(&self.front);
         let drained = self.front.drained();
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (self.sessions.caller(&request)?, request.into_inner());
         let permissions = caller.listing_permissions().await.map_err(|error| error_to_status(&error))?;
         check_cluster(self.cluster, &request.cluster_id).map_err(|error| error_to_status(&error))?;
         let known = CatalogVersion(request.known_version);
@@ -389,7 +397,7 @@ impl Distribution for DistributionService {
         &self,
         request: Request<v1::GetIntersectingRoutesRequest>,
     ) -> Result<Response<v1::GetIntersectingRoutesResponse>, Status> {
-        self.intersecting(Caller::of(&request), request.into_inner())
+        self.intersecting(self.sessions.caller(&request)?, request.into_inner())
             .await
             .map(Response::new)
             .map_err(|error| error_to_status(&error))

@@ -13,8 +13,8 @@ use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
+use super::call::grpc_timeout;
 use super::distribution::{actor, check_cluster, request_id};
-use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
 use super::{auth, history, jobs, membership, merge, policy_text, txn};
@@ -23,7 +23,7 @@ use super::{auth, history, jobs, membership, merge, policy_text, txn};
 ///
 /// # Panics
 /// If the timeout overflows a deadline.
-pub(crate) fn timeout_header(bytes: &[u8]) -> bool {
+pub fn timeout_header(bytes: &[u8]) -> bool {
     let Ok(value) = AsciiMetadataValue::try_from(bytes) else { return false };
     let mut metadata = MetadataMap::new();
     metadata.insert("grpc-timeout", value);
@@ -34,7 +34,7 @@ pub(crate) fn timeout_header(bytes: &[u8]) -> bool {
 }
 
 /// Seeds for [`timeout_header`].
-pub(crate) fn timeout_headers() -> Vec<Vec<u8>> {
+pub fn timeout_headers() -> Vec<Vec<u8>> {
     ["5S", "20m", "99999999H", "1M", "7u", "00000000n"].map(|text| text.as_bytes().to_vec()).into()
 }
 
@@ -75,7 +75,7 @@ fn is_keyspace_change<M: Message + Default + Into<Change>>(bytes: &[u8]) -> bool
 ///
 /// # Panics
 /// If a catalog command does not round-trip.
-pub(crate) fn unary_request(bytes: &[u8]) -> bool {
+pub fn unary_request(bytes: &[u8]) -> bool {
     let Some((&call, bytes)) = bytes.split_first() else { return false };
     let same_cluster = |named: &str| check_cluster(CLUSTER, named).is_ok();
     match call {
@@ -213,7 +213,7 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
         42 => read(bytes, |request: v1::RevokeTokenRequest| {
             is_change(&request.request_id, String::new(), auth::revocation(&request.id).map(CatalogCommandKind::Access))
         }),
-        43 => read(bytes, |request| super::watch::request::Create::decode(request, &Default::default()).is_ok()),
+        43 => read(bytes, |request| drover_front::fuzzing::is_valid_watch(super::watch::decode_create(request))),
         44 => is_keyspace_change::<v1::CreateKeyspaceRequest>(bytes),
         45 => is_keyspace_change::<v1::AdoptKeyspaceRequest>(bytes),
         46 => is_keyspace_change::<v1::SetKeyspaceLegacyRequest>(bytes),
@@ -244,7 +244,7 @@ fn second_page_of_jobs() -> v1::ListSplitJobsRequest {
 }
 
 /// Seeds for [`unary_request`], one per RPC.
-pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
+pub fn unary_requests() -> Vec<Vec<u8>> {
     let options = || Some(v1::Options { idempotency_key: "id".into(), not_after: 1 << 40, ..v1::Options::default() });
     let range = || Some(v1::KeyRange { start: "a".into(), end: Some("b".into()) });
     let id = || Bytes::from_static(&[7; 16]);

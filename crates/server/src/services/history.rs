@@ -5,14 +5,15 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, Hold, HoldCommand, RequestId};
 use drover_coordinator::Answer;
+use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
+use drover_wire::encode_changes_page;
 use drover_wire::proto::v1::{self, history_server::History};
-use drover_wire::{encode_changes_page, error_to_status};
 use tonic::{Request, Response, Status};
 
+use super::call::{Sessions, grpc_timeout, respond};
 use super::distribution::{actor, request_id, unexpected_reply};
-use super::front::{Front, grpc_timeout};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -22,7 +23,7 @@ pub(crate) struct HistoryService(pub(crate) Arc<Front>);
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
-        let command = set_command(&request, self.0.coordinator().fresh(deadline).await?)?;
+        let command = set_command(&request, self.0.coordinator().fresh_timestamp(deadline).await?)?;
         match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
             other => Err(unexpected_reply(&other)),
@@ -30,7 +31,7 @@ impl HistoryService {
     }
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
-        let command = renew_command(request, self.0.coordinator().fresh(deadline).await?)?;
+        let command = renew_command(request, self.0.coordinator().fresh_timestamp(deadline).await?)?;
         match self.propose(RequestId::default(), String::new(), command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
             CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
@@ -51,7 +52,7 @@ impl HistoryService {
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
-        let now = self.0.coordinator().fresh(deadline).await?;
+        let now = self.0.coordinator().fresh_timestamp(deadline).await?;
         let (floor, mut holds) = self.0.coordinator().holds(u32::MAX, deadline).await?;
         holds.sort_by(|a, b| a.name.cmp(&b.name));
         // The catalog's clock advances only with its commands.
@@ -96,10 +97,6 @@ fn encode(hold: &Hold) -> v1::Hold {
     v1::Hold { name, at: at.raw(), expires_at: Timestamp::new(expires_at, 0).raw(), actor }
 }
 
-fn respond<T>(result: Result<T, Error>) -> Reply<T> {
-    result.map(Response::new).map_err(|error| error_to_status(&error))
-}
-
 #[tonic::async_trait]
 impl History for HistoryService {
     async fn set_hold(&self, request: Request<v1::SetHoldRequest>) -> Reply<v1::Hold> {
@@ -123,9 +120,10 @@ impl History for HistoryService {
     }
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {
-        respond(self.0.run_unary(request).await.and_then(|answer| match answer {
+        let encode = |answer| match answer {
             Answer::Changes(page) => Ok(encode_changes_page(page)),
             other => Err(super::kv::unexpected_reply(&other)),
-        }))
+        };
+        Sessions::FromPort.execute(request, encode).await
     }
 }

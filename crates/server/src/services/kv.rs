@@ -1,38 +1,27 @@
+//! `drover.v1.Kv`: reads and writes.
+
 use std::sync::Arc;
 
 use drover_coordinator::Answer;
+use drover_front::Front;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, kv_server::Kv};
-use drover_wire::{Request, WireError, error_to_status};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tonic::{Response, Status, Streaming};
 
-use super::front::Front;
-use super::session;
-use crate::auth::Caller;
+use super::{Sessions, multiplex};
 
 /// `drover.v1.Kv`.
 pub struct KvService {
+    sessions: Sessions,
     front: Arc<Front>,
 }
 
 impl KvService {
     /// Creates the service.
-    pub fn new(front: Arc<Front>) -> Self {
-        Self { front }
-    }
-
-    async fn run<M, R>(
-        &self,
-        request: tonic::Request<M>,
-        answer: impl FnOnce(Answer) -> Result<R, Error>,
-    ) -> Result<Response<R>, Status>
-    where
-        Request: TryFrom<M, Error = WireError>,
-    {
-        let result = self.front.run_unary(request).await;
-        result.and_then(answer).map(Response::new).map_err(|error| error_to_status(&error))
+    pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
+        Self { sessions, front }
     }
 }
 
@@ -118,51 +107,51 @@ pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
 #[tonic::async_trait]
 impl Kv for KvService {
     async fn get(&self, request: tonic::Request<v1::GetRequest>) -> Result<Response<v1::GetResponse>, Status> {
-        self.run(request, get).await
+        self.sessions.execute(request, get).await
     }
 
     async fn batch_get(
         &self,
         request: tonic::Request<v1::BatchGetRequest>,
     ) -> Result<Response<v1::BatchGetResponse>, Status> {
-        self.run(request, batch_get).await
+        self.sessions.execute(request, batch_get).await
     }
 
     async fn put(&self, request: tonic::Request<v1::PutRequest>) -> Result<Response<v1::PutResponse>, Status> {
-        self.run(request, put).await
+        self.sessions.execute(request, put).await
     }
 
     async fn delete(&self, request: tonic::Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
-        self.run(request, delete).await
+        self.sessions.execute(request, delete).await
     }
 
     async fn compare_and_set(
         &self,
         request: tonic::Request<v1::CompareAndSetRequest>,
     ) -> Result<Response<v1::CompareAndSetResponse>, Status> {
-        self.run(request, compare_and_set).await
+        self.sessions.execute(request, compare_and_set).await
     }
 
     async fn scan(&self, request: tonic::Request<v1::ScanRequest>) -> Result<Response<v1::ScanResponse>, Status> {
-        self.run(request, scan).await
+        self.sessions.execute(request, scan).await
     }
 
     async fn delete_range(
         &self,
         request: tonic::Request<v1::DeleteRangeRequest>,
     ) -> Result<Response<v1::DeleteRangeResponse>, Status> {
-        self.run(request, delete_range).await
+        self.sessions.execute(request, delete_range).await
     }
 
     async fn latest_commit_ts(
         &self,
         request: tonic::Request<v1::LatestCommitTsRequest>,
     ) -> Result<Response<v1::LatestCommitTsResponse>, Status> {
-        self.run(request, latest_commit_ts).await
+        self.sessions.execute(request, latest_commit_ts).await
     }
 
     async fn settle(&self, request: tonic::Request<v1::SettleRequest>) -> Result<Response<v1::SettleResponse>, Status> {
-        self.run(request, settle).await
+        self.sessions.execute(request, settle).await
     }
 
     type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
@@ -171,10 +160,10 @@ impl Kv for KvService {
         &self,
         request: tonic::Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let caller = Caller::of(&request);
+        let session = self.sessions.of(&request)?;
         let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
         Ok(Response::new(
-            session::serve(Arc::clone(&self.front), caller, requests).map_ok(|(response, _)| response).boxed(),
+            multiplex::serve(Arc::clone(&self.front), session, requests).map_ok(|(response, _)| response).boxed(),
         ))
     }
 }

@@ -7,8 +7,8 @@ use drover_keys::{GroupId, NodeId};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::Nodes;
 use crate::health::leader_of;
+use crate::status::Nodes;
 
 /// The leaders that the local replicas know, or that the groups' members report within `timeout`. The dispatcher's
 /// cache is no substitute: only requests fill and correct it.

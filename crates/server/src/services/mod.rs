@@ -1,13 +1,30 @@
-//! The client-facing gRPC services, built on the coordinator.
+//! The methods of `drover.v1`, one file or folder per service.
+//!
+//! # Model
+//!
+//! | services | kind | acts through |
+//! |---|---|---|
+//! | `kv`, `multiplex`, `txn`, `reservations`, `watch`, and `Changes` in `history` | data | the caller's session |
+//! | `auth`, `balance`, `cluster`, `compat`, `distribution`, `history`, `keyspaces`, `merge` | management | the node's `Front` |
+//!
+//! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
+//! request and proposes a catalog command. The port has applied the method's rule by then, and the method leaves out
+//! what the caller may not see.
+//!
+//! # Invariants
+//!
+//! - A method that needs the caller gets it from `call`, which denies a request that no port has authenticated.
+//! - Long-running work belongs to the drivers on the default group's leader, so it outlives the call and its node.
+//! - Every error states whether anything changed. `unread` ensures that for tonic's own errors too.
 
 pub(crate) mod auth;
 pub(crate) mod balance;
+mod call;
 mod cluster;
 mod compat;
 mod copy_time;
 mod distribution;
 pub(crate) mod failed_attempt;
-mod front;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod history;
@@ -17,28 +34,22 @@ pub(crate) mod keyspaces;
 pub(crate) mod kv;
 mod leaders;
 mod membership;
-mod memory;
 pub(crate) mod merge;
-mod nodes;
+pub(crate) mod multiplex;
 mod policy_text;
 pub(crate) mod reservations;
-pub(crate) mod session;
 mod space;
 mod txn;
 pub mod unread;
 pub(crate) mod watch;
 
+pub(crate) use call::{Call, Sessions, grpc_timeout};
 pub use cluster::ClusterService;
 pub use compat::CompatService;
 pub(crate) use distribution::check_cluster_header;
 pub use distribution::{DistributionService, require_cluster};
-pub(crate) use front::{DISPUTED, grpc_timeout};
-pub use front::{Front, FrontParts, disk_full};
 pub use kv::KvService;
-pub(crate) use memory::CallMemory;
-pub use nodes::Nodes;
 pub use txn::TxnService;
 
-// Name in release 0.2.
 #[doc(hidden)]
-pub use require_cluster as only_meant_for;
+pub use crate::released::services::*;

@@ -1,35 +1,35 @@
 //! `drover.v1.Txn`: begins, commits, aborts, inspects and resolves transactions.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use drover_catalog::RouteMap;
 use drover_coordinator::txn::{Prepared, PreparedTxn};
+use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::{Attempt, Error, Reason, TxnId, TxnStatus};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_server::Txn;
 use drover_wire::proto::v1::txn_state::Kind;
-use drover_wire::{decode_txn_id, encode_txn_id, error_to_status};
+use drover_wire::{decode_txn_id, encode_txn_id};
 use tonic::{Request, Response, Status};
 
-use super::front::{Front, grpc_timeout};
+use super::call::{Sessions, grpc_timeout, respond, timeout_of};
 use super::kv;
-use crate::auth::{Caller, Footprint};
 
 /// Default number of locks per page.
 const LOCKS_PER_PAGE: u32 = 1_000;
 
 /// `drover.v1.Txn`.
 pub struct TxnService {
+    sessions: Sessions,
     front: Arc<Front>,
 }
 
 impl TxnService {
     /// Creates the service.
-    pub fn new(front: Arc<Front>) -> Self {
-        Self { front }
+    pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
+        Self { sessions, front }
     }
 }
 
@@ -65,76 +65,44 @@ pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
     })
 }
 
-/// The stored id of one of the caller's own transactions.
-async fn own_id(
-    caller: &Caller,
-    sent: &[u8],
-    keyspace: u32,
-    primary: &[u8],
-    deadline: Instant,
-) -> Result<TxnId, Error> {
-    caller.authorize(Footprint::Transaction(KeyspaceId(keyspace), primary), deadline).await?;
-    Ok(caller.owner().txn_id(id(sent)?))
-}
-
-fn respond<T>(result: Result<T, Error>) -> Result<Response<T>, Status> {
-    result.map(Response::new).map_err(|error| error_to_status(&error))
+async fn respond_with_state(
+    status: impl Future<Output = Result<TxnStatus, Error>>,
+) -> Result<Response<v1::TxnState>, Status> {
+    respond(status.await.map(|status| state(&status)))
 }
 
 #[tonic::async_trait]
 impl Txn for TxnService {
     async fn begin(&self, request: Request<v1::TxnBeginRequest>) -> Result<Response<v1::TxnBeginResponse>, Status> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let begun = self.front.coordinator().fresh(deadline).await.map(|start_ts| v1::TxnBeginResponse {
-            txn_id: encode_txn_id(TxnId(rand::random())),
-            start_ts: start_ts.raw(),
-        });
-        respond(begun.map_err(|error| Caller::of(&request).redact(error)))
+        let begun = self.sessions.of(&request)?.timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
+        respond(
+            begun.map(|at| v1::TxnBeginResponse { txn_id: encode_txn_id(TxnId(rand::random())), start_ts: at.raw() }),
+        )
     }
 
     async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Result<Response<v1::TxnCommitResponse>, Status> {
-        let committed = self.front.run_unary(request).await;
-        respond(committed.and_then(kv::commit))
+        self.sessions.execute(request, kv::commit).await
     }
 
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Result<Response<v1::TxnState>, Status> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let caller = Caller::of(&request);
+        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
-        let aborted = async {
-            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
-            self.front.may_settle()?;
-            let start_ts = Timestamp::from_raw(start_ts);
-            self.front.coordinator().abort_in(KeyspaceId(keyspace_id), id, primary, start_ts, deadline).await
-        };
-        respond(aborted.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
+        let (keyspace, start_ts) = (KeyspaceId(keyspace_id), Timestamp::from_raw(start_ts));
+        respond_with_state(async { session.abort(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let caller = Caller::of(&request);
+        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
-        let kept = async {
-            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
-            self.front.may_settle()?;
-            self.front.coordinator().keep_alive_in(KeyspaceId(keyspace_id), id, primary, deadline).await
-        };
-        respond(kept.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
+        let keyspace = KeyspaceId(keyspace_id);
+        respond_with_state(async { session.heartbeat(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let caller = Caller::of(&request);
+        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
-        let known = async {
-            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
-            if primary.is_empty() {
-                let message = "the key of the first mutation is missing: the outcome is recorded there";
-                return Err(Error::definite(Reason::KeyEmpty, message));
-            }
-            self.front.coordinator().txn_status_in(KeyspaceId(keyspace_id), id, &primary, deadline).await
-        };
-        respond(known.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
+        let keyspace = KeyspaceId(keyspace_id);
+        respond_with_state(async { session.txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn list_prepared(
@@ -157,9 +125,9 @@ impl Txn for TxnService {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let v1::TxnResolveRequest { txn_id, force, .. } = request.into_inner();
         let resolved = async {
-            self.front.may_settle()?;
+            self.front.check_serving()?;
             self.front.coordinator().resolve_txn(id(&txn_id)?, force, deadline).await
         };
-        respond(resolved.await.map(|status| state(&status)))
+        respond_with_state(resolved).await
     }
 }

@@ -50,9 +50,8 @@ pub fn rewrite_response(response: http::Response<Body>) -> http::Response<Body> 
     }
 }
 
-// Name in release 0.2.
 #[doc(hidden)]
-pub use rewrite_response as told;
+pub use crate::released::unread::*;
 
 #[cfg(test)]
 mod tests {

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use drover_config::Address;
 use drover_keys::{ClusterId, StoreId};
 use drover_kv::{Error, Reason};
-
-use crate::config::Address;
 
 /// A node that belongs to no cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
+use drover_datadir::DataDirError;
 use drover_keys::ClusterId;
 use drover_keys::advice::REPLACE_NODE;
 
-use crate::datadir::DataDirError;
 use crate::listen::ListenError;
 use crate::node::NodeError;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_config::Address;
 use drover_keys::{ClusterId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
@@ -13,8 +14,7 @@ use drover_wire::status_to_error;
 use super::WAITING_TO_JOIN;
 use super::decide::{self, Candidate, State};
 use super::probe;
-use crate::config::Address;
-use crate::grpc::connect_to_peer;
+use crate::dial::connect_to_peer;
 use crate::node::{CAPABILITIES, NodeError, build_version};
 
 const REGISTER_TIMEOUT_MS: u32 = 5_000;

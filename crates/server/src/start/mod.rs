@@ -4,7 +4,7 @@
 //!
 //! A directory with an identity resumes as that node. With an empty one, the node waits (`waiting`, served by `port`)
 //! until it has registered with a cluster (`join`) or may found one (`decide`). A founder is node 1 and the only voter
-//! of groups 1 and 2. From then on, `member` responds to `drover init`.
+//! of groups 1 and 2. From then on, `node::member` responds to `drover init`.
 //!
 //! # Invariants
 //!
@@ -16,13 +16,14 @@
 mod decide;
 mod error;
 mod join;
-mod member;
 mod port;
 mod probe;
 mod waiting;
 
 use std::sync::Arc;
 
+use drover_config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
+use drover_datadir::{DataDir, NewDataDir, Opened, Role, StartRecord};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
 use drover_seams::blocking;
@@ -30,17 +31,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 pub use error::StartError;
-pub(crate) use member::Member;
 
-use crate::config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
-use crate::datadir::{DataDir, NewDataDir, Opened, Role, StartRecord};
+use crate::health::WAITING_TO_JOIN;
 use crate::lifecycle::Shutdown;
-use crate::node::{self, Environment, Ports, Stopped};
+use crate::node::{self, Environment, NodeError, Ports, Stopped};
 use crate::tls::NodeTls;
 use waiting::{Outcome, Waiting};
-
-/// Starts the status of a node that has found its cluster but has no id yet. The health check recognizes it.
-pub(crate) const WAITING_TO_JOIN: &str = "waiting to join cluster";
 
 const FOUNDER: NodeId = NodeId(1);
 const FIRST_DATA_GROUP: GroupId = GroupId(2);
@@ -64,9 +60,9 @@ pub fn run(
     options: StartOptions,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, Result<Stopped, StartError>> {
-    match startup {
-        Startup::WithIds(config) => with_ids(config, options, shutdown).boxed(),
-        Startup::WithoutIds(given) => without_ids(given, options.expect_cluster, shutdown).boxed(),
+    match startup.complete() {
+        Ok(config) => with_ids(config, options, shutdown).boxed(),
+        Err(given) => without_ids(*given, options.expect_cluster, shutdown).boxed(),
     }
 }
 
@@ -84,29 +80,29 @@ async fn without_ids(
     shutdown: Shutdown,
 ) -> Result<Stopped, StartError> {
     let root = given.config.node.data_dir.clone();
-    let opened = blocking::here(|| Opened::open(&root))?;
+    let owned = blocking::here(|| Opened::open(&root))?.owned();
     let saved = blocking::here(|| StartRecord::load(&root))?;
     let mut config = given.config.clone();
     if let Some(saved) = saved.clone() {
         saved.restore(&mut config, given.has_addresses);
     }
     check_security(&config)?;
-    let tls = NodeTls::new(&config)?;
-    match &opened {
-        Opened::Owned(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
-        Opened::Empty(_) => check_empty(&given, saved.as_ref(), expected)?,
+    let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
+    match &owned {
+        Ok(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
+        Err(_empty) => check_empty(&given, saved.as_ref(), expected)?,
     }
     // Bind first, so that an unusable address is never saved.
     let mut ports = Ports::open(&config, tls).await?;
-    let (data, record) = match opened {
-        Opened::Owned(data) => {
+    let (data, record) = match owned {
+        Ok(data) => {
             let record = saved.as_ref().map(|saved| StartRecord::new(saved.role, &config));
             if let Some(changed) = record.as_ref().filter(|_| record != saved) {
                 blocking::here(|| changed.save(&root))?;
             }
             (data, record)
         }
-        Opened::Empty(empty) => tokio::select! {
+        Err(empty) => tokio::select! {
             biased;
             () = shutdown.requested() => {
                 ports.stop.cancel();

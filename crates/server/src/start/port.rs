@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_front::Connection;
 use drover_kv::Reason;
 use drover_tls::Protocol;
 use drover_wire::proto::v1::init_server::InitServer;
@@ -20,7 +21,8 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use super::waiting::Waiting;
-use crate::connections::{ConnectionLimits, Connections, Slot};
+use crate::access::admit;
+use crate::connections::ConnectionLimits;
 use crate::grpc::is_from_peer;
 use crate::listen::{Incoming, accept};
 use crate::node::{Ports, set_health};
@@ -39,27 +41,32 @@ pub(super) async fn serve(ports: &mut Ports, waiting: &Arc<Waiting>) -> Infallib
     set_health(&health, false).await;
     let init = InitServer::from_arc(Arc::clone(waiting)).max_decoding_message_size(MESSAGE_BYTES);
     let routes = Routes::new(init).add_service(health_service.max_decoding_message_size(MESSAGE_BYTES)).prepare();
-    let connections =
-        Connections::new(0, ConnectionLimits::of_process().reserved, ports.metrics.admission.port("grpc"));
+    let port = ports.ingress.transient_port("grpc", ConnectionLimits::of_process().reserved);
     let ended = CancellationToken::new();
     let _end_on_drop = ended.clone().drop_guard();
     loop {
         let stream = accept(listener).await;
-        if let Some(slot) = connections.admit().await {
-            tokio::spawn(connection(stream, slot, routes.clone(), Arc::clone(waiting), ended.clone()));
+        if let Some(slot) = port.connect().await {
+            tokio::spawn(connection(stream, Arc::new(slot), routes.clone(), Arc::clone(waiting), ended.clone()));
         }
     }
 }
 
-async fn connection(stream: TcpStream, slot: Slot, routes: Routes, waiting: Arc<Waiting>, ended: CancellationToken) {
+async fn connection(
+    stream: TcpStream,
+    slot: Arc<Connection>,
+    routes: Routes,
+    waiting: Arc<Waiting>,
+    ended: CancellationToken,
+) {
     let accepted = tokio::select! {
         accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, waiting.tls.accept(stream, Protocol::Grpc)) => accepted,
         () = slot.replaced() => return,
     };
     // `accept` logs a refusal.
     let Ok(Ok((stream, info))) = accepted else { return };
-    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        call(request.map(Body::new), Arc::clone(&info), routes.clone(), Arc::clone(&waiting))
+    let service = service_fn(|request: Request<hyper::body::Incoming>| {
+        call(request.map(Body::new), Arc::clone(&slot), Arc::clone(&info), routes.clone(), Arc::clone(&waiting))
     });
     let mut serving = pin!(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
@@ -77,6 +84,7 @@ async fn connection(stream: TcpStream, slot: Slot, routes: Routes, waiting: Arc<
 
 async fn call(
     mut request: Request<Body>,
+    slot: Arc<Connection>,
     info: Arc<ConnectionInfo>,
     routes: Routes,
     waiting: Arc<Waiting>,
@@ -86,7 +94,7 @@ async fn call(
     }
     request.extensions_mut().insert(info);
     let (head, body) = request.into_parts();
-    if let Err(status) = waiting.authority.admit(&head).await {
+    if let Err(status) = admit(&slot, &head).await {
         return Ok(status.into_http());
     }
     let request = Request::from_parts(head, body);

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use drover_config::Address;
 use drover_keys::StoreId;
 use drover_tls::Dialer;
 use drover_wire::proto::v1;
@@ -11,8 +12,7 @@ use drover_wire::proto::v1::init_client::InitClient;
 use tonic::{Code, Status};
 
 use super::decide::{Candidate, Probe, State};
-use crate::config::Address;
-use crate::grpc::connect_to_peer;
+use crate::dial::connect_to_peer;
 
 /// Timeout for resolving a name, connecting and getting the response.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_config::{Address, Config};
+use drover_datadir::Role;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
@@ -18,11 +20,8 @@ use tonic::{Request, Response, Status};
 
 use super::decide::{self, Candidate, InitStep};
 use super::{StartError, join, probe};
-use crate::admin::{Check, Readiness};
-use crate::auth::Authority;
-use crate::config::{Address, Config};
-use crate::datadir::Role;
-use crate::grpc::connect_to_peer;
+use crate::dial::connect_to_peer;
+use crate::status::{Check, Readiness};
 use crate::tls::NodeTls;
 
 /// How long no member of a cluster must have called before the node founds one. Peers connect at least once a second.
@@ -39,7 +38,6 @@ pub(super) enum Outcome {
 
 pub(super) struct Waiting {
     pub tls: Arc<NodeTls>,
-    pub authority: Arc<Authority>,
     me: Candidate,
     expected: Option<ClusterId>,
     since: Instant,
@@ -63,7 +61,6 @@ impl Waiting {
             me: Candidate { store, address: config.advertised_grpc(), join },
             expected,
             tls,
-            authority: Authority::without_catalog(),
             since: Instant::now(),
             activity: Mutex::new(activity.to_owned()),
             called: Mutex::default(),
@@ -209,7 +206,7 @@ impl Init for Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, Startup};
+    use drover_config::{Sources, Startup};
 
     fn waiting(settings: &[(&'static str, &str)]) -> (Arc<Waiting>, Config) {
         let flags = settings.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned()));

@@ -12,13 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use drover_config::{Config, TlsStage};
 use drover_kv::{Error, Reason};
 use drover_seams::is_simulated;
 use drover_tls::{Certificates, Dialer, Files, HandshakeError, Protocol, Stream, Subject, Throttle};
 use tokio::net::TcpStream;
-
-use crate::config::{Config, TlsStage};
-use crate::node::NodeError;
 
 /// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -68,11 +66,10 @@ pub struct NodeTls {
 
 impl NodeTls {
     /// Loads the certificates, if the node has any.
-    pub(crate) fn new(config: &Config) -> Result<Arc<Self>, NodeError> {
+    pub(crate) fn new(config: &Config) -> Result<Arc<Self>, String> {
         let stage = config.tls_stage();
         let loaded = config.tls.certs_dir.as_ref().map(|dir| Certificates::for_node(Files::in_dir(dir, Some("node"))));
-        let certificates =
-            loaded.transpose().map_err(|error| NodeError::Failed(format!("{error}; the node has not started")))?;
+        let certificates = loaded.transpose().map_err(|error| format!("{error}; the node has not started"))?;
         Ok(Arc::new(Self {
             dialer: certificates
                 .clone()

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
+use drover_config::TlsStage;
+use drover_metrics::{Metrics, follow_total};
 use drover_tls::Summary;
 use tokio_util::sync::CancellationToken;
 
 use super::NodeTls;
-use crate::config::TlsStage;
-use crate::metrics::{Metrics, follow_total};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -39,7 +39,7 @@ impl NodeTls {
                 Some(TlsStage::Dial) => {
                     Some("TLS stage `dial` does not enforce authentication; finish with --tls-stage require")
                 }
-                None | Some(TlsStage::Require) => None,
+                None | Some(_) => None,
             }
             .map(str::to_owned),
         );

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use drover_metrics::Metrics;
 use drover_server::admin::{AdminServer, Check, Readiness, ReadinessSlot};
-use drover_server::metrics::Metrics;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use drover_server::config::{Config, Sources};
+use drover_config::{Config, Sources};
 use drover_server::lifecycle::{Drain, Ended, FORCED_EXIT_STATUS, Shutdown, abort_on_panic, init_logging};
 use futures::FutureExt;
 use futures::future::BoxFuture;

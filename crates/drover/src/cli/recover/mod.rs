@@ -16,8 +16,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use drover_client::{ClusterId, Timestamp};
+use drover_datadir::durable;
 use drover_recovery::{Inspection, Plan, PlanOptions, RecoveryError};
-use drover_server::{config, durable};
 use tokio::task::spawn_blocking;
 
 use super::Global;
@@ -134,7 +134,7 @@ fn check_cluster(global: &Global, found: ClusterId) -> anyhow::Result<()> {
 }
 
 fn default_ceiling_ahead() -> &'static str {
-    let setting = config::all().find(|setting| setting.path == "oracle.ceiling_ahead_ms");
+    let setting = drover_config::all().find(|setting| setting.path == "oracle.ceiling_ahead_ms");
     setting.and_then(|setting| setting.default).expect("the setting has a default")
 }
 

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
+use drover_datadir::DirLock;
 use drover_keys::NodeId;
+use drover_metrics::Metrics;
 use drover_server::admin::{AdminServer, Check, Readiness, ReadinessSlot};
-use drover_server::datadir::DirLock;
 use drover_server::lifecycle::Shutdown;
-use drover_server::metrics::Metrics;
 use drover_testkit::cluster::Port;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal as UnixSignal, kill_process};

@@ -31,7 +31,7 @@ pub struct Session {
 /// Get the caller's name and rights
 #[utoipa::path(get, path = "/v1/session", responses((status = OK, body = Session)))]
 pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
-    let who = call.caller.describe().await?;
+    let who = call.session.caller().identity().await?;
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
     Ok(Json(Session { user: who.enforced.then_some(who.user), may_operate, may_administer }))

@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use axum::{Extension, Json};
 use drover_keys::NodeId;
+use drover_metrics::latency_buckets;
+use drover_metrics::traffic::{INTERVAL_MS, SAMPLES, unix_ms};
 use drover_wire::proto::v1::{self, cluster_client::ClusterClient};
 use futures::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::admin::call::Call;
-use crate::metrics::latency_buckets;
-use crate::metrics::traffic::{INTERVAL_MS, SAMPLES, unix_ms};
-use crate::services::Nodes;
+use crate::status::Nodes;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

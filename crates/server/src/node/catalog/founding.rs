@@ -8,6 +8,7 @@ use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRow, CatalogSettings, RequestId, Route,
     RouteState, Version,
 };
+use drover_config::Config;
 use drover_coordinator::Coordinator;
 use drover_fsm::{Grant, encode_catalog_command};
 use drover_hlc::PhysicalMs;
@@ -21,8 +22,7 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
-use crate::grpc::connect_to_peer;
+use crate::dial::connect_to_peer;
 
 /// Timeout for one attempt to create or read the catalog.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::topology::TopologyCache;
+use crate::status::topology::TopologyCache;
 
 /// How often to check the caches, and the local replica's contact with its group.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use drover_wire::{decode_keyspaces, decode_route, decode_route_delta, decode_top
 use tonic::transport::Channel;
 
 use super::CatalogCaches;
-use crate::grpc::peer_endpoint;
+use crate::dial::peer_endpoint;
 
 /// Timeout for connecting, including the TLS handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(4);

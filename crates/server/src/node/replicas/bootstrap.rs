@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::{GroupDescriptor, Topology};
+use drover_config::{BootstrapGroup, Config};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_raftgroup::{Group, ReplicaPlan};
 use drover_rafttypes::Node;
 use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
-use crate::config::{BootstrapGroup, Config};
 use crate::node::catalog;
 use crate::node::membership::CatalogPlan;
 

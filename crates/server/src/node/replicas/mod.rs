@@ -16,7 +16,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::CatalogCommand;
+use drover_config::{Config, ReadMode};
 use drover_coordinator::{Coordinator, GroupDirectory, Replica};
+use drover_datadir::disk::DiskState;
+use drover_datadir::{DataDir, RecordState, ReplicaRecords};
 use drover_fsm::ValidationLimits;
 use drover_hlc::WallClock;
 use drover_keys::{GroupId, NodeId};
@@ -35,12 +38,9 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
 use super::peers::PeerService;
-use super::planner::PlannerDriver;
 use super::reversion::Reversion;
 use super::{NodeError, catalog, millis};
-use crate::config::{Config, ReadMode};
-use crate::datadir::{DataDir, RecordState, ReplicaRecords};
-use crate::disk::DiskState;
+use crate::planner::PlannerDriver;
 
 pub use bootstrap::founding;
 pub use transfer::Successors;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
+use drover_datadir::{RecordState, ReplicaRecord};
 use drover_guards::{Place, crash_point};
 use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, ReplicaId};
@@ -15,7 +16,6 @@ use drover_seams::blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
-use crate::datadir::{RecordState, ReplicaRecord};
 
 /// How long one removal attempt waits for the store to close. Other replica changes wait meanwhile.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use drover_coordinator::Replica;
+use drover_datadir::{RecordState, ReplicaRecord};
 use drover_fsm::FsmStateMachine;
 use drover_keys::GroupId;
 use drover_migrator::{Cluster, ClusterParts, Migrator};
@@ -18,7 +19,6 @@ use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
 use super::{Opened, Replicas};
-use crate::datadir::{RecordState, ReplicaRecord};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::membership::CatalogPlan;
 use crate::node::{catalog, gc_floor};

@@ -11,15 +11,15 @@ use std::time::Instant;
 use change::Change;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, check_name};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
+use drover_front::{Caller, Front};
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces};
-pub(crate) use status::is_stalled;
 use tonic::{Request, Response, Status};
 
+use super::Sessions;
+use super::call::grpc_timeout;
 use super::distribution::{actor, request_id, unexpected_reply};
-use super::front::{Front, grpc_timeout};
-use crate::auth::Caller;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -41,7 +41,7 @@ impl KeyspacesService {
             other => return Err(unexpected_reply(&other)),
         };
         let map = self.map_with(&record, sets_legacy, deadline).await.map_err(after_change)?;
-        let now = self.0.coordinator().fresh(deadline).await.map_err(after_change)?;
+        let now = self.0.coordinator().fresh_timestamp(deadline).await.map_err(after_change)?;
         Ok(status::progress(&record, map.keyspaces(), now.physical()))
     }
 
@@ -89,7 +89,9 @@ impl KeyspacesService {
             let record = self.record(&request.name, deadline).await?;
             let map = self.map_with(&record, false, deadline).await?;
             found = match permissions.sees_all_keys() {
-                true => status::progress(&record, map.keyspaces(), coordinator.fresh(deadline).await?.physical()),
+                true => {
+                    status::progress(&record, map.keyspaces(), coordinator.fresh_timestamp(deadline).await?.physical())
+                }
                 false => status::location(&record.keyspace, map.keyspaces()),
             };
             if !routes::is_visible(&record.keyspace, &map, &permissions) {
@@ -119,7 +121,7 @@ impl KeyspacesService {
             // Below cluster version 0.3 there is only `default`.
             Some(_) => Default::default(),
         };
-        let mut status = status::all(&registry, &records, coordinator.fresh(deadline).await?.physical());
+        let mut status = status::all(&registry, &records, coordinator.fresh_timestamp(deadline).await?.physical());
         if with_sizes {
             sizes::add(&self.0, &mut status.keyspaces, deadline).await?;
         }
@@ -167,13 +169,13 @@ impl Keyspaces for KeyspacesService {
 
     async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.one(Caller::of(&request), request.into_inner(), deadline).await)
+        respond(self.one(Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)
     }
 
     async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         // The backup grant alone shows no keys, and no sizes.
-        let sees_all_keys = Caller::of(&request).sees_all_keys();
+        let sees_all_keys = Sessions::FromPort.caller(&request)?.sees_all_keys();
         let mut status = respond(self.all(request.get_ref().with_sizes && sees_all_keys, deadline).await)?;
         for keyspace in status.get_mut().keyspaces.iter_mut().filter(|_| !sees_all_keys) {
             (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();

@@ -5,14 +5,13 @@ use std::time::Instant;
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::Keyspace;
 use drover_coordinator::keyspace::Layout;
+use drover_front::{Front, Permissions};
 use drover_keys::{Interval, KeyMapping, KeyspaceId};
 use drover_kv::Error;
 use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use drover_wire::{decode_key_range, encode_key_range};
 
 use super::status::location;
-use crate::auth::Permissions;
-use crate::services::Front;
 
 /// Maps the keys of a route request to route keys. Without a keyspace, they already are route keys.
 pub fn mapping_in(map: &RouteMap, keyspace_id: u32) -> Result<KeyMapping, Error> {

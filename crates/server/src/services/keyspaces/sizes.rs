@@ -5,11 +5,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::Route;
 use drover_catalog::keyspace::{KeyspaceState, Keyspaces};
+use drover_front::Front;
 use drover_keys::{End, Interval};
 use drover_kv::Error;
 use drover_wire::proto::v1;
 
-use crate::services::Front;
 use crate::services::distribution::facts;
 
 /// Sets the size of each keyspace whose groups all respond.

@@ -7,14 +7,6 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_wire::proto::v1::keyspace_bootstrap::State as Phase;
 use drover_wire::proto::v1::{self, keyspace::State};
 
-/// Longer than the longest pause that a switch may take.
-const STALLED_AFTER_MS: u64 = 120_000;
-
-/// Whether an adoption holds back garbage collection without making progress.
-pub fn is_stalled(record: &KeyspaceRecord, now: PhysicalMs) -> bool {
-    record.holds_gc && now >= record.progressed_at.saturating_add_ms(STALLED_AFTER_MS)
-}
-
 pub fn default_keyspace() -> v1::Keyspace {
     v1::Keyspace { name: "default".to_owned(), state: State::Complete.into(), ..Default::default() }
 }
@@ -49,7 +41,7 @@ pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1
         max_pause_ms: record.options.max_pause_ms,
         max_bytes_per_second: record.options.max_bytes_per_second,
         tries: Some(tries(&record.tries)),
-        stalled: is_stalled(record, now),
+        stalled: record.is_stalled(now),
         holds_gc: record.holds_gc,
         ..location(&record.keyspace, map)
     }

@@ -59,7 +59,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Keyspaces", "Create" | "Adopt" | "SetPolicy") => "operator admin root node",
         ("Keyspaces", "SetLegacy" | "Drop") => "admin root node",
         ("Internal", _) | ("Cluster", "RegisterNode") => "node",
-        _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/auth/rules.rs"),
+        _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/access/rules.rs"),
     }
 }
 

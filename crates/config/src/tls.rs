@@ -1,0 +1,54 @@
+//! The meaning of the `[tls]` section.
+
+use super::Config;
+use super::value::{Kind, SettingValue};
+
+/// How far a node with certificates has moved from plaintext to TLS. Neighbouring stages work together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TlsStage {
+    /// Accepts both, and dials plaintext.
+    Accept,
+    /// Accepts both, and dials TLS.
+    Dial,
+    /// Requires TLS and authentication.
+    Require,
+}
+
+impl TlsStage {
+    /// The value of the setting.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Accept => "accept",
+            Self::Dial => "dial",
+            Self::Require => "require",
+        }
+    }
+}
+
+impl SettingValue for TlsStage {
+    const KIND: Kind = Kind::Choice(&["accept", "dial", "require"]);
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        let found = [Self::Accept, Self::Dial, Self::Require].into_iter().find(|stage| stage.as_str() == text);
+        found.ok_or_else(|| format!("{text:?} is not a stage: write accept, dial or require"))
+    }
+}
+
+impl Config {
+    /// The stage, if the node has certificates.
+    pub fn tls_stage(&self) -> Option<TlsStage> {
+        self.tls.certs_dir.as_ref().map(|_| self.tls.stage.unwrap_or(TlsStage::Require))
+    }
+
+    /// Whether every caller must authenticate.
+    pub fn enforces_authentication(&self) -> bool {
+        self.tls_stage() == Some(TlsStage::Require)
+    }
+
+    /// Whether other hosts can connect to either port.
+    pub fn is_exposed(&self) -> bool {
+        [self.node.grpc_listen, self.node.admin_listen].iter().any(|listen| !listen.ip().to_canonical().is_loopback())
+    }
+}

@@ -1,0 +1,96 @@
+//! Opens a directory without knowing its owner.
+//!
+//! An empty directory stores its id in `identity.pending`, an identity with zero for the cluster and the node. The
+//! catalog assigns one node id per store id, so a registration that is repeated after a crash returns the same id.
+
+use std::path::Path;
+use std::{fs, io};
+
+use drover_keys::{ClusterId, NodeId, StoreId};
+
+use super::{
+    DIRECTORY_FORMAT, DataDir, DataDirError, DirLock, Identity, NewDataDir, read_first_identity, read_identity,
+    refuse_foreign, write_identity,
+};
+use crate::durable;
+
+const PENDING: &str = "identity.pending";
+
+/// A locked data directory.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Opened {
+    /// It belongs to a node.
+    Owned(DataDir),
+    /// It has only a durable store id.
+    Empty(NewDataDir),
+}
+
+impl Opened {
+    /// The node's directory, or the empty one.
+    pub fn owned(self) -> Result<DataDir, NewDataDir> {
+        match self {
+            Opened::Owned(data) => Ok(data),
+            Opened::Empty(empty) => Err(empty),
+        }
+    }
+
+    /// Creates `root` if necessary and locks it.
+    pub fn open(root: &Path) -> Result<Self, DataDirError> {
+        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
+        durable::create_dir_all(root).map_err(failed("create"))?;
+        let lock = DirLock::acquire(root)?;
+        if let Some(identity) = read_identity(root)? {
+            return owned(root, identity, false, lock).map(Self::Owned);
+        }
+        refuse_foreign(root, &[PENDING, "identity.pending.tmp", "start.toml", "start.toml.tmp"])?;
+        let store = read_first_identity(root, &[PENDING])?.map_or_else(|| StoreId(rand::random()), |found| found.store);
+        let pending = Identity { format: DIRECTORY_FORMAT, cluster: ClusterId([0; 16]), node: NodeId(0), store };
+        // Write it again even if it exists, because a killed process may not have synced it.
+        durable::write(&root.join(PENDING), &pending.encode()).map_err(failed("write to"))?;
+        Ok(Self::Empty(NewDataDir { root: root.to_owned(), store, lock }))
+    }
+}
+
+impl NewDataDir {
+    /// Like [`NewDataDir::claim`], but keeps the lock.
+    pub fn into_owned(self, cluster: ClusterId, node: NodeId) -> Result<DataDir, DataDirError> {
+        let identity = write_identity(&self.root, cluster, node, self.store)?;
+        owned(&self.root, identity, true, self.lock)
+    }
+}
+
+fn owned(root: &Path, identity: Identity, created: bool, lock: DirLock) -> Result<DataDir, DataDirError> {
+    let data = DataDir { root: root.to_owned(), identity, created, may_be_new: true, _lock: lock }.with_layout()?;
+    // Otherwise a directory that loses its other files would return as the same node, without its votes.
+    let path = root.join(PENDING);
+    match fs::remove_file(&path).and_then(|()| durable::sync_dir(root)) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(DataDirError::Io { doing: "remove", path, source })
+        }
+        Ok(()) | Err(_) => Ok(data),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_store_id_survives_restarts_but_not_the_loss_of_the_identity() {
+        let temp = tempfile::tempdir().unwrap();
+        let empty = || match Opened::open(temp.path()).unwrap() {
+            Opened::Empty(empty) => empty,
+            Opened::Owned(data) => panic!("{data:?}"),
+        };
+        let store = empty().store_id();
+        assert_eq!(empty().into_owned(ClusterId([1; 16]), NodeId(2)).unwrap().store_id(), store);
+        assert!(matches!(Opened::open(temp.path()), Ok(Opened::Owned(data)) if data.identity().node == NodeId(2)));
+        fs::remove_file(temp.path().join("identity.new")).unwrap();
+        assert!(matches!(Opened::open(temp.path()), Err(DataDirError::NoIdentity { .. })));
+        for dir in ["raftlog", "groups", "snapshots"] {
+            fs::remove_dir(temp.path().join(dir)).unwrap();
+        }
+        assert_ne!(empty().store_id(), store);
+    }
+}

@@ -1,0 +1,134 @@
+//! The `start.toml` file. A directory has one if its node first started without configured ids.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use drover_config::{Address, Addresses, Config, TlsStage, Zone};
+use serde::{Deserialize, Serialize};
+
+use super::DataDirError;
+use crate::durable;
+
+pub(super) const FILE: &str = "start.toml";
+
+/// How a node came to its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Role {
+    /// The node has not founded a cluster.
+    Joiner,
+    /// The node founded the cluster, and `drover init` or a second node shows that this was intended.
+    Founder,
+    /// The node founded the cluster because its directory was empty.
+    Unconfirmed,
+    /// A node of another cluster called an unconfirmed founder, which has probably lost its real directory.
+    Disputed,
+}
+
+/// What a restart needs besides the path of the directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartRecord {
+    pub role: Role,
+    grpc_listen: SocketAddr,
+    grpc_advertise: Option<Address>,
+    admin_listen: SocketAddr,
+    admin_advertise: Option<Address>,
+    zone: Option<Zone>,
+    certs_dir: Option<PathBuf>,
+    tls_stage: Option<TlsStage>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    insecure: bool,
+    /// Last and required, so that a truncated record is refused.
+    pub join: Vec<Address>,
+}
+
+impl StartRecord {
+    pub fn new(role: Role, config: &Config) -> Self {
+        let drover_config::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
+            config.node.clone();
+        let join = config.cluster.join.0.clone();
+        // The next start may have another working directory.
+        let certs_dir = config.tls.certs_dir.clone().map(|dir| std::path::absolute(&dir).unwrap_or(dir));
+        let (tls_stage, insecure) = (config.tls.stage, config.tls.insecure);
+        Self {
+            role,
+            grpc_listen,
+            grpc_advertise,
+            admin_listen,
+            admin_advertise,
+            zone,
+            certs_dir,
+            tls_stage,
+            insecure,
+            join,
+        }
+    }
+
+    /// Fills in what `config` omits. The addresses depend on each other, so they are restored only together.
+    pub fn restore(self, config: &mut Config, has_addresses: bool) {
+        let node = &mut config.node;
+        if !has_addresses {
+            (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
+            (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
+            node.zone = node.zone.take().or(self.zone);
+        }
+        // Only `--insecure` turns TLS off, and new addresses need it again.
+        let tls = &mut config.tls;
+        if tls.certs_dir.is_none() && !tls.insecure {
+            (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
+            tls.insecure = self.insecure && !has_addresses;
+        }
+        if config.cluster.join.0.is_empty() {
+            config.cluster.join = Addresses(self.join);
+        }
+    }
+
+    /// Reads the record of the locked directory `root`.
+    pub fn load(root: &Path) -> Result<Option<Self>, DataDirError> {
+        let path = root.join(FILE);
+        match fs::read_to_string(&path).and_then(|text| toml::from_str(&text).map_err(io::Error::other)) {
+            Ok(record) => Ok(Some(record)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(DataDirError::Io { doing: "read", path, source }),
+        }
+    }
+
+    /// Durably replaces the record of the locked directory `root`.
+    pub fn save(&self, root: &Path) -> Result<(), DataDirError> {
+        let (path, text) = (root.join(FILE), toml::to_string(self).map_err(io::Error::other));
+        let written = text.and_then(|text| durable::write(&path, text.as_bytes()));
+        written.map_err(|source| DataDirError::Io { doing: "write", path, source })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &str = r#"role = "unconfirmed"
+grpc_listen = "0.0.0.0:1"
+grpc_advertise = "a:1"
+admin_listen = "0.0.0.0:2"
+admin_advertise = "a:2"
+zone = "z"
+certs_dir = "/c"
+tls_stage = "dial"
+join = ["a:1", "b:1"]
+"#;
+
+    #[test]
+    fn golden_text_round_trips_and_a_truncated_record_is_refused() {
+        let temp = tempfile::tempdir().unwrap();
+        let (root, path) = (temp.path(), temp.path().join(FILE));
+        assert_eq!(StartRecord::load(root).unwrap(), None);
+        fs::write(&path, GOLDEN).unwrap();
+        StartRecord::load(root).unwrap().unwrap().save(root).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), GOLDEN);
+        for cut in 0..GOLDEN.trim_end().len() {
+            fs::write(&path, &GOLDEN[..cut]).unwrap();
+            assert!(StartRecord::load(root).is_err(), "{cut}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Keeps a node's policy current, and identifies callers.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use drover_coordinator::Coordinator;
+use drover_kv::Error;
+use drover_metrics::{Metrics, gauge_value};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::caller::Caller;
+use super::credentials::Credentials;
+use super::denials::Denials;
+use super::footprint::Footprint;
+use super::policy::{Policy, Proof};
+use super::source::{self, Reading};
+
+/// The time between polls of the catalog.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between polls while requests wait for one. It bounds the load that denied requests put on the catalog.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How many calls may wait for a poll with their bodies unread, and so outside the memory budget.
+const MAX_UNREAD_CALLS: usize = 64;
+
+/// A node's source of [`Caller`]s.
+pub struct Authority {
+    pub(super) policy: watch::Sender<Option<Policy>>,
+    pub(super) denials: Denials,
+    pub(super) unread_calls: Semaphore,
+    enforces: bool,
+    /// Asks for an early poll. Unset while nothing polls.
+    pub(super) wanted: OnceLock<Notify>,
+}
+
+impl Authority {
+    /// Creates an authority. Unless it `enforces`, every caller may do everything. Until its node runs, it knows only
+    /// nodes and `root`.
+    pub fn new(enforces: bool) -> Arc<Self> {
+        let (policy, denials, wanted) = Default::default();
+        Arc::new(Self { policy, denials, unread_calls: Semaphore::new(MAX_UNREAD_CALLS), enforces, wanted })
+    }
+
+    /// Whether every caller must authenticate.
+    pub fn enforces(&self) -> bool {
+        self.enforces
+    }
+
+    /// Polls the catalog until `stop`, if the authority enforces.
+    pub(crate) fn start(self: &Arc<Self>, coordinator: Arc<Coordinator>, metrics: &Metrics, stop: CancellationToken) {
+        if !self.enforces {
+            return;
+        }
+        self.denials.count_in(metrics.auth.denials.clone());
+        self.wanted.get_or_init(Notify::new);
+        let (policy, started) = (self.policy.subscribe(), Instant::now());
+        metrics.on_scrape(move |metrics| {
+            let proven = policy.borrow().as_ref().map_or(started, |policy| policy.proof.at);
+            metrics.auth.policy_age_seconds.set(gauge_value(proven.elapsed().as_secs()));
+        });
+        let polling = Arc::clone(self).follow(move |known| source::poll(Arc::clone(&coordinator), known));
+        tokio::spawn(stop.run_until_cancelled_owned(polling));
+    }
+
+    /// Identifies and verifies the caller: by its bearer token if it sent one, and otherwise by its certificate.
+    ///
+    /// # Errors
+    /// Only if the node enforces: `UNAUTHENTICATED`, or `UNAVAILABLE` without a current policy.
+    pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>) -> Result<Caller, Error> {
+        let remote = credentials.remote;
+        if !self.enforces {
+            return Ok(credentials.claimed().map_or(Caller::anonymous(), |claimed| Caller::new(claimed, None, remote)));
+        }
+        let principal = credentials.required().inspect_err(|error| self.denials.record(error, remote))?;
+        let caller = Caller::new(principal, Some(Arc::clone(self)), remote);
+        caller.authorize_unread(Footprint::Nothing).await.map(|()| caller)
+    }
+
+    /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if
+    /// the catalog has long been unreachable.
+    pub(super) async fn refresh(&self, deadline: Instant) -> bool {
+        let (since, mut policy) = (Instant::now(), self.policy.subscribe());
+        let is_stale = policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(since));
+        let Some(wanted) = self.wanted.get().filter(|_| !is_stale) else { return false };
+        wanted.notify_one();
+        let proven = policy.wait_for(|policy| policy.as_ref().is_some_and(|policy| policy.proof.at > since));
+        timeout_at(deadline, proven).await.is_ok_and(|proven| proven.is_ok())
+    }
+
+    /// Calls `poll` with the known revision, for ever.
+    pub(super) async fn follow<F>(self: Arc<Self>, poll: impl Fn(Option<u64>) -> F)
+    where
+        F: Future<Output = Result<Reading, Error>>,
+    {
+        let Some(wanted) = self.wanted.get() else { return };
+        let mut was_stale = false;
+        loop {
+            let (at, known) = (Instant::now(), self.policy.borrow().as_ref().map(|policy| policy.access.revision));
+            let polled = poll(known).await.map(|reading| self.install(reading, at));
+            let is_stale = self.policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(Instant::now()));
+            match (&polled, was_stale, is_stale) {
+                (Err(error), false, true) => {
+                    tracing::warn!(%error, "cannot read the users; serving only root and nodes")
+                }
+                (_, true, false) => tracing::info!("serving all users again"),
+                _ => {}
+            }
+            was_stale = is_stale;
+            // After a failure, requests may still be waiting.
+            let interval = if polled.is_ok() { POLL_INTERVAL } else { POLL_INTERVAL / 10 };
+            let _ = timeout_at(at + interval, wanted.notified()).await;
+            sleep_until(at + MIN_POLL_INTERVAL).await;
+        }
+    }
+
+    fn install(&self, reading: Reading, at: Instant) {
+        let proof = Proof { at, cluster_time: reading.cluster_time };
+        match reading.access {
+            Some((access, keyspaces)) => drop(self.policy.send_replace(Some(Policy::new(access, keyspaces, proof)))),
+            None => self.policy.send_modify(|policy| policy.iter_mut().for_each(|policy| policy.proof = proof)),
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The authorization point.
+//!
+//! # Model
+//!
+//! The [`Authority`] turns [`Credentials`] into a [`Caller`]. A session checks the caller against the [`Footprint`] of
+//! each request, and a port checks it against the [`Operation`] of a management call. Both checks are `policy::decide`,
+//! a pure function of the principal, the footprint, this node's copy of the users and roles, and the time.
+//!
+//! # Invariants
+//!
+//! - Only the node that receives a request authorizes it. It calls other nodes as a node.
+//! - The policy allows nothing once its proof from the catalog's leader is a minute old, and a user's request is denied
+//!   only by a policy that was proven after the request arrived.
+//! - A user's idempotency keys and transaction ids never equal another user's, whether or not the node enforces.
+//! - A token is hashed on arrival. Its text is in no error, log or stored row.
+
+mod authority;
+mod caller;
+mod credentials;
+mod denials;
+mod footprint;
+mod key_set;
+mod operation;
+mod ownership;
+mod permissions;
+mod policy;
+mod rights;
+pub mod source;
+#[cfg(test)]
+mod tests;
+pub mod token;
+
+pub use authority::Authority;
+pub use caller::{Caller, Identity};
+pub use credentials::Credentials;
+pub(crate) use footprint::Footprint;
+pub use operation::{Operation, Privilege};
+pub use permissions::Permissions;

@@ -1,0 +1,50 @@
+//! Rights that do not depend on keys.
+
+use super::Permissions;
+
+/// A right that does not depend on keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Privilege {
+    /// Observe the cluster, including the keys that bound routes, are hot or are locked.
+    Monitor,
+    /// Change the cluster.
+    Operate,
+    /// Use holds, and read the settings that a backup contains.
+    Backup,
+    /// Manage users, roles and tokens.
+    Admin,
+    /// Act as a member of the cluster.
+    Node,
+}
+
+/// A named operation, and the privileges that allow it.
+#[derive(Debug, Clone, Copy)]
+pub struct Operation {
+    name: &'static str,
+    any_of: Option<&'static [Privilege]>,
+}
+
+impl Operation {
+    /// Needs only valid credentials.
+    pub const AUTHENTICATED: Self = Self { name: "", any_of: None };
+
+    /// Needs one of the privileges. A denial repeats the name.
+    pub const fn new(name: &'static str, any_of: &'static [Privilege]) -> Self {
+        Self { name, any_of: Some(any_of) }
+    }
+
+    /// The error completes "the user may not".
+    pub(super) fn check(self, permissions: &Permissions) -> Result<(), String> {
+        let lacking = self.any_of.filter(|any_of| !any_of.iter().any(|privilege| permissions.has(*privilege)));
+        let Some(lacking) = lacking else { return Ok(()) };
+        let sources = lacking.iter().map(|privilege| match privilege {
+            Privilege::Monitor => "role monitor",
+            Privilege::Operate => "role operator",
+            Privilege::Backup => "the backup grant",
+            Privilege::Admin => "role admin",
+            Privilege::Node => "a node certificate",
+        });
+        Err(format!("call {}, which needs {}", self.name, sources.collect::<Vec<_>>().join(" or ")))
+    }
+}

@@ -1,0 +1,54 @@
+//! The entry point of every client protocol.
+//!
+//! # Model
+//!
+//! ```text
+//! Ingress ──port()──▶ Port ──connect()──▶ Connection ──authenticate()──▶ Session
+//!    │                                    a slot and                     requests, transactions
+//!    └──open()── Front ── coordinator     a memory pool                  and watches
+//! ```
+//!
+//! The node owns the [`Ingress`] and the [`Front`]. A protocol gets only a [`Port`]: it parses its messages, and runs
+//! them on a [`Session`], which authorizes, admits, charges, times and counts each one.
+//!
+//! ```
+//! # use drover_front::{Answer, Credentials, Port, Request};
+//! async fn get(port: &Port, token: &[u8], key: &'static str) -> Option<Answer> {
+//!     let connection = port.connect().await?;
+//!     let session = connection.authenticate(Credentials::tls(None, None).with_token(token)).await.ok()?;
+//!     let reply = session.execute(Request::Get { key: key.into(), options: Default::default() }, None).await;
+//!     reply.ok().map(|reply| reply.answer)
+//! }
+//! ```
+//!
+//! # Invariants
+//!
+//! - Nothing leads from a port, a connection or a session back to the front or the coordinator.
+//! - Only authentication creates a [`Caller`], and the node decides whether it is enforced, not the port.
+//! - Every use of a session is checked against the latest policy, so it may last as long as its connection.
+//! - The interface has no type of tonic, hyper or protobuf.
+
+mod auth;
+pub mod budget;
+mod describe;
+mod front;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
+mod ingress;
+mod memory;
+mod port;
+mod released;
+mod session;
+mod slots;
+mod watch;
+
+pub use auth::{Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, source, token};
+pub use drover_coordinator::Answer;
+pub use drover_wire::Request;
+pub use front::{DISPUTED, Front, FrontParts, disk_full};
+pub use ingress::Ingress;
+pub use memory::{Memory, Received};
+pub use port::{Connection, Port};
+pub use session::{Reply, Session};
+pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};

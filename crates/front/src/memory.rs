@@ -1,0 +1,79 @@
+//! A connection's access to the memory budget.
+
+use std::sync::Arc;
+
+use drover_kv::Error;
+
+use crate::Ingress;
+use crate::budget::{Charge, Pool};
+
+/// Charges the messages of one connection. Clones share its part of the budget.
+#[derive(Clone)]
+pub struct Memory(Arc<Shared>);
+
+struct Shared {
+    ingress: Arc<Ingress>,
+    responses: Arc<Pool>,
+}
+
+/// The charge of an incoming message. All requests in the message share it.
+#[derive(Clone)]
+pub struct Received(pub(crate) Arc<Charge>);
+
+impl Memory {
+    pub(crate) fn new(ingress: Arc<Ingress>) -> Self {
+        Self(Arc::new(Shared { responses: Arc::new(ingress.budget().connection_responses()), ingress }))
+    }
+
+    /// Charges an incoming message. Call it as soon as the length is known, before reading the message.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if the message does not fit now.
+    pub fn receive(&self, bytes: usize) -> Result<Received, Error> {
+        self.received(self.requests().try_charge(bytes))
+    }
+
+    /// Like [`Memory::receive`], but waits for memory. The `buffered` bytes that the transport may take in meanwhile are
+    /// charged during the wait.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if too many messages wait already.
+    pub async fn receive_or_wait(&self, bytes: usize, buffered: usize) -> Result<Received, Error> {
+        if let Some(charge) = self.requests().try_charge(bytes) {
+            return self.received(Some(charge));
+        }
+        let _buffered = self.ingress().budget().backlog.try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
+        self.received(Box::pin(self.requests().charge(bytes)).await)
+    }
+
+    fn received(&self, charge: Option<Charge>) -> Result<Received, Error> {
+        charge.map(|charge| Received(Arc::new(charge))).ok_or_else(|| self.requests().refuse())
+    }
+
+    /// Charges a response that must not be refused or delayed, such as an acknowledgement or an error.
+    pub fn charge_response(&self, bytes: usize) -> Charge {
+        self.responses().force(bytes)
+    }
+
+    /// Whether a client that sends slowly keeps memory that others need.
+    pub fn are_requests_exhausted(&self) -> bool {
+        self.requests().is_exhausted()
+    }
+
+    /// Whether a client that reads slowly keeps memory that others need.
+    pub fn are_responses_exhausted(&self) -> bool {
+        self.responses().is_exhausted()
+    }
+
+    pub(crate) fn ingress(&self) -> &Ingress {
+        &self.0.ingress
+    }
+
+    pub(crate) fn requests(&self) -> &Pool {
+        &self.ingress().budget().requests
+    }
+
+    pub(crate) fn responses(&self) -> &Arc<Pool> {
+        &self.0.responses
+    }
+}

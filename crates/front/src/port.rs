@@ -1,0 +1,64 @@
+//! The two steps from an accepted socket to a session.
+
+use std::sync::Arc;
+
+use drover_kv::Error;
+
+use crate::slots::{Slot, Slots};
+use crate::{Credentials, Ingress, Memory, Session};
+
+/// All that a protocol gets from its node.
+pub struct Port {
+    ingress: Arc<Ingress>,
+    slots: Arc<Slots>,
+}
+
+impl Port {
+    pub(crate) fn new(ingress: Arc<Ingress>, slots: Arc<Slots>) -> Self {
+        Self { ingress, slots }
+    }
+
+    /// Admits an accepted socket. `None` means that the port is full, and the socket must be closed.
+    pub async fn connect(&self) -> Option<Connection> {
+        Some(Connection { slot: self.slots.admit().await?, memory: Memory::new(Arc::clone(&self.ingress)) })
+    }
+}
+
+/// One socket's slot on its port and its share of the memory budget. Drop it with the socket.
+pub struct Connection {
+    slot: Slot,
+    memory: Memory,
+}
+
+impl Connection {
+    /// Verifies the credentials, and counts the connection as a client's. A protocol that sends credentials with each
+    /// request calls this for each.
+    ///
+    /// # Errors
+    /// As [`crate::Authority::authenticate`], or `OVERLOADED` if the port has too many clients.
+    pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Session, Error> {
+        let caller = self.memory.ingress().authority().authenticate(credentials).await?;
+        self.slot.keep_as_client()?;
+        Ok(Session::new(caller, self.memory.clone()))
+    }
+
+    /// Exempts the connection of another node from the client limit, and from being replaced.
+    pub fn keep_as_peer(&self) {
+        self.slot.keep_as_peer();
+    }
+
+    /// Completes when the socket must close to make way for another.
+    pub async fn replaced(&self) {
+        self.slot.replaced().await;
+    }
+
+    /// Counts that the node closes the socket for `cause`, which is a metric label.
+    pub fn record_close(&self, cause: &'static str) {
+        self.slot.record_close(cause);
+    }
+
+    /// The memory for the connection's messages.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+}

@@ -1,0 +1,127 @@
+//! Runs a request: authorizes it, charges its memory, admits it, and times it.
+
+use std::time::{Duration, Instant};
+
+use drover_datadir::disk::DiskUse;
+use drover_kv::{Error, Outcome};
+
+use super::Session;
+use crate::auth::Footprint;
+use crate::budget::{Charge, Reservation, SMALL_BYTES};
+use crate::describe::{Description, describe};
+use crate::{Answer, Received, Request};
+
+/// The memory that a response takes besides its rows.
+const RESPONSE_BYTES: usize = 256;
+/// The memory that each key of a request takes once it is decoded and routed, besides its bytes.
+const KEY_BYTES: usize = 256;
+
+/// The result of a request.
+#[non_exhaustive]
+pub struct Reply {
+    /// The response.
+    pub answer: Answer,
+    /// The memory of a response that can be large. Keep it until the response is written to the socket.
+    pub charge: Option<Charge>,
+}
+
+impl Session {
+    /// Runs a request within its own timeout and `timeout`, whichever is shorter. A commit runs to completion even if
+    /// the future is dropped.
+    ///
+    /// # Errors
+    /// Every error states whether its outcome is definite or unknown.
+    pub async fn execute(&self, request: Request, timeout: Option<Duration>) -> Result<Reply, Error> {
+        self.execute_received(request, timeout, None).await
+    }
+
+    /// Like [`Session::execute`]. The request's bytes are not charged again if they are part of a `received` message.
+    ///
+    /// # Errors
+    /// As [`Session::execute`].
+    pub async fn execute_received(
+        &self,
+        mut request: Request,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> Result<Reply, Error> {
+        let front = self.front()?;
+        let deadline = front.deadline_of(&request, timeout);
+        let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
+        let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
+        self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
+        let renamed =
+            id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
+
+        let timer = front.metrics().requests.start(name);
+        let result = match (self.charge_keys(keys.count(), &received), response) {
+            (Err(error), _) => Err(error),
+            (Ok(_keys), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
+            (Ok(keys), None) => {
+                let answer = front.attempt(request, disk, deadline, &|_| Ok(()), (received, keys)).await;
+                answer.map(|answer| Reply { answer, charge: None })
+            }
+        };
+        timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
+        result.map_err(|error| match renamed {
+            Some(renamed) => self.caller.redact(renamed.restore(error)),
+            None => self.caller.redact(error),
+        })
+    }
+
+    /// Runs a request whose response can be large. If that does not fit, drops it, waits for memory and runs again.
+    async fn run_reserved(
+        &self,
+        request: Request,
+        disk: DiskUse,
+        deadline: Instant,
+        signature: u64,
+    ) -> Result<Reply, Error> {
+        let reservation = Reservation::new(self.memory.responses(), signature);
+        loop {
+            reservation.ready(deadline).await?;
+            let hold = |bytes| if bytes > SMALL_BYTES { reservation.hold(RESPONSE_BYTES + bytes) } else { Ok(()) };
+            let answer = match self.front()?.attempt(request.clone(), disk, deadline, &hold, ()).await {
+                Err(_) if reservation.must_repeat() => continue,
+                result => result?,
+            };
+            let bytes = RESPONSE_BYTES + answer.memory_bytes();
+            let charge =
+                if changed_nothing(&answer) { reservation.finish(bytes) } else { Some(reservation.force(bytes)) };
+            if charge.is_some() {
+                return Ok(Reply { answer, charge });
+            }
+        }
+    }
+
+    /// Charges a request of many short keys, which takes far more memory than its message.
+    fn charge_keys(&self, keys: usize, message: &Received) -> Result<Option<Charge>, Error> {
+        let (bytes, pool) = (keys * KEY_BYTES, self.memory.requests());
+        (bytes > SMALL_BYTES).then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse())).transpose()
+    }
+}
+
+/// Whether it is safe to drop a response, and then to repeat or refuse its request.
+fn changed_nothing(answer: &Answer) -> bool {
+    matches!(
+        answer,
+        Answer::Get { .. }
+            | Answer::BatchGet { .. }
+            | Answer::Scan { .. }
+            | Answer::Changes(_)
+            | Answer::Written(Outcome::CompareFailed { .. })
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_hlc::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_comparison_is_repeated_only_if_it_failed() {
+        assert!(changed_nothing(&Answer::Written(Outcome::CompareFailed { current: None })));
+        assert!(!changed_nothing(&Answer::Written(Outcome::Written { commit_ts: Timestamp::MAX })));
+    }
+}

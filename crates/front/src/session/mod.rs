@@ -1,0 +1,71 @@
+//! What an authenticated caller can do.
+//!
+//! # Model
+//!
+//! A [`Session`] is a caller and the memory of its connection. It has no other state, so its calls may run
+//! concurrently. `execute` runs requests, `txn` has the other steps of a transaction, `backend` connects both to the
+//! transaction runner, and `crate::watch` has the watches.
+//!
+//! # Invariants
+//!
+//! - Every call is authorized before it reaches the coordinator, and has a deadline. A `timeout` of `None` selects
+//!   `limits.default_deadline_ms`.
+//! - Callers pass and see their own idempotency keys and transaction ids, never the stored ones.
+//! - An error names no key that the caller may not see.
+
+mod backend;
+mod execute;
+mod txn;
+
+use std::sync::Arc;
+
+use drover_kv::Error;
+pub use execute::Reply;
+
+use crate::{Caller, Front, Memory};
+
+/// A caller's access to the data. Only [`Connection::authenticate`](crate::Connection::authenticate) creates one.
+///
+/// A protocol cannot make up a caller:
+///
+/// ```compile_fail,E0599
+/// let _ = drover_front::Caller::default();
+/// ```
+///
+/// Nor can it go around the session's checks:
+///
+/// ```compile_fail,E0624
+/// fn bypass(session: drover_front::Session) {
+///     let _ = session.front();
+/// }
+/// ```
+#[derive(Clone)]
+pub struct Session {
+    caller: Caller,
+    memory: Memory,
+}
+
+impl Session {
+    pub(crate) fn new(caller: Caller, memory: Memory) -> Self {
+        Self { caller, memory }
+    }
+
+    /// The authenticated caller.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// The memory of the session's connection.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Completes once the stopping node has finished all admitted requests. The protocol then closes its streams.
+    pub async fn drained(&self) {
+        self.memory.ingress().front.wait().await.drained().cancelled().await;
+    }
+
+    fn front(&self) -> Result<&Arc<Front>, Error> {
+        self.memory.ingress().front()
+    }
+}

@@ -1,0 +1,116 @@
+//! The steps of a transaction besides its reads and its commit, which are requests.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
+use drover_kv::{Error, Reason, Reservation, TxnId, TxnStatus};
+
+use super::Session;
+use crate::Front;
+use crate::auth::Footprint;
+use crate::describe::Keys;
+
+impl Session {
+    /// Returns a timestamp that is later than every acknowledged write.
+    ///
+    /// # Errors
+    /// If the credentials are no longer valid, or the oracle is unavailable.
+    pub async fn timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
+        let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
+        self.redact(front.coordinator().fresh_timestamp(deadline).await)
+    }
+
+    /// Rolls back one of the caller's transactions unless it has committed, and returns its final status. `primary` is
+    /// the key of its first mutation.
+    ///
+    /// # Errors
+    /// If the caller may not write `primary`, or as any write.
+    pub async fn abort(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        start_ts: Timestamp,
+        timeout: Option<Duration>,
+    ) -> Result<TxnStatus, Error> {
+        let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
+        front.check_serving()?;
+        self.redact(front.coordinator().abort_in(keyspace, self.stored(id), primary, start_ts, deadline).await)
+    }
+
+    /// Extends the locks of one of the caller's transactions.
+    ///
+    /// # Errors
+    /// As [`Session::abort`].
+    pub async fn heartbeat(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        timeout: Option<Duration>,
+    ) -> Result<TxnStatus, Error> {
+        let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
+        front.check_serving()?;
+        self.redact(front.coordinator().keep_alive_in(keyspace, self.stored(id), primary, deadline).await)
+    }
+
+    /// Returns the status of one of the caller's transactions.
+    ///
+    /// # Errors
+    /// If the caller may not write `primary`, or as any read.
+    pub async fn txn_status(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        timeout: Option<Duration>,
+    ) -> Result<TxnStatus, Error> {
+        let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
+        if primary.is_empty() {
+            let message = "the key of the first mutation is missing: the outcome is recorded there";
+            return Err(Error::definite(Reason::KeyEmpty, message));
+        }
+        self.redact(front.coordinator().txn_status_in(keyspace, self.stored(id), &primary, deadline).await)
+    }
+
+    /// Holds off the writers of those ranges that the caller may write, and returns whether all were reserved. It
+    /// leaves half of `timeout` for running the transaction.
+    ///
+    /// # Errors
+    /// If the caller may write none of the ranges, or the node does not admit the request.
+    pub async fn reserve(
+        &self,
+        keyspace: KeyspaceId,
+        wanted: Reservation,
+        timeout: Option<Duration>,
+    ) -> Result<bool, Error> {
+        let front = self.front()?;
+        let deadline = Instant::now() + (front.allowed(0, timeout) / 2).min(Reservation::MAX_LEASE * 2);
+        front.check_serving()?;
+        let _permit = front.permit()?;
+        self.caller.authorize(Footprint::Reservation(keyspace, wanted.intervals()), deadline).await?;
+        // A reader must not be able to hold off writers.
+        let (permissions, mut ranges) = (self.caller.permissions()?, wanted.intervals().to_vec());
+        ranges.retain(|range| permissions.keys.of(keyspace).write.covers(range));
+        let is_whole = ranges.len() == wanted.intervals().len();
+        let allowed = Reservation::new(self.stored(wanted.id()), ranges, wanted.lease());
+        Ok(self.redact(front.coordinator().reserve_in(keyspace, allowed, deadline).await)? && is_whole)
+    }
+
+    async fn authorize(&self, footprint: Footprint<'_>, timeout: Option<Duration>) -> Result<(&Front, Instant), Error> {
+        let front = self.front()?;
+        let deadline = front.deadline(0, timeout);
+        self.caller.authorize(footprint, deadline).await?;
+        Ok((front, deadline))
+    }
+
+    fn stored(&self, id: TxnId) -> TxnId {
+        self.caller.owner().txn_id(id)
+    }
+
+    fn redact<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        result.map_err(|error| self.caller.redact(error))
+    }
+}

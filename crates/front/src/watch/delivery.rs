@@ -1,0 +1,165 @@
+//! Sends one watch's events as far as its credit and its stream allow.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::time::Duration;
+
+use drover_coordinator::watch::Watcher;
+use drover_hlc::Timestamp;
+use drover_kv::Error;
+use drover_kv::watch::Event;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::{Stream, WatchUpdate, footprint};
+
+/// A response holds this much, or one larger event.
+const RESPONSE_BYTES: usize = 30 << 10;
+/// How long a watch may keep memory that others need: events that it cannot send, or space that it cannot fill.
+const HOLD: Duration = Duration::from_secs(2);
+/// How long a request for progress waits for the oracle before the watch attends to its events.
+const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The client's requests for a running watch.
+pub(super) struct Control {
+    credit: AtomicI64,
+    wants_progress: AtomicBool,
+    changed: Notify,
+}
+
+impl Control {
+    pub(super) fn new(credit: i64) -> Self {
+        Self { credit: credit.into(), wants_progress: false.into(), changed: Notify::new() }
+    }
+
+    pub(super) fn add_credit(&self, bytes: u64) {
+        let _ = self.credit.fetch_update(SeqCst, SeqCst, |credit| Some(credit.saturating_add_unsigned(bytes)));
+        self.changed.notify_one();
+    }
+
+    pub(super) fn request_progress(&self) {
+        self.wants_progress.store(true, SeqCst);
+        self.changed.notify_one();
+    }
+
+    fn credit(&self) -> usize {
+        usize::try_from(self.credit.load(SeqCst).max(0)).unwrap_or(usize::MAX)
+    }
+}
+
+/// The number and size of the first events that fit into `max_bytes`. The last one may overdraw the credit.
+fn fitting(events: &[Event], credit: usize, max_bytes: usize) -> (usize, usize) {
+    let (mut count, mut bytes) = (0, 0);
+    while let Some(event) = events.get(count).filter(|event| bytes < credit && bytes + event.bytes() <= max_bytes) {
+        (count, bytes) = (count + 1, bytes + event.bytes());
+    }
+    (count, bytes)
+}
+
+pub(super) struct Delivery<'a> {
+    stream: &'a Stream,
+    id: u64,
+    control: &'a Control,
+    watcher: Watcher,
+    /// When a response is due even without events.
+    notice_at: Instant,
+    /// When the watcher has to release the events that it holds.
+    release_at: Instant,
+    /// The client waits for a response that resolves this timestamp.
+    requested: Option<Timestamp>,
+    sent_fragment: bool,
+}
+
+impl<'a> Delivery<'a> {
+    pub(super) fn new(stream: &'a Stream, id: u64, control: &'a Control, watcher: Watcher) -> Self {
+        let now = Instant::now();
+        Self { stream, id, control, watcher, notice_at: now, release_at: now, requested: None, sent_fragment: false }
+    }
+
+    /// Returns the error that ends the watch.
+    pub(super) async fn run(&mut self) -> Error {
+        loop {
+            let stepped = if self.is_due() { self.respond().await } else { self.wait().await };
+            if let Err(error) = stepped {
+                return error;
+            }
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        !self.watcher.events().is_empty() && self.control.credit() > 0
+            || self.requested.is_some_and(|at| at <= self.watcher.resolved())
+            || self.sent_fragment && !self.watcher.is_fragment()
+            || Instant::now() >= self.notice_at
+    }
+
+    fn authorize(&self) -> Result<(), Error> {
+        self.stream.caller.recheck(footprint(self.watcher.spec()))
+    }
+
+    async fn wait(&mut self) -> Result<(), Error> {
+        self.authorize()?;
+        // One request at a time, or a series of them could postpone the response forever.
+        if self.requested.is_none() && self.control.wants_progress.swap(false, SeqCst) {
+            match self
+                .stream
+                .watches
+                .front
+                .coordinator()
+                .fresh_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into())
+                .await
+            {
+                Ok(now) => {
+                    self.watcher.want(now);
+                    self.requested = Some(now);
+                }
+                Err(_) => self.control.wants_progress.store(true, SeqCst),
+            }
+        }
+        tokio::select! {
+            biased;
+            () = sleep_until(self.release_at), if !self.watcher.events().is_empty() => self.watcher.release(),
+            advanced = self.watcher.advance(), if self.control.credit() > 0 => {
+                advanced?;
+                self.release_at = Instant::now() + HOLD;
+            }
+            () = self.control.changed.notified() => {}
+            () = sleep_until(self.notice_at) => {}
+        }
+        Ok(())
+    }
+
+    async fn respond(&mut self) -> Result<(), Error> {
+        let (stream, events) = (self.stream, self.watcher.events());
+        let max_bytes = events.first().map_or(0, |first| first.bytes().max(RESPONSE_BYTES));
+        let (_, reserved) = fitting(events, self.control.credit(), max_bytes);
+        let release_at = if events.is_empty() { Instant::now() + HOLD } else { self.release_at };
+        let mut reserving = pin!(stream.outbox.reserve(reserved));
+        let ticket = match timeout_at(release_at, &mut reserving).await {
+            Ok(ticket) => ticket,
+            // Keep the place in the queue, and read the events again at its head.
+            Err(_) => {
+                self.watcher.release();
+                let ticket = reserving.await;
+                if reserved > 0 {
+                    timeout(HOLD, self.watcher.advance()).await.unwrap_or(Ok(()))?;
+                    self.release_at = Instant::now() + HOLD;
+                }
+                ticket
+            }
+        };
+        self.authorize()?;
+        let (count, bytes) = fitting(self.watcher.events(), self.control.credit(), reserved);
+        let events = self.watcher.events()[..count].to_vec();
+        self.watcher.consume(count);
+        self.control.credit.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), SeqCst);
+        let (resolved, fragment) = (self.watcher.resolved(), self.watcher.is_fragment());
+        self.requested.take_if(|at| *at <= resolved);
+        (self.sent_fragment, self.notice_at) = (fragment, Instant::now() + self.watcher.spec().progress);
+        stream.watches.front.metrics().watch.events.inc_by(count as u64);
+        let response = WatchUpdate { id: self.id, events, resolved, fragment, error: None };
+        stream.outbox.send(response, ticket);
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+use drover_catalog::Catalog;
+use prometheus::IntGauge;
+
+use super::{Families, gauge_value};
+
+/// What holds back garbage collection. Zero except on the leader of the default group.
+pub struct HoldMetrics {
+    count: IntGauge,
+    oldest_age: IntGauge,
+    adoptions: IntGauge,
+    stalled_adoptions: IntGauge,
+}
+
+impl HoldMetrics {
+    pub(super) fn register(families: &Families<'_>) -> Self {
+        Self {
+            count: families.gauge("drover_gc_holds", "Holds that keep old versions from garbage collection"),
+            oldest_age: families.gauge("drover_gc_oldest_hold_age_seconds", "Age of the oldest held snapshot"),
+            adoptions: families.gauge("drover_adoptions_running", "Adoptions that hold back garbage collection"),
+            stalled_adoptions: families.gauge("drover_adoptions_stalled", "Running adoptions that make no progress"),
+        }
+    }
+
+    pub fn observe(&self, catalog: &Catalog) {
+        let ages_ms =
+            catalog.holds().map(|hold| catalog.clock().unix_ms().saturating_sub(hold.at.physical().unix_ms()));
+        self.oldest_age.set(gauge_value(ages_ms.max().unwrap_or(0) / 1_000));
+        self.count.set(gauge_value(catalog.holds().count() as u64));
+        self.adoptions.set(gauge_value(catalog.keyspaces().filter(|record| record.holds_gc).count() as u64));
+        let stalled = catalog.keyspaces().filter(|record| record.is_stalled(catalog.clock()));
+        self.stalled_adoptions.set(gauge_value(stalled.count() as u64));
+    }
+
+    pub fn forget(&self) {
+        self.oldest_age.set(0);
+        self.count.set(0);
+        self.adoptions.set(0);
+        self.stalled_adoptions.set(0);
+    }
+}

@@ -1,0 +1,24 @@
+//! What a node knows and reports about itself and its peers.
+//!
+//! # Model
+//!
+//! A [`NodeView`] holds handles on the node's components, and computes its status and its readiness from them.
+//! [`Nodes`] adds the statistics of the local replicas, and fetches the same status from other nodes. The services, the
+//! probes and the planner all read these two.
+//!
+//! # Invariants
+//!
+//! - Nothing here changes replicated state, and the cached topology may lag behind the catalog.
+//! - A peer that does not respond in time has a status with an error. It never fails the whole report.
+
+pub mod clock;
+mod nodes;
+mod readiness;
+mod statistics;
+pub mod topology;
+mod view;
+
+use clock::NodeClock;
+pub use nodes::Nodes;
+pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
+pub use view::{NodeView, sample};
