@@ -32,7 +32,6 @@ mod dial;
 #[doc(hidden)]
 pub mod fuzzing;
 mod grpc;
-pub mod health;
 pub mod lifecycle;
 pub mod listen;
 pub mod node;
@@ -44,4 +43,4 @@ mod status;
 pub mod tls;
 
 #[doc(hidden)]
-pub use released::{auth, config, datadir, disk, durable, metrics};
+pub use released::{auth, config, datadir, disk, durable, health, metrics};

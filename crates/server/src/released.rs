@@ -8,6 +8,7 @@ pub use drover_datadir::{self as datadir, disk, durable};
 use drover_front::Front;
 use drover_keys::{ClusterId, NodeId};
 pub use drover_metrics as metrics;
+pub use drover_report::health;
 use drover_transport::PeerPool;
 use drover_wire::proto::v1;
 

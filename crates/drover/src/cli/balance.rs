@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
 use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, Reason, RouteId};
-use drover_server::health::{PAUSED, balance_summary};
+use drover_report::health::{PAUSED, balance_summary};
+use drover_report::json::{Explanation, Plan, extend};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
@@ -71,7 +72,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             let lines = client.explain_balance(subject).await?;
             match global.json {
-                true => output.json(&json!({ "lines": lines }))?,
+                true => output.json(&json!(Explanation::from(lines)))?,
                 false => lines.iter().try_for_each(|line| output.line(line))?,
             }
         }
@@ -97,18 +98,11 @@ fn print_policy(as_json: bool, output: &mut Output, policy: BalancePolicy) -> st
 }
 
 fn print_plan(as_json: bool, output: &mut Output, plan: BalancePlan) -> std::io::Result<()> {
-    let BalancePlan { mode, paused, actions, blocked } = plan;
     if as_json {
-        let actions: Value = actions
-            .iter()
-            .map(|one| json!({ "rule": one.rule, "kind": one.kind, "action": one.action, "reason": one.reason }))
-            .collect();
-        let blocked: Value = blocked
-            .iter()
-            .map(|one| json!({ "rule": one.rule, "subject": one.subject, "reason": one.reason }))
-            .collect();
-        return output.json(&json!({ "mode": mode, "paused": paused, "actions": actions, "blocked": blocked }));
+        let mode = json!({ "mode": plan.mode });
+        return output.json(&extend(Plan::from(plan), mode));
     }
+    let BalancePlan { mode, paused, actions, blocked } = plan;
     if paused {
         output.line(PAUSED)?;
     }

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use drover_client::{CompatAction, CompatOutcome, CompatResponse, SoftwareVersion};
+use drover_report::json;
 use serde_json::json;
 
 use super::Global;
@@ -44,7 +45,6 @@ fn outcome(state: &CompatResponse) -> &'static str {
 }
 
 fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::Result<()> {
-    let known = |version: Option<&SoftwareVersion>| version.map(|version| format_version(Some(version)));
     if as_json {
         let nodes: Vec<_> = state
             .nodes
@@ -52,7 +52,7 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
             .map(|node| {
                 json!({
                     "node": node.node_id,
-                    "version": known(node.version.as_ref()),
+                    "version": node.version.map(json::version),
                     "live": node.live,
                     "serving_since_unix_ms": node.serving_since_unix_ms,
                     "capabilities": node.capabilities,
@@ -60,12 +60,12 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
             })
             .collect();
         let freeze = state.freeze.as_ref().map(|freeze| {
-            json!({ "version": known(freeze.version.as_ref()), "by": freeze.by, "at_unix_ms": freeze.at_unix_ms })
+            json!({ "version": freeze.version.map(json::version), "by": freeze.by, "at_unix_ms": freeze.at_unix_ms })
         });
         return output.json(&json!({
             "outcome": outcome(state),
-            "cluster_version": known(state.cluster_version.as_ref()),
-            "high_water": known(state.high_water.as_ref()),
+            "cluster_version": state.cluster_version.map(json::version),
+            "high_water": state.high_water.map(json::version),
             "freeze": freeze,
             "nodes": nodes,
         }));
@@ -97,7 +97,7 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
 
 /// Formats a version as `major.minor`.
 pub fn format_version(version: Option<&SoftwareVersion>) -> String {
-    version.map_or_else(|| "-".to_owned(), |version| format!("{}.{}", version.major, version.minor))
+    version.map_or_else(|| "-".to_owned(), |version| json::version(*version))
 }
 
 /// Formats a time as RFC 3339, in UTC.

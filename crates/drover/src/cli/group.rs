@@ -7,6 +7,7 @@ use clap::Subcommand;
 use drover_client::{
     Client, ClusterStatus, DigestComparison, Error, GroupId, GroupInfo, GroupReplica, NodeId, Reason, ReplicaState,
 };
+use drover_report::json::group_state;
 use indicatif::ProgressBar;
 use serde_json::json;
 
@@ -159,14 +160,6 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_digests(global.json, output, &comparison)?;
             Ok(if comparison.equal { Exit::Done } else { Exit::No })
         }
-    }
-}
-
-fn group_state(group: &GroupInfo) -> &'static str {
-    match group {
-        GroupInfo { creating: true, .. } => "creating",
-        GroupInfo { retiring: true, .. } => "retiring",
-        _ => "active",
     }
 }
 

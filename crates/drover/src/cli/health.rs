@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobPhase, Reason};
-use drover_server::health::{Health, Observation, Verdict, assess};
+use drover_report::health::{Health, Observation, Verdict, assess};
 use futures::future::join_all;
 
 use super::Global;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use clap::{Args, Subcommand};
 use drover_client::{AuditEvent, Client, Error, NodeId, RegisteredNode};
+use drover_report::json;
 use serde_json::json;
 
 use super::Global;
@@ -119,7 +120,7 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
                 "live": node.live,
                 "draining": node.draining,
                 "decommissioning": node.decommissioning,
-                "version": node.version.as_ref().map(|version| format_version(Some(version))),
+                "version": node.version.map(json::version),
                 "capabilities": node.capabilities,
                 "renewed_unix_ms": node.renewed_unix_ms,
                 "groups": node.groups,
@@ -161,15 +162,8 @@ pub struct AuditArgs {
 pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> anyhow::Result<Exit> {
     let events = global.connect().await?.audit_events(args.limit).await?;
     if global.json {
-        for event in &events {
-            output.json(&json!({
-                "seq": event.seq,
-                "at_unix_ms": event.at_unix_ms,
-                "actor": event.actor,
-                "action": event.action,
-                "subject": event.subject,
-                "details": event.details,
-            }))?;
+        for event in events {
+            output.json(&json!(json::AuditEvent::from(event)))?;
         }
         return Ok(Exit::Done);
     }

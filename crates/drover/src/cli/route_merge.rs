@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use drover_client::{Client, Error, JobId, MergeMove, MergeOptions, MergePlan, MergeProgress, Reason, RouteId};
+use drover_client::{
+    Client, Error, JobId, MergeMove, MergeOptions, MergePlan, MergeProgress, MoveRefusal, Reason, RouteId,
+};
+use drover_report::json::Refusal;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
@@ -48,7 +51,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         Err(error) if args.dry_run && is_refusal(&error) => {
             let (reason, message) = (error.reason.to_string(), error.message);
             match global.json {
-                true => output.json(&json!({ "refusal": { "reason": reason, "message": message } }))?,
+                true => output.json(&json!({ "refusal": Refusal::from(MoveRefusal { reason, message }) }))?,
                 false => output.line(&format!("would be refused: {reason}: {message}"))?,
             }
             Ok(Exit::No)

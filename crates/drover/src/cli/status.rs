@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use drover_client::{ClusterStatus, NodeStatus, ReplicaStatus, Role};
-use drover_server::health::balance_summary;
+use drover_report::health::balance_summary;
+use drover_report::json::{self, extend};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
@@ -26,10 +27,7 @@ pub fn show(as_json: bool, output: &mut Output, Report { status, policy, health 
     if as_json {
         let mut object = status_json(status);
         object["balance"] = json!(policy.as_ref().map(balance::policy_json));
-        object["verdict"] = json!(health.verdict);
-        object["problems"] = json!(health.problems);
-        object["warnings"] = json!(health.warnings);
-        return output.json(&object);
+        return output.json(&extend(health, object));
     }
     health::print(output, health)?;
     output.line("")?;
@@ -163,22 +161,17 @@ fn node_json(node: &NodeStatus) -> Value {
 }
 
 fn replica_json(node: u64, replica: &ReplicaStatus) -> Value {
-    json!({
-        "group_id": replica.group_id,
+    let fields = json!({
+        // Spelled as in the table, unlike in the HTTP API.
         "role": role(replica),
-        "term": replica.term,
-        "leader": (replica.leader != 0).then_some(replica.leader),
         "last_log_index": replica.last_log_index,
-        "committed_index": replica.committed_index,
-        "applied_index": replica.applied_index,
         "flushed_index": replica.flushed_index,
         "purged_index": replica.purged_index,
         "voters": replica.voters,
         "learners": replica.learners,
-        "state_bytes": replica.state_bytes,
         "follower_lag": lags(node, replica).into_iter().map(|(node, lag)| (node.to_string(), lag)).collect::<BTreeMap<_, _>>(),
-        "error": (!replica.error.is_empty()).then_some(&replica.error),
-    })
+    });
+    extend(json::ReplicaStatus::from(replica), fields)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use axum::{Extension, Json};
 use drover_catalog::{Catalog, CatalogRow, CompatNode, CompatState};
 use drover_keys::GroupId;
 use drover_kv::Error;
+use drover_report::json::version;
 use drover_wire::proto::v1::{self, compat_server::Compat};
 use drover_wire::{CatalogPart, status_to_error};
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use utoipa::ToSchema;
 
 use super::call::Call;
 use super::error::{ApiError, Reply};
-use super::v1::fields::version;
 use crate::status::NodeView;
 
 /// Outlasts an election, but answers before the usual ten seconds of an HTTP client.

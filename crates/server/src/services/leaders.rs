@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_keys::{GroupId, NodeId};
+use drover_report::health::leader_of;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use crate::health::leader_of;
 use crate::status::Nodes;
 
 /// The leaders that the local replicas know, or that the groups' members report within `timeout`. The dispatcher's

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use drover_config::Address;
 use drover_keys::{ClusterId, NodeId};
 use drover_kv::{Error, Reason};
+use drover_report::health::WAITING_TO_JOIN;
 use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
 
-use super::WAITING_TO_JOIN;
 use super::decide::{self, Candidate, State};
 use super::probe;
 use crate::dial::connect_to_peer;

@@ -32,7 +32,6 @@ use futures::future::BoxFuture;
 
 pub use error::StartError;
 
-use crate::health::WAITING_TO_JOIN;
 use crate::lifecycle::Shutdown;
 use crate::node::{self, Environment, NodeError, Ports, Stopped};
 use crate::tls::NodeTls;

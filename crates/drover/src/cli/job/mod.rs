@@ -13,6 +13,7 @@ use drover_client::{
     Client, GroupId, JobAction, JobFilter, JobId, JobPhase, MovePlan, NodeRoom, SplitJob, SplitJobPause,
     SplitJobProgress, SplitJobStatus, has_ended,
 };
+use drover_report::json::{Progress, Refusal, extend};
 use serde_json::{Map, Value, json};
 pub use watch::watch;
 
@@ -316,18 +317,14 @@ impl Printer {
     fn json_status(&self, status: &SplitJobStatus) -> Value {
         let mut object = status.job.as_ref().map(|job| self.json_job(job)).unwrap_or_default();
         if let Some(progress) = &status.progress {
-            let progress = json!({
+            let fields = json!({
+                // Empty where the HTTP API has null.
                 "waits_for": progress.waits_for,
-                "bytes_copied": progress.bytes_copied,
-                "bytes_total": progress.bytes_total,
-                "bytes_per_second": progress.bytes_per_second,
                 "tracked_left": progress.tracked_left,
-                "projected_pause_ms": progress.projected_pause_ms,
-                "eta_ms": progress.eta_ms,
                 "write_pause_ms": progress.write_pause_ms,
                 "read_pause_ms": progress.read_pause_ms,
             });
-            object.insert("progress".to_owned(), progress);
+            object.insert("progress".to_owned(), extend(Progress::from(progress.clone()), fields));
         }
         Value::Object(object)
     }
@@ -455,8 +452,6 @@ impl Printer {
             json!({ "node": space.node_id, "free_bytes": space.free_bytes, "reserve_bytes": space.reserve_bytes, "pending_bytes": space.pending_bytes, "error": error })
         };
         let rooms: Vec<Value> = plan.rooms.iter().map(space).collect();
-        let refusal = plan.refusal.as_ref();
-        let refusal = refusal.map(|refusal| json!({ "reason": refusal.reason, "message": refusal.message }));
         let values = [
             ("source_group", (plan.source_group != 0).then_some(plan.source_group).into()),
             ("target_group", plan.target_group.into()),
@@ -465,7 +460,7 @@ impl Printer {
             ("copy_ms", plan.copy_ms.into()),
             ("likely_copy_ms", plan.likely_copy_ms.into()),
             ("nodes", rooms.into()),
-            ("refusal", refusal.into()),
+            ("refusal", json!(plan.refusal.clone().map(Refusal::from))),
         ];
         object.extend(values.map(|(name, value): (&str, Value)| (name.to_owned(), value)));
         Value::Object(object)

@@ -4,6 +4,7 @@ use std::io;
 
 use bytesize::ByteSize;
 use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Timestamp, Tries};
+use drover_report::json::{self, Bootstrap, Legacy, variant};
 use serde_json::{Value, json};
 
 use super::super::Global;
@@ -30,7 +31,7 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
             keyspace.id.to_string(),
             state(keyspace),
             if keyspace.prefix.is_empty() { "-".to_owned() } else { notation.format(&keyspace.prefix) },
-            legacy(keyspace).unwrap_or("-").to_owned(),
+            Legacy::of(keyspace).map_or("-", Legacy::name).to_owned(),
             keyspace.approximate_bytes.map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
         ]
     };
@@ -39,12 +40,12 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
 
 pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) -> io::Result<()> {
     let bootstrap = status.bootstrap.clone().unwrap_or_default();
-    let (phase, tries) = (state_name(bootstrap.state().as_str_name()), bootstrap.tries.unwrap_or_default());
     if global.json {
         let keyspaces: Vec<_> = status.keyspaces.iter().map(|keyspace| to_json(global.notation(), keyspace)).collect();
-        let bootstrap = json!({ "state": phase, "tries": tries_json(&tries) });
+        let bootstrap = Bootstrap::from(bootstrap);
         return output.json(&json!({ "adopt": status.adopt, "keyspaces": keyspaces, "bootstrap": bootstrap }));
     }
+    let (phase, tries) = (variant(bootstrap.state().as_str_name()), bootstrap.tries.unwrap_or_default());
     policy(global, output, status.adopt)?;
     output.line(&format!("bootstrap copy of grants: {phase}{}", attempts(&tries)))?;
     status.keyspaces.iter().try_for_each(|keyspace| one(global, output, keyspace))
@@ -71,7 +72,7 @@ pub fn dropped(global: &Global, output: &mut Output, name: &str, is_gone: bool) 
 fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let prefix = notation.format(&keyspace.prefix);
     let mut parts = vec![state(keyspace)];
-    parts.extend(legacy(keyspace).map(|legacy| format!("prefix {prefix} ({legacy})")));
+    parts.extend(Legacy::of(keyspace).map(|legacy| format!("prefix {prefix} ({})", legacy.name())));
     parts.extend(keyspace.approximate_bytes.map(|bytes| format!("{} flushed", ByteSize(bytes))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
@@ -90,15 +91,7 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
 }
 
 fn state(keyspace: &Keyspace) -> String {
-    state_name(keyspace.state().as_str_name()) + if keyspace.stalled { " (stalled)" } else { "" }
-}
-
-fn state_name(protobuf_name: &str) -> String {
-    protobuf_name.trim_start_matches("STATE_").to_lowercase()
-}
-
-fn legacy(keyspace: &Keyspace) -> Option<&'static str> {
-    (!keyspace.prefix.is_empty()).then_some(if keyspace.refuse { "refuse" } else { "forward" })
+    variant(keyspace.state().as_str_name()) + if keyspace.stalled { " (stalled)" } else { "" }
 }
 
 fn attempts(Tries { attempts, last_attempt_unix_ms, last_error }: &Tries) -> String {
@@ -110,23 +103,15 @@ fn attempts(Tries { attempts, last_attempt_unix_ms, last_error }: &Tries) -> Str
     }
 }
 
-fn tries_json(tries: &Tries) -> Value {
-    json!({
-        "attempts": tries.attempts,
-        "last_attempt_unix_ms": (tries.attempts > 0).then_some(tries.last_attempt_unix_ms),
-        "last_error": (!tries.last_error.is_empty()).then_some(&tries.last_error),
-    })
-}
-
 fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
     let mut object = json!({
         "id": keyspace.id,
         "name": keyspace.name,
-        "state": state_name(keyspace.state().as_str_name()),
-        "legacy": legacy(keyspace),
+        "state": variant(keyspace.state().as_str_name()),
+        "legacy": Legacy::of(keyspace),
         "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
         "rows": keyspace.rows,
-        "tries": keyspace.tries.as_ref().map(tries_json),
+        "tries": keyspace.tries.clone().map(json::Tries::from),
         "max_pause_ms": keyspace.max_pause_ms,
         "max_bytes_per_second": keyspace.max_bytes_per_second,
         "holds_gc": keyspace.holds_gc,

@@ -1,6 +1,8 @@
 //! The planner's policy, plan and reasons.
 
 use axum::{Extension, Json};
+use drover_report::health::balance_summary;
+use drover_report::json::{Explanation, Plan};
 use drover_wire::proto::v1::{self, balance_server::Balance, explain_request};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -8,7 +10,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::fields::{InBody, InPath};
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
-use crate::health::balance_summary;
 
 #[derive(Serialize, ToSchema)]
 pub struct Policy {
@@ -60,42 +61,11 @@ pub async fn set_policy(Extension(call): Extension<Call>, body: InBody<SetPolicy
     Ok(Json(Changed { changed: call.services.balance.set_policy(request).await?.get_ref().changed }))
 }
 
-#[derive(Serialize, ToSchema)]
-pub struct Plan {
-    /// Whether the planner starts none of the actions.
-    paused: bool,
-    /// In order of priority.
-    actions: Vec<Action>,
-    blocked: Vec<Blocked>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Action {
-    rule: String,
-    kind: String,
-    action: String,
-    reason: String,
-}
-
-/// Something that a rule asks for, but that is impossible or has to wait.
-#[derive(Serialize, ToSchema)]
-struct Blocked {
-    rule: String,
-    subject: String,
-    reason: String,
-}
-
 /// Get the actions that the planner would start now
 #[utoipa::path(get, path = "/v1/balance/plan", responses((status = OK, body = Plan)))]
 pub async fn get_plan(Extension(call): Extension<Call>) -> Reply<Plan> {
     let plan = call.services.balance.get_plan(call.request(Default::default())).await?.into_inner();
-    let action = |v1::PlannedAction { rule, kind, action, reason }| Action { rule, kind, action, reason };
-    let blocked = |v1::BlockedAction { rule, subject, reason }| Blocked { rule, subject, reason };
-    Ok(Json(Plan {
-        paused: plan.paused,
-        actions: plan.actions.into_iter().map(action).collect(),
-        blocked: plan.blocked.into_iter().map(blocked).collect(),
-    }))
+    Ok(Json(plan.into()))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -115,11 +85,6 @@ enum Subject {
     Route,
 }
 
-#[derive(Serialize, ToSchema)]
-pub struct Explanation {
-    lines: Vec<String>,
-}
-
 /// Explain what the planner does with a node, group or route
 #[utoipa::path(
     get,
@@ -135,5 +100,5 @@ pub async fn explain(Extension(call): Extension<Call>, path: InPath<ExplainPath>
         Subject::Route => explain_request::Subject::RouteId(id),
     });
     let explained = call.services.balance.explain(call.request(v1::ExplainRequest { subject, timeout_ms: 0 })).await?;
-    Ok(Json(Explanation { lines: explained.into_inner().lines }))
+    Ok(Json(explained.into_inner().lines.into()))
 }

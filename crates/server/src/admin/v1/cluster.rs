@@ -1,11 +1,12 @@
 //! The catalog's nodes, groups and audit log.
 
 use axum::{Extension, Json};
+use drover_report::json::{AuditEvent, group_state, present, variant, version};
 use drover_wire::proto::v1::{self, cluster_server::Cluster};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InQuery, limit, present, variant, version};
+use super::fields::{InQuery, limit};
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
 
@@ -83,11 +84,7 @@ pub async fn list_groups(Extension(call): Extension<Call>) -> Reply<Groups> {
     let groups = listed.get_ref().groups.iter().map(|group| Group {
         group_id: group.group_id,
         leader: present(group.leader),
-        state: match (group.creating, group.retiring) {
-            (true, _) => "creating",
-            (_, true) => "retiring",
-            _ => "active",
-        },
+        state: group_state(group),
         pinned: group.pinned,
         replicas: group.replicas.iter().map(replica).collect(),
     });
@@ -107,24 +104,11 @@ pub struct AuditEvents {
     events: Vec<AuditEvent>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct AuditEvent {
-    seq: u64,
-    at_unix_ms: u64,
-    actor: String,
-    action: String,
-    subject: String,
-    details: String,
-}
-
 /// List audit events, newest first
 #[utoipa::path(get, path = "/v1/audit", params(AuditQuery), responses((status = OK, body = AuditEvents)))]
 pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
     let request = v1::ListAuditEventsRequest { limit: limit(query?.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
     let listed = call.services.cluster.list_audit_events(call.request(request)).await?;
-    let events = listed.into_inner().events.into_iter().rev().map(|event| {
-        let v1::AuditEvent { seq, at_unix_ms, actor, action, subject, details } = event;
-        AuditEvent { seq, at_unix_ms, actor, action, subject, details }
-    });
+    let events = listed.into_inner().events.into_iter().rev().map(AuditEvent::from);
     Ok(Json(AuditEvents { events: events.collect() }))
 }

@@ -4,7 +4,6 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
 use bytes::Bytes;
 use drover_keys::{escape, unescape};
-use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -40,18 +39,4 @@ impl From<Key> for String {
 pub(super) fn limit(limit: u32, most: u32) -> Result<u32, ApiError> {
     let invalid = || ApiError::invalid(&format!("limit is {limit}, but must be from 1 to {most}"));
     (1..=most).contains(&limit).then_some(limit).ok_or_else(invalid)
-}
-
-/// `None` for the zero or empty text with which protobuf marks an absent value.
-pub fn present<T: Default + PartialEq>(value: T) -> Option<T> {
-    (value != T::default()).then_some(value)
-}
-
-/// Turns the name of a protobuf enum value, such as `PHASE_DELTA_COPY`, into the CLI's `delta-copy`.
-pub fn variant(name: &str) -> String {
-    name.split('_').skip(1).collect::<Vec<_>>().join("-").to_lowercase()
-}
-
-pub fn version(version: v1::SoftwareVersion) -> String {
-    format!("{}.{}", version.major, version.minor)
 }

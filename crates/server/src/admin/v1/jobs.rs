@@ -2,11 +2,12 @@
 
 use axum::{Extension, Json};
 use drover_kv::{Error, Reason};
+use drover_report::json::{Progress, present, variant};
 use drover_wire::proto::v1::{self, distribution_server::Distribution, list_split_jobs_request::Which};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InPath, InQuery, Key, limit, present, variant};
+use super::fields::{InPath, InQuery, Key, limit};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
 
@@ -47,18 +48,6 @@ struct Pause {
     approximate: bool,
 }
 
-#[derive(Serialize, ToSchema)]
-struct Progress {
-    waits_for: Option<String>,
-    bytes_copied: u64,
-    /// An estimate.
-    bytes_total: u64,
-    bytes_per_second: u64,
-    /// The write pause if the fence started now.
-    projected_pause_ms: u64,
-    eta_ms: Option<u64>,
-}
-
 impl Job {
     pub(super) fn new(job: Option<v1::SplitJob>, progress: Option<v1::SplitJobProgress>) -> Result<Self, ApiError> {
         let job = job.ok_or_else(|| Error::unknown(Reason::Internal, "the service returned no job"))?;
@@ -84,14 +73,7 @@ impl Job {
             changed_unix_ms: job.changed_unix_ms,
             failure: job.failure.map(|failure| failure.why),
             pauses: job.pauses.into_iter().map(pause).collect(),
-            progress: progress.map(|progress| Progress {
-                waits_for: present(progress.waits_for),
-                bytes_copied: progress.bytes_copied,
-                bytes_total: progress.bytes_total,
-                bytes_per_second: progress.bytes_per_second,
-                projected_pause_ms: progress.projected_pause_ms,
-                eta_ms: progress.eta_ms,
-            }),
+            progress: progress.map(Progress::from),
         })
     }
 }

@@ -3,11 +3,12 @@
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_hlc::Timestamp;
+use drover_report::json::{Bootstrap, Legacy, Tries, present, variant};
 use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces as _};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InBody, InPath, Key, present, variant};
+use super::fields::{InBody, InPath, Key};
 use super::moves::{Rate, Whole};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
@@ -47,45 +48,20 @@ pub struct Keyspace {
     tries: Tries,
 }
 
-/// What happens to requests for the prefix in `default`.
-#[derive(PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-enum Legacy {
-    Forward,
-    Refuse,
-}
-
-/// The conversion of grants on adopted prefixes into grants on their keyspaces.
-#[derive(Serialize, ToSchema)]
-struct Bootstrap {
-    /// `pending` or `complete`.
-    state: String,
-    tries: Tries,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Tries {
-    attempts: u64,
-    last_attempt_unix_ms: Option<u64>,
-    last_error: Option<String>,
-}
-
 impl From<v1::KeyspacesStatus> for Keyspaces {
     fn from(status: v1::KeyspacesStatus) -> Self {
-        let bootstrap = status.bootstrap.unwrap_or_default();
-        let bootstrap = Bootstrap { state: variant(bootstrap.state().as_str_name()), tries: tries(bootstrap.tries) };
+        let bootstrap = status.bootstrap.unwrap_or_default().into();
         Self { adopt: status.adopt, keyspaces: status.keyspaces.into_iter().map(Keyspace::from).collect(), bootstrap }
     }
 }
 
 impl From<v1::Keyspace> for Keyspace {
     fn from(keyspace: v1::Keyspace) -> Self {
-        let legacy = if keyspace.refuse { Legacy::Refuse } else { Legacy::Forward };
         Self {
             keyspace_id: keyspace.id,
             state: variant(keyspace.state().as_str_name()),
+            legacy: Legacy::of(&keyspace),
             name: keyspace.name,
-            legacy: (!keyspace.prefix.is_empty()).then_some(legacy),
             prefix: present(Key(keyspace.prefix)),
             route_prefix: present(Key(keyspace.route_prefix)),
             approximate_bytes: keyspace.approximate_bytes,
@@ -94,14 +70,9 @@ impl From<v1::Keyspace> for Keyspace {
             rows: keyspace.rows,
             holds_gc: keyspace.holds_gc,
             stalled: keyspace.stalled,
-            tries: tries(keyspace.tries),
+            tries: keyspace.tries.unwrap_or_default().into(),
         }
     }
-}
-
-fn tries(tries: Option<v1::Tries>) -> Tries {
-    let v1::Tries { attempts, last_attempt_unix_ms, last_error } = tries.unwrap_or_default();
-    Tries { attempts, last_attempt_unix_ms: present(last_attempt_unix_ms), last_error: present(last_error) }
 }
 
 #[derive(Deserialize, IntoParams)]

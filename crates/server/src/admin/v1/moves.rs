@@ -2,12 +2,13 @@
 
 use axum::{Extension, Json};
 use drover_kv::{Error, Reason};
+use drover_report::json::{Refusal, present};
 use drover_wire::proto::v1::{self, distribution_server::Distribution, start_split_migration_request::What};
 use drover_wire::status_to_error;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::fields::{InBody, Key, present};
+use super::fields::{InBody, Key};
 use super::jobs::Job;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
@@ -109,12 +110,6 @@ pub struct MovePlan {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Refusal {
-    reason: String,
-    message: String,
-}
-
-#[derive(Serialize, ToSchema)]
 struct TargetNode {
     node_id: u64,
     /// The free space above the node's reserve, once its running moves have finished.
@@ -132,7 +127,7 @@ pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) 
         TargetNode { node_id: node.node_id, available_bytes: node.error.is_empty().then_some(available) }
     });
     Ok(Json(MovePlan {
-        refusal: plan.refusal.map(|v1::MoveRefusal { reason, message }| Refusal { reason, message }),
+        refusal: plan.refusal.map(Refusal::from),
         source_group: present(plan.source_group),
         approximate_bytes: plan.approximate_bytes,
         keys: plan.keys,

@@ -5,15 +5,16 @@ use std::cmp::Reverse;
 use axum::{Extension, Json};
 use drover_keys::RouteId;
 use drover_kv::{Error, Reason};
+use drover_report::health::leader_of;
+use drover_report::json::present;
 use drover_wire::encode_route;
 use drover_wire::proto::v1::{self, cluster_server::Cluster, distribution_server::Distribution};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InQuery, Key, limit, present};
+use super::fields::{InQuery, Key, limit};
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
-use crate::health::leader_of;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

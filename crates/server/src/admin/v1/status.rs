@@ -1,6 +1,8 @@
 //! The caller, and the cluster's health.
 
 use axum::{Extension, Json};
+use drover_report::health::{Health, Observation, assess};
+use drover_report::json::{ReplicaStatus, present};
 use drover_wire::encode_topology;
 use drover_wire::proto::v1::balance_server::Balance;
 use drover_wire::proto::v1::cluster_server::Cluster;
@@ -10,10 +12,8 @@ use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::fields::{present, variant};
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
-use crate::health::{Health, Observation, assess};
 
 /// How long to wait for the catalog. The verdict does not need it, and matters most when it is down.
 const CATALOG_TIMEOUT_MS: u32 = 2_000;
@@ -70,19 +70,6 @@ struct NodeReport {
     replicas: Vec<ReplicaStatus>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct ReplicaStatus {
-    group_id: u64,
-    /// `leader`, `follower`, `candidate`, `learner`, `stopped`, or `unspecified` while the replica starts.
-    role: String,
-    term: u64,
-    leader: Option<u64>,
-    committed_index: u64,
-    applied_index: u64,
-    state_bytes: u64,
-    error: Option<String>,
-}
-
 /// Get the health verdict, the problems behind it, and every node's report
 ///
 /// The status code is 200 whatever the verdict.
@@ -97,15 +84,13 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
         services.keyspaces.status(call.request(v1::GetKeyspacesStatusRequest { with_sizes: false, timeout_ms })),
     );
     let (status, view) = (status?.into_inner(), services.nodes.view());
-    let observed = Observation {
-        nodes: status.nodes,
-        groups: present(encode_topology(&view.topology.current()).groups),
-        policy: policy.ok().map(tonic::Response::into_inner),
-        failed_jobs: jobs.ok().map(|jobs| jobs.into_inner().jobs.into_iter().filter_map(|one| one.job).collect()),
-        keyspaces: keyspaces.ok().map(|status| status.into_inner().keyspaces),
-        clock_unix_ms: view.clock.wall().unix_ms(),
-        ..Observation::default()
-    };
+    let mut observed = Observation::default();
+    observed.nodes = status.nodes;
+    observed.groups = present(encode_topology(&view.topology.current()).groups);
+    observed.policy = policy.ok().map(tonic::Response::into_inner);
+    observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_inner().jobs.into_iter().filter_map(|one| one.job).collect());
+    observed.keyspaces = keyspaces.ok().map(|status| status.into_inner().keyspaces);
+    observed.clock_unix_ms = view.clock.wall().unix_ms();
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
     Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))
 }
@@ -121,20 +106,7 @@ fn node(node: v1::NodeStatus) -> NodeStatus {
         disk_full: node.disk_full,
         disk_stalled: node.disk_stalled,
         stopping: node.draining,
-        replicas: node.replicas.into_iter().map(replica).collect(),
+        replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
     });
     NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }
-}
-
-fn replica(replica: v1::ReplicaStatus) -> ReplicaStatus {
-    ReplicaStatus {
-        group_id: replica.group_id,
-        role: variant(replica.role().as_str_name()),
-        term: replica.term,
-        leader: present(replica.leader),
-        committed_index: replica.committed_index,
-        applied_index: replica.applied_index,
-        state_bytes: replica.state_bytes,
-        error: present(replica.error),
-    }
 }

@@ -13,13 +13,10 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use cluster::Cluster;
-pub(crate) use cluster::leader_of;
+pub use cluster::leader_of;
 use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob};
 use serde::Serialize;
 use utoipa::ToSchema;
-
-/// Starts the status of a node that has found its cluster but has no id yet. The health check recognizes it.
-pub(crate) const WAITING_TO_JOIN: &str = "waiting to join cluster";
 
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
@@ -167,3 +164,6 @@ pub fn balance_summary(policy: &BalancePolicy) -> &'static str {
 
 /// The summary of a paused planner.
 pub const PAUSED: &str = "the planner is paused and starts nothing, not even repairs; run `drover balance resume`";
+
+/// Starts the status of a node that has found its cluster but has no id yet. [`assess`] recognizes it.
+pub const WAITING_TO_JOIN: &str = "waiting to join cluster";

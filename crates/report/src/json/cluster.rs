@@ -1,0 +1,63 @@
+//! Audit events, replicas and groups.
+
+use drover_wire::proto::v1;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{present, variant};
+
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct AuditEvent {
+    seq: u64,
+    at_unix_ms: u64,
+    actor: String,
+    action: String,
+    subject: String,
+    details: String,
+}
+
+impl From<v1::AuditEvent> for AuditEvent {
+    fn from(event: v1::AuditEvent) -> Self {
+        let v1::AuditEvent { seq, at_unix_ms, actor, action, subject, details } = event;
+        Self { seq, at_unix_ms, actor, action, subject, details }
+    }
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    group_id: u64,
+    /// `leader`, `follower`, `candidate`, `learner`, `stopped`, or `unspecified` while the replica starts.
+    role: String,
+    term: u64,
+    leader: Option<u64>,
+    committed_index: u64,
+    applied_index: u64,
+    state_bytes: u64,
+    error: Option<String>,
+}
+
+impl From<&v1::ReplicaStatus> for ReplicaStatus {
+    fn from(replica: &v1::ReplicaStatus) -> Self {
+        Self {
+            group_id: replica.group_id,
+            role: variant(replica.role().as_str_name()),
+            term: replica.term,
+            leader: present(replica.leader),
+            committed_index: replica.committed_index,
+            applied_index: replica.applied_index,
+            state_bytes: replica.state_bytes,
+            error: present(replica.error.clone()),
+        }
+    }
+}
+
+/// The `state` field of a group.
+pub fn group_state(group: &v1::GroupInfo) -> &'static str {
+    match group {
+        v1::GroupInfo { creating: true, .. } => "creating",
+        v1::GroupInfo { retiring: true, .. } => "retiring",
+        _ => "active",
+    }
+}

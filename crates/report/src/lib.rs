@@ -1,0 +1,14 @@
+//! What both the CLI and the HTTP API report about a cluster: its [`health`], and the [`json`] shapes that they share.
+//!
+//! # Model
+//!
+//! The input is the responses of the management RPCs. The CLI fetches them over gRPC and the admin port in process, and
+//! both pass them here, so the two cannot disagree.
+//!
+//! # Invariants
+//!
+//! - Every function is pure. The crate knows nothing of the server or the client.
+//! - Serialized names, types and nulls are a released interface.
+
+pub mod health;
+pub mod json;
