@@ -9,9 +9,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_kv::Error;
-use drover_wire::proto::v1::cluster_server::Cluster;
 use drover_wire::proto::v1::{AuditEvent, ListAuditEventsRequest};
-use drover_wire::status_to_error;
 use parking_lot::Mutex;
 
 use super::api::Services;
@@ -79,9 +77,9 @@ impl Attempts {
     async fn flush(&self, services: &Services, in_flight: &mut Option<(RequestId, String)>) -> Result<(), Error> {
         for _ in 0..SHARE {
             if in_flight.is_none() && !self.0.lock().is_empty() {
-                let request = tonic::Request::new(ListAuditEventsRequest { limit: WINDOW, timeout_ms: 0 });
-                let recent = services.cluster.list_audit_events(request).await.map_err(|why| status_to_error(&why))?;
-                *in_flight = self.take(&recent.get_ref().events).map(|text| (RequestId(rand::random()), text));
+                let request = ListAuditEventsRequest { limit: WINDOW, timeout_ms: 0 };
+                let recent = services.cluster.audit_events(request).await?;
+                *in_flight = self.take(&recent.events).map(|text| (RequestId(rand::random()), text));
             }
             let Some((id, text)) = in_flight.clone() else { break };
             let front = &services.nodes.view().front;

@@ -1,6 +1,7 @@
-//! An authorized request's access to the gRPC services.
+//! An authorized request's access to the management services.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -31,10 +32,8 @@ impl Call {
         Self { services, session, actor, request_id: request_id.into() }
     }
 
-    /// Wraps a message as the gRPC server does.
-    pub fn request<M>(&self, message: M) -> tonic::Request<M> {
-        let mut request = tonic::Request::new(message);
-        request.extensions_mut().insert(crate::services::Call::new(Some(self.session.clone())));
-        request
+    /// The deadline after `timeout_ms`, or after the node's default if that is 0.
+    pub fn deadline(&self, timeout_ms: u32) -> Instant {
+        self.services.nodes.view().front.deadline(timeout_ms, None)
     }
 }

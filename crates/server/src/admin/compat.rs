@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use axum::{Extension, Json};
-use drover_catalog::{Catalog, CatalogRow, CompatNode, CompatState};
+use drover_catalog::{Catalog, CatalogCommandKind, CatalogRow, CompatNode, CompatState};
 use drover_keys::GroupId;
 use drover_kv::Error;
 use drover_report::json::version;
-use drover_wire::proto::v1::{self, compat_server::Compat};
-use drover_wire::{CatalogPart, status_to_error};
+use drover_wire::CatalogPart;
+use drover_wire::proto::v1;
 use parking_lot::Mutex;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -77,8 +77,7 @@ impl From<CompatState> for CompatVersion {
 pub(super) async fn get_compat(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
     // A read must not get the recorded reply to an earlier one.
     let call = Call { request_id: rand::random::<[u8; 16]>().to_vec().into(), ..call };
-    let result = call.services.compat.get_compat(request(&call)).await;
-    respond(&call, result.map_err(|status| status_to_error(&status).for_read()))
+    respond(&call, execute(&call, CatalogCommandKind::ReadCompat).await.map_err(Error::for_read))
 }
 
 /// Freeze the cluster version, so that nodes can roll back to it
@@ -86,7 +85,7 @@ pub(super) async fn get_compat(Extension(call): Extension<Call>) -> Reply<Compat
 /// Succeeds if the version is frozen already.
 #[utoipa::path(post, path = "/_cluster_compat_version/freeze", responses((status = OK, body = CompatVersion)))]
 pub(super) async fn freeze(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
-    respond(&call, call.services.compat.freeze(request(&call)).await)
+    respond(&call, execute(&call, CatalogCommandKind::Freeze).await)
 }
 
 /// Let the cluster version rise again
@@ -94,21 +93,18 @@ pub(super) async fn freeze(Extension(call): Extension<Call>) -> Reply<CompatVers
 /// Succeeds if the version is not frozen.
 #[utoipa::path(post, path = "/_cluster_compat_version/unfreeze", responses((status = OK, body = CompatVersion)))]
 pub(super) async fn unfreeze(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
-    respond(&call, call.services.compat.unfreeze(request(&call)).await)
+    respond(&call, execute(&call, CatalogCommandKind::Unfreeze).await)
 }
 
-fn request(call: &Call) -> tonic::Request<v1::CompatRequest> {
+async fn execute(call: &Call, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    call.request(v1::CompatRequest { request_id, actor, timeout_ms: TIMEOUT_MS })
+    call.services.compat.execute(v1::CompatRequest { request_id, actor, timeout_ms: TIMEOUT_MS }, kind).await
 }
 
-fn respond(
-    call: &Call,
-    result: Result<tonic::Response<v1::CompatResponse>, impl Into<ApiError>>,
-) -> Reply<CompatVersion> {
+fn respond(call: &Call, result: Result<v1::CompatResponse, Error>) -> Reply<CompatVersion> {
     let (last_known, view) = (&call.services.last_known, call.services.nodes.view());
-    let response = result.map_err(|error| error.into().with_last_known(last_known.get(view)))?;
-    let state = CompatVersion::from(response.into_inner());
+    let response = result.map_err(|error| ApiError::from(error).with_last_known(last_known.get(view)))?;
+    let state = CompatVersion::from(response);
     last_known.set(view, state.clone());
     Ok(Json(state))
 }

@@ -4,12 +4,13 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use drover_kv::{Error, Reason};
-use drover_wire::{code_of, status_to_error};
 use serde::Serialize;
-use tonic::Code;
 use utoipa::ToSchema;
 
 use super::compat::CompatVersion;
+
+/// A service's message may quote the request, so it is cut to the same length as over gRPC.
+const MESSAGE_BYTES: usize = 1_024;
 
 pub type Reply<T> = Result<Json<T>, ApiError>;
 
@@ -63,15 +64,46 @@ impl ApiError {
 }
 
 fn status_of(error: &Error) -> StatusCode {
-    match code_of(error.reason) {
+    match error.reason {
         _ if error.is_unknown() => StatusCode::SERVICE_UNAVAILABLE,
         _ if error.is_unauthenticated() => StatusCode::UNAUTHORIZED,
         _ if error.is_permission_denied() => StatusCode::FORBIDDEN,
-        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::Aborted | Code::FailedPrecondition => StatusCode::CONFLICT,
-        Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
+        Reason::KeyEmpty
+        | Reason::KeyTooLarge
+        | Reason::ValueTooLarge
+        | Reason::BatchTooLarge
+        | Reason::RangeReversed
+        | Reason::InvalidArgument
+        | Reason::CursorInvalid
+        | Reason::SnapshotTooOld
+        | Reason::TimestampInFuture
+        | Reason::TxnTooOld => StatusCode::BAD_REQUEST,
+        Reason::UnknownGroup | Reason::UnknownNode | Reason::UnknownRoute | Reason::UnknownJob => StatusCode::NOT_FOUND,
+        Reason::VersionMismatch
+        | Reason::WrongCluster
+        | Reason::WrongNode
+        | Reason::IdempotencyExpired
+        | Reason::IdempotencySettled
+        | Reason::IdempotencyReused
+        | Reason::TxnReused
+        | Reason::FailedPrecondition
+        | Reason::TimestampTooLow
+        | Reason::Locked
+        | Reason::TxnConflict
+        | Reason::TxnAborted => StatusCode::CONFLICT,
+        Reason::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        Reason::NotLeader
+        | Reason::Unavailable
+        | Reason::RouteMoved
+        | Reason::CutoverPending
+        | Reason::StaleRoute
+        | Reason::RouteFenced
+        | Reason::ShuttingDown
+        | Reason::ReplicaStopped
+        | Reason::Timeout
+        | Reason::TimeoutIndefinite
+        | Reason::Overloaded
+        | Reason::DiskFull => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
@@ -79,13 +111,8 @@ impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let (status, reason) = (status_of(&error), error.name());
         let certainty = if error.is_unknown() { "unknown" } else { "definite" };
-        Self { status, error: Failure { reason, message: error.message, certainty }, last_known: None }
-    }
-}
-
-impl From<tonic::Status> for ApiError {
-    fn from(status: tonic::Status) -> Self {
-        status_to_error(&status).into()
+        let message = error.message[..error.message.floor_char_boundary(MESSAGE_BYTES)].to_owned();
+        Self { status, error: Failure { reason, message, certainty }, last_known: None }
     }
 }
 
@@ -125,6 +152,22 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_definite_error_has_the_same_class_and_message_as_over_grpc() {
+        for reason in Reason::ALL {
+            let error = Error::definite(*reason, "€".repeat(MESSAGE_BYTES));
+            let (grpc, http) = (drover_wire::error_to_status(&error), ApiError::from(error));
+            let status = match format!("{:?}", grpc.code()).as_str() {
+                "InvalidArgument" | "OutOfRange" => 400,
+                "NotFound" => 404,
+                "Aborted" | "FailedPrecondition" => 409,
+                "Internal" => 500,
+                _ => 503,
+            };
+            assert_eq!((http.status.as_u16(), &*http.error.message), (status, grpc.message()), "{reason}");
+        }
+    }
 
     #[test]
     fn an_unknown_outcome_is_always_503_and_says_so() {

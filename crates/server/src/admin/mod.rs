@@ -1,10 +1,19 @@
 //! The admin port: health probes, metrics, the HTTP API and the console.
 //!
-//! `router.rs` lists every route with its rule, and `gate.rs` applies the rule before the handler runs. Handlers call
-//! the gRPC services in process, under the same authorization as an RPC. No route reads or writes values.
+//! # Model
+//!
+//! `router.rs` lists every route with its rule, and both the router and `/openapi.json` come from that table. `gate.rs`
+//! checks the request's origin, opens a session and applies the rule, which is that of the corresponding RPC. The
+//! handler then converts JSON to a message, calls a method of a management service, and converts the result.
 //!
 //! The server starts before storage opens, so a probe can distinguish a long recovery from a dead process. The node
 //! defines readiness by implementing [`Readiness`].
+//!
+//! # Invariants
+//!
+//! - A handler reaches the services only through a `Call`, which only the gate creates.
+//! - No route reads or writes values.
+//! - Every error of the API has the one shape of `error.rs`, and says whether anything may have changed.
 
 mod api;
 mod attempts;

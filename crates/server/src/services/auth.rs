@@ -10,13 +10,11 @@ use drover_front::token::{self, Bearer};
 use drover_front::{Caller, Front, Identity, source};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, auth_server::Auth};
-use drover_wire::{catalog_refusal_to_error, decode_role_change, decode_user_change, encode_grant, error_to_status};
-use tonic::{Request, Response, Status};
+use drover_wire::{catalog_refusal_to_error, decode_role_change, decode_user_change, encode_grant};
+use tonic::Request;
 
-use super::Sessions;
-use super::distribution::{actor, deadline, request_id, unexpected_reply};
-
-type Reply<T> = Result<Response<T>, Status>;
+use super::call::{Reply, Sessions, respond};
+use super::command::{actor, deadline, request_id, unexpected_reply};
 
 /// `drover.v1.Auth`.
 pub(crate) struct AuthService(pub(crate) Arc<Front>);
@@ -95,10 +93,6 @@ fn token_info(token: &Token) -> v1::TokenInfo {
 pub(super) fn revocation(id: &str) -> Result<AccessCommand, Error> {
     let message = "a token's id is the 16 hexadecimal digits after \"drover_\"; nothing was changed";
     TokenId::parse(id).map(AccessCommand::RevokeToken).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
-}
-
-fn respond<T>(result: Result<T, Error>) -> Reply<T> {
-    result.map(Response::new).map_err(|error| error_to_status(&error))
 }
 
 pub(crate) fn encode_identity(me: Identity) -> v1::WhoAmIResponse {

@@ -7,6 +7,7 @@ use drover_front::budget::Charge;
 use drover_front::{Answer, Caller, Received, Session};
 use drover_kv::Error;
 use drover_wire::{WireError, error_to_status};
+use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
@@ -77,8 +78,17 @@ async fn execute(
     Ok(reply.answer)
 }
 
-pub fn respond<T>(result: Result<T, Error>) -> Result<Response<T>, Status> {
+pub type Reply<T> = Result<Response<T>, Status>;
+pub type ReplyStream<T> = BoxStream<'static, Result<T, Status>>;
+
+pub fn respond<T>(result: Result<T, Error>) -> Reply<T> {
     result.map(Response::new).map_err(|error| error_to_status(&error))
+}
+
+pub fn respond_stream<T>(
+    result: Result<impl Stream<Item = Result<T, Error>> + Send + 'static, Error>,
+) -> Reply<ReplyStream<T>> {
+    respond(result.map(|items| items.map_err(|error| error_to_status(&error)).boxed()))
 }
 
 /// The shorter of a request's `timeout_ms` (0 if unset) and its gRPC timeout.

@@ -2,22 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
 use drover_front::Front;
 use drover_keys::NodeId;
 use drover_kv::{Certainty, Error, Reason};
+use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::compat_response::Outcome;
 use drover_wire::proto::v1::compat_server::Compat;
-use drover_wire::{CatalogPart, error_to_status};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::distribution::{actor, request_id, unexpected_reply};
-
-/// Timeout for calls that specify none.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+use super::call::{Reply, respond};
+use super::command::{actor, deadline, request_id, unexpected_reply};
 
 /// `drover.v1.Compat`.
 pub struct CompatService {
@@ -32,21 +29,12 @@ impl CompatService {
 
     /// Runs one command and returns the resulting state. The command is a single log entry, so it is atomic. A separate
     /// read adds the nodes' capabilities.
-    async fn run(
+    pub(crate) async fn execute(
         &self,
-        request: Request<v1::CompatRequest>,
+        request: v1::CompatRequest,
         kind: CatalogCommandKind,
-    ) -> Result<Response<v1::CompatResponse>, Status> {
-        let request = request.into_inner();
-        self.execute(request, kind).await.map(Response::new).map_err(|error| error_to_status(&error))
-    }
-
-    async fn execute(&self, request: v1::CompatRequest, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
-        let timeout = match request.timeout_ms {
-            0 => DEFAULT_TIMEOUT,
-            timeout_ms => Duration::from_millis(u64::from(timeout_ms)),
-        };
-        let deadline = Instant::now() + timeout;
+    ) -> Result<v1::CompatResponse, Error> {
+        let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
         let coordinator = self.front.coordinator();
         let (outcome, state) = match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
@@ -117,16 +105,16 @@ fn encode_outcome(outcome: CompatOutcome) -> Outcome {
 
 #[tonic::async_trait]
 impl Compat for CompatService {
-    async fn get_compat(&self, request: Request<v1::CompatRequest>) -> Result<Response<v1::CompatResponse>, Status> {
-        self.run(request, CatalogCommandKind::ReadCompat).await
+    async fn get_compat(&self, request: Request<v1::CompatRequest>) -> Reply<v1::CompatResponse> {
+        respond(self.execute(request.into_inner(), CatalogCommandKind::ReadCompat).await)
     }
 
-    async fn freeze(&self, request: Request<v1::CompatRequest>) -> Result<Response<v1::CompatResponse>, Status> {
-        self.run(request, CatalogCommandKind::Freeze).await
+    async fn freeze(&self, request: Request<v1::CompatRequest>) -> Reply<v1::CompatResponse> {
+        respond(self.execute(request.into_inner(), CatalogCommandKind::Freeze).await)
     }
 
-    async fn unfreeze(&self, request: Request<v1::CompatRequest>) -> Result<Response<v1::CompatResponse>, Status> {
-        self.run(request, CatalogCommandKind::Unfreeze).await
+    async fn unfreeze(&self, request: Request<v1::CompatRequest>) -> Reply<v1::CompatResponse> {
+        respond(self.execute(request.into_inner(), CatalogCommandKind::Unfreeze).await)
     }
 }
 

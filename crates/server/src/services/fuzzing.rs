@@ -13,11 +13,14 @@ use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
+use super::balance::policy_text;
 use super::call::grpc_timeout;
-use super::distribution::{actor, check_cluster, request_id};
-use super::job_list::{JobFilter, decode_token, encode_token};
+use super::cluster::membership;
+use super::cluster_id::check_cluster;
+use super::command::{actor, request_id};
+use super::jobs::filter::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
-use super::{auth, history, jobs, membership, merge, policy_text, txn};
+use super::{auth, history, jobs, merge, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -142,7 +145,7 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             is_change(
                 &id,
                 actor,
-                jobs::command(&request, JobOptions::default(), right_half).map(CatalogCommandKind::StartJob),
+                jobs::request::command(&request, JobOptions::default(), right_half).map(CatalogCommandKind::StartJob),
             )
         }),
         27 => read(bytes, |request: v1::ListSplitJobsRequest| {
@@ -163,7 +166,7 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         29 => v1::GetSplitJobRequest::decode(bytes).is_ok(),
         30 => v1::WatchSplitJobRequest::decode(bytes).is_ok(),
         31 => read(bytes, |request: v1::AdjustSplitJobRequest| {
-            let kind = jobs::adjustment(request.options.iter()).map(|to| CatalogCommandKind::JobEvent {
+            let kind = jobs::request::adjustment(request.options.iter()).map(|to| CatalogCommandKind::JobEvent {
                 job: JobId(request.job_id),
                 epoch: None,
                 event: JobEvent::Adjust(to),

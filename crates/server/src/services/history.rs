@@ -10,12 +10,10 @@ use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use drover_wire::encode_changes_page;
 use drover_wire::proto::v1::{self, history_server::History};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::call::{Sessions, grpc_timeout, respond};
-use super::distribution::{actor, request_id, unexpected_reply};
-
-type Reply<T> = Result<Response<T>, Status>;
+use super::call::{Reply, Sessions, grpc_timeout, respond};
+use super::command::{actor, request_id, unexpected_reply};
 
 /// `drover.v1.History`.
 pub(crate) struct HistoryService(pub(crate) Arc<Front>);

@@ -10,16 +10,21 @@ use drover_catalog::{
     CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, Route, RouteMap, StartJob,
 };
 use drover_coordinator::JoinOutcome;
+use drover_front::Front;
 use drover_keys::{CatalogVersion, GroupId, RouteId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, advance_merge_response::State, merge_server::Merge};
-use drover_wire::{catalog_refusal_to_error, encode_job, error_to_status};
+use drover_wire::{catalog_refusal_to_error, encode_job};
 use rand::Rng;
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::distribution::{actor, deadline, route_message, unexpected_reply};
-use super::jobs::{Jobs, adjustment, all_jobs, job_of};
-use super::{Front, Nodes, membership};
+use super::call::{Reply, respond};
+use super::cluster::membership;
+use super::command::{actor, deadline, unexpected_reply};
+use super::jobs::request::adjustment;
+use super::jobs::{Jobs, all_jobs, job_of};
+use super::ranges::route_message;
+use crate::status::Nodes;
 
 /// `drover.v1.Merge`.
 pub(crate) struct MergeService {
@@ -62,15 +67,15 @@ impl MergeService {
         deadline: Instant,
     ) -> Result<v1::AdvanceMergeResponse, Error> {
         let (key, options) = (boundary(request)?, options(self.defaults, &request.options)?);
-        let respond =
+        let response =
             |version: CatalogVersion, state| v1::AdvanceMergeResponse { version: version.0, state: Some(state) };
         let map = self.current_map(deadline).await?;
         let (version, right) = (map.version(), map.route_of(key));
         let Some(left) = map.route_before(key).filter(|left| left.id != right.id) else {
-            return Ok(respond(version, State::Merged(route_message(&self.front, right))));
+            return Ok(response(version, State::Merged(route_message(&self.front, right))));
         };
         let kind = match self.next_step(&map, [left, right], options, deadline).await? {
-            Step::Follow(job) => return Ok(respond(version, State::Moving(encode_job(&job)))),
+            Step::Follow(job) => return Ok(response(version, State::Moving(encode_job(&job)))),
             Step::Start(kind, _) => *kind,
             Step::Join => {
                 let kind =
@@ -79,15 +84,15 @@ impl MergeService {
                 // A request that the catalog refuses must not change the group.
                 coordinator.dry_run_catalog(new_id(), actor(request.actor.clone()), kind.clone(), deadline).await?;
                 if let JoinOutcome::Waiting(why) = coordinator.join_intervals(left, right, deadline).await? {
-                    return Ok(respond(version, State::Waiting(why)));
+                    return Ok(response(version, State::Waiting(why)));
                 }
                 kind
             }
         };
         match self.front.change_catalog(new_id(), actor(request.actor.clone()), kind, deadline).await? {
-            CatalogReply::Job(job) => Ok(respond(version, State::Moving(encode_job(&job)))),
+            CatalogReply::Job(job) => Ok(response(version, State::Moving(encode_job(&job)))),
             CatalogReply::Merged { version, route } => {
-                Ok(respond(version, State::Merged(route_message(&self.front, &route))))
+                Ok(response(version, State::Merged(route_message(&self.front, &route))))
             }
             other => Err(unexpected_reply(&other)),
         }
@@ -227,31 +232,26 @@ fn refused(refusal: CatalogRefusal) -> Error {
 }
 
 /// Repeats `attempt` for as long as the routes change during it. The attempt's deadline ends the loop.
-async fn on_stable_routes<T, F: Future<Output = Result<T, Error>>>(
-    attempt: impl Fn() -> F,
-) -> Result<Response<T>, Status> {
+async fn on_stable_routes<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
     loop {
         match attempt().await {
             Err(error) if error.reason == Reason::VersionMismatch && !error.is_unknown() => {}
-            done => return done.map(Response::new).map_err(|error| error_to_status(&error)),
+            done => return done,
         }
     }
 }
 
 #[tonic::async_trait]
 impl Merge for MergeService {
-    async fn plan_merge(&self, request: Request<v1::PlanMergeRequest>) -> Result<Response<v1::MergePlan>, Status> {
+    async fn plan_merge(&self, request: Request<v1::PlanMergeRequest>) -> Reply<v1::MergePlan> {
         let request = request.into_inner();
         let deadline = deadline(request.timeout_ms);
-        on_stable_routes(|| self.plan(&request, deadline)).await
+        respond(on_stable_routes(|| self.plan(&request, deadline)).await)
     }
 
-    async fn advance_merge(
-        &self,
-        request: Request<v1::AdvanceMergeRequest>,
-    ) -> Result<Response<v1::AdvanceMergeResponse>, Status> {
+    async fn advance_merge(&self, request: Request<v1::AdvanceMergeRequest>) -> Reply<v1::AdvanceMergeResponse> {
         let request = request.into_inner();
         let deadline = deadline(request.timeout_ms);
-        on_stable_routes(|| self.advance(&request, deadline)).await
+        respond(on_stable_routes(|| self.advance(&request, deadline)).await)
     }
 }

@@ -9,7 +9,8 @@
 //!
 //! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
 //! request and proposes a catalog command. The port has applied the method's rule by then, and the method leaves out
-//! what the caller may not see.
+//! what the caller may not see. It takes and returns plain messages, so the HTTP API calls it too, and a thin adapter
+//! serves it over gRPC.
 //!
 //! # Invariants
 //!
@@ -21,33 +22,31 @@ pub(crate) mod auth;
 pub(crate) mod balance;
 mod call;
 mod cluster;
+mod cluster_id;
+mod command;
 mod compat;
-mod copy_time;
 mod distribution;
 pub(crate) mod failed_attempt;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod history;
-mod job_list;
 mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
-mod leaders;
-mod membership;
 pub(crate) mod merge;
 pub(crate) mod multiplex;
-mod policy_text;
+mod ranges;
 pub(crate) mod reservations;
-mod space;
 mod txn;
 pub mod unread;
 pub(crate) mod watch;
 
 pub(crate) use call::{Call, Sessions, grpc_timeout};
 pub use cluster::ClusterService;
+pub(crate) use cluster_id::check_cluster_header;
+pub use cluster_id::require_cluster;
 pub use compat::CompatService;
-pub(crate) use distribution::check_cluster_header;
-pub use distribution::{DistributionService, require_cluster};
+pub use distribution::DistributionService;
 pub use kv::KvService;
 pub use txn::TxnService;
 

@@ -3,13 +3,14 @@
 use axum::{Extension, Json};
 use drover_report::health::balance_summary;
 use drover_report::json::{Explanation, Plan};
-use drover_wire::proto::v1::{self, balance_server::Balance, explain_request};
+use drover_wire::proto::v1::{self, explain_request};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{InBody, InPath};
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
+use crate::services::balance::Sender;
 
 #[derive(Serialize, ToSchema)]
 pub struct Policy {
@@ -31,7 +32,7 @@ struct Setting {
 /// Get the planner's policy
 #[utoipa::path(get, path = "/v1/balance", responses((status = OK, body = Policy)))]
 pub async fn get_policy(Extension(call): Extension<Call>) -> Reply<Policy> {
-    let policy = call.services.balance.get_policy(call.request(Default::default())).await?.into_inner();
+    let policy = call.services.balance.policy(Default::default()).await?;
     let setting = |v1::BalanceSetting { name, value, description, .. }| Setting { name, value, description };
     let (summary, settings) = (balance_summary(&policy), policy.settings.into_iter().map(setting).collect());
     Ok(Json(Policy { mode: policy.mode, paused: policy.paused, summary, settings }))
@@ -57,14 +58,14 @@ pub struct Changed {
 pub async fn set_policy(Extension(call): Extension<Call>, body: InBody<SetPolicy>) -> Reply<Changed> {
     let SetPolicy { name, value } = body?.0;
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    let request = call.request(v1::SetPolicyRequest { name, value, request_id, actor, timeout_ms: 0 });
-    Ok(Json(Changed { changed: call.services.balance.set_policy(request).await?.get_ref().changed }))
+    let request = v1::SetPolicyRequest { name, value, request_id, actor, timeout_ms: 0 };
+    Ok(Json(Changed { changed: call.services.balance.set(request).await?.changed }))
 }
 
 /// Get the actions that the planner would start now
 #[utoipa::path(get, path = "/v1/balance/plan", responses((status = OK, body = Plan)))]
 pub async fn get_plan(Extension(call): Extension<Call>) -> Reply<Plan> {
-    let plan = call.services.balance.get_plan(call.request(Default::default())).await?.into_inner();
+    let plan = call.services.balance.plan(Sender::Client, Default::default()).await?;
     Ok(Json(plan.into()))
 }
 
@@ -99,6 +100,7 @@ pub async fn explain(Extension(call): Extension<Call>, path: InPath<ExplainPath>
         Subject::Group => explain_request::Subject::GroupId(id),
         Subject::Route => explain_request::Subject::RouteId(id),
     });
-    let explained = call.services.balance.explain(call.request(v1::ExplainRequest { subject, timeout_ms: 0 })).await?;
-    Ok(Json(explained.into_inner().lines.into()))
+    let explained =
+        call.services.balance.explanation(Sender::Client, v1::ExplainRequest { subject, timeout_ms: 0 }).await?;
+    Ok(Json(explained.lines.into()))
 }

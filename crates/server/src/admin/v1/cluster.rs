@@ -2,7 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::json::{AuditEvent, group_state, present, variant, version};
-use drover_wire::proto::v1::{self, cluster_server::Cluster};
+use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -34,8 +34,8 @@ struct Node {
 /// List the registered nodes
 #[utoipa::path(get, path = "/v1/nodes", responses((status = OK, body = Nodes)))]
 pub async fn list_nodes(Extension(call): Extension<Call>) -> Reply<Nodes> {
-    let listed = call.services.cluster.list_nodes(call.request(Default::default())).await?;
-    let nodes = listed.into_inner().nodes.into_iter().map(|node| Node {
+    let listed = call.services.cluster.nodes(Default::default()).await?;
+    let nodes = listed.nodes.into_iter().map(|node| Node {
         node_id: node.node_id,
         grpc_address: node.grpc_address,
         admin_address: node.admin_address,
@@ -75,13 +75,13 @@ struct Replica {
 /// List the groups and their replicas
 #[utoipa::path(get, path = "/v1/groups", responses((status = OK, body = Groups)))]
 pub async fn list_groups(Extension(call): Extension<Call>) -> Reply<Groups> {
-    let listed = call.services.cluster.list_groups(call.request(Default::default())).await?;
+    let listed = call.services.cluster.groups(Default::default()).await?;
     let replica = |replica: &v1::GroupReplica| Replica {
         node_id: replica.node_id,
         votes: replica.votes,
         state: variant(replica.state().as_str_name()),
     };
-    let groups = listed.get_ref().groups.iter().map(|group| Group {
+    let groups = listed.groups.iter().map(|group| Group {
         group_id: group.group_id,
         leader: present(group.leader),
         state: group_state(group),
@@ -108,7 +108,7 @@ pub struct AuditEvents {
 #[utoipa::path(get, path = "/v1/audit", params(AuditQuery), responses((status = OK, body = AuditEvents)))]
 pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
     let request = v1::ListAuditEventsRequest { limit: limit(query?.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
-    let listed = call.services.cluster.list_audit_events(call.request(request)).await?;
-    let events = listed.into_inner().events.into_iter().rev().map(AuditEvent::from);
+    let listed = call.services.cluster.audit_events(request).await?;
+    let events = listed.events.into_iter().rev().map(AuditEvent::from);
     Ok(Json(AuditEvents { events: events.collect() }))
 }

@@ -1,9 +1,10 @@
 //! Reads and changes jobs.
 
 use axum::{Extension, Json};
+use drover_catalog::job::JobEvent;
 use drover_kv::{Error, Reason};
 use drover_report::json::{Progress, present, variant};
-use drover_wire::proto::v1::{self, distribution_server::Distribution, list_split_jobs_request::Which};
+use drover_wire::proto::v1::{self, list_split_jobs_request::Which};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -120,7 +121,7 @@ pub async fn list_jobs(Extension(call): Extension<Call>, query: InQuery<JobsQuer
         page_token: query.page_token.unwrap_or_default().0,
         ..Default::default()
     };
-    let page = call.services.distribution.list_split_jobs(call.request(request)).await?.into_inner();
+    let page = call.services.distribution.jobs.list(request).await?;
     let jobs = page.jobs.into_iter().map(|status| Job::new(status.job, status.progress)).collect::<Result<_, _>>()?;
     Ok(Json(Jobs { jobs, next_page_token: present(Key(page.next_page_token)) }))
 }
@@ -136,39 +137,36 @@ pub struct JobPath {
 #[utoipa::path(get, path = "/v1/jobs/{job_id}", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn get_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
     let request = v1::GetSplitJobRequest { job_id: path?.job_id, timeout_ms: 0 };
-    let status = call.services.distribution.get_split_job(call.request(request)).await?.into_inner();
+    let status = call.services.distribution.jobs.get(request).await?;
     Job::new(status.job, status.progress).map(Json)
 }
 
 /// Pause a job
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/pause", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn pause_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
-    changed(call.services.distribution.pause_split_job(change(&call, path?.job_id)).await?)
+    change(&call, path?.job_id, JobEvent::Pause).await
 }
 
 /// Resume a paused job
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/resume", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn resume_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
-    changed(call.services.distribution.resume_split_job(change(&call, path?.job_id)).await?)
+    change(&call, path?.job_id, JobEvent::Resume).await
 }
 
 /// Continue a failed job from its existing copy
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/retry", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn retry_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
-    changed(call.services.distribution.retry_split_job(change(&call, path?.job_id)).await?)
+    change(&call, path?.job_id, JobEvent::Retry).await
 }
 
 /// Abandon a job, which keeps the range in its source group
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/abandon", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn abandon_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
-    changed(call.services.distribution.abandon_split_job(change(&call, path?.job_id)).await?)
+    change(&call, path?.job_id, JobEvent::Abandon).await
 }
 
-fn change(call: &Call, job_id: u64) -> tonic::Request<v1::ChangeSplitJobRequest> {
+async fn change(call: &Call, job_id: u64, event: JobEvent) -> Reply<Job> {
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    call.request(v1::ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms: 0 })
-}
-
-fn changed(response: tonic::Response<v1::ChangeSplitJobResponse>) -> Reply<Job> {
-    Job::new(response.into_inner().job, None).map(Json)
+    let request = v1::ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms: 0 };
+    Job::new(call.services.distribution.jobs.change(request, event).await?.job, None).map(Json)
 }

@@ -3,8 +3,9 @@
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_hlc::Timestamp;
+use drover_kv::Reason;
 use drover_report::json::{Bootstrap, Legacy, Tries, present, variant};
-use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces as _};
+use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -12,6 +13,7 @@ use super::fields::{InBody, InPath, Key};
 use super::moves::{Rate, Whole};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
+use crate::services::keyspaces::change::Change;
 
 #[derive(Serialize, ToSchema)]
 pub struct Keyspaces {
@@ -85,8 +87,7 @@ pub struct KeyspacePath {
 /// List the keyspaces with their sizes and adoptions
 #[utoipa::path(get, path = "/v1/keyspaces", responses((status = OK, body = Keyspaces)))]
 pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces> {
-    let request = call.request(v1::GetKeyspacesStatusRequest { with_sizes: true, timeout_ms: 0 });
-    Ok(Json(call.services.keyspaces.status(request).await?.into_inner().into()))
+    Ok(Json(call.services.keyspaces.list(call.session.caller(), true, call.deadline(0)).await?.into()))
 }
 
 /// Get a keyspace
@@ -101,15 +102,16 @@ fn unknown(name: &str) -> ApiError {
     ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"))
 }
 
-/// Responds to a change. The service reports an unknown name like any other failed precondition.
-async fn changed(call: &Call, name: String, result: tonic::Result<tonic::Response<v1::Keyspace>>) -> Reply<Keyspace> {
-    if result.as_ref().is_err_and(|status| status.code() == tonic::Code::FailedPrecondition) {
-        let all = call.services.keyspaces.status(call.request(Default::default())).await?.into_inner();
+/// Changes the keyspace `name`. The service reports an unknown name like any other failed precondition.
+async fn change(call: &Call, name: String, change: Change) -> Reply<Keyspace> {
+    let result = call.services.keyspaces.change(change, call.deadline(0)).await;
+    if result.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition && !error.is_denial()) {
+        let all = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
         if all.keyspaces.iter().all(|keyspace| keyspace.name != name) {
             return Err(unknown(&name));
         }
     }
-    Ok(Json(result?.into_inner().into()))
+    Ok(Json(result?.into()))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -131,8 +133,8 @@ pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<Crea
         return Err(ApiError::invalid("the prefix is empty: leave it out to create an empty keyspace"));
     }
     let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
-    let request = call.request(v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 });
-    Ok(Json(call.services.keyspaces.create(request).await?.into_inner().into()))
+    let request = v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 };
+    Ok(Json(call.services.keyspaces.change(request.into(), call.deadline(0)).await?.into()))
 }
 
 /// An absent limit stays as it is.
@@ -162,15 +164,15 @@ pub async fn adopt_keyspace(
     let pause = max_pause_ms.map(|ms| ms.0.try_into().map_err(|_| ApiError::invalid("max_pause_ms is too large")));
     let rate = max_bytes_per_second
         .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
-    let request = call.request(v1::AdoptKeyspaceRequest {
+    let request = v1::AdoptKeyspaceRequest {
         name: path?.0.name,
         max_pause_ms: pause.transpose()?,
         max_bytes_per_second: rate.transpose()?,
         request_id: call.request_id.clone(),
         actor: call.actor.clone(),
         timeout_ms: 0,
-    });
-    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.adopt(request).await).await
+    };
+    change(&call, request.name.clone(), request.into()).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -194,8 +196,8 @@ pub async fn set_keyspace_legacy(
 ) -> Reply<Keyspace> {
     let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    let request = call.request(v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 });
-    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.set_legacy(request).await).await
+    let request = v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
 }
 
 /// Delete a keyspace with its keys, or the name of an alias; needs the role `admin`
@@ -207,8 +209,8 @@ pub async fn set_keyspace_legacy(
 )]
 pub async fn drop_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
     let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let request = call.request(v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 });
-    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.drop(request).await).await
+    let request = v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -226,6 +228,6 @@ pub struct KeyspacePolicy {
 )]
 pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
     let (adopt, request_id, actor) = (body?.0.adopt, call.request_id.clone(), call.actor.clone());
-    let request = call.request(v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 });
-    Ok(Json(call.services.keyspaces.set_policy(request).await?.into_inner().into()))
+    let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 };
+    Ok(Json(call.services.keyspaces.change_policy(request.into(), call.deadline(0)).await?.into()))
 }

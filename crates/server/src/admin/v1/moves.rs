@@ -3,8 +3,7 @@
 use axum::{Extension, Json};
 use drover_kv::{Error, Reason};
 use drover_report::json::{Refusal, present};
-use drover_wire::proto::v1::{self, distribution_server::Distribution, start_split_migration_request::What};
-use drover_wire::status_to_error;
+use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -66,10 +65,10 @@ impl TryFrom<String> for Rate {
 }
 
 impl Move {
-    fn into_request(self, call: &Call, dry_run: bool) -> tonic::Request<v1::StartSplitMigrationRequest> {
+    fn into_request(self, call: &Call, dry_run: bool) -> v1::StartSplitMigrationRequest {
         let pause = self.max_pause_ms.map(|ms| ("max_pause_ms".to_owned(), ms.0.to_string()));
         let rate = self.max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.0));
-        call.request(v1::StartSplitMigrationRequest {
+        v1::StartSplitMigrationRequest {
             keyspace_id: 0,
             expected_version: self.expected_version.0,
             route_id: self.route_id.0,
@@ -80,7 +79,7 @@ impl Move {
             actor: call.actor.clone(),
             dry_run,
             timeout_ms: 0,
-        })
+        }
     }
 }
 
@@ -89,8 +88,8 @@ impl Move {
 /// Returns as soon as the job exists.
 #[utoipa::path(post, path = "/v1/jobs", request_body = Move, responses((status = OK, body = Job)))]
 pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<Job> {
-    let started = call.services.distribution.start_split_migration(body?.0.into_request(&call, false)).await?;
-    Job::new(started.into_inner().job, None).map(Json)
+    let started = call.services.distribution.jobs.start(body?.0.into_request(&call, false)).await?;
+    Job::new(started.job, None).map(Json)
 }
 
 /// The result of a dry run. A null figure is unknown.
@@ -119,8 +118,8 @@ struct TargetNode {
 /// Check and estimate a move without starting it
 #[utoipa::path(post, path = "/v1/jobs/dry-run", request_body = Move, responses((status = OK, body = MovePlan)))]
 pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<MovePlan> {
-    let result = call.services.distribution.start_split_migration(body?.0.into_request(&call, true)).await;
-    let plan = result.map_err(|status| status_to_error(&status).for_read())?.into_inner().plan;
+    let result = call.services.distribution.jobs.start(body?.0.into_request(&call, true)).await;
+    let plan = result.map_err(Error::for_read)?.plan;
     let plan = plan.ok_or_else(|| Error::definite(Reason::Internal, "the service returned no plan"))?;
     let target_nodes = plan.rooms.iter().map(|node| {
         let available = node.free_bytes.saturating_sub(node.reserve_bytes).saturating_sub(node.pending_bytes);

@@ -8,7 +8,7 @@ use drover_kv::{Error, Reason};
 use drover_report::health::leader_of;
 use drover_report::json::present;
 use drover_wire::encode_route;
-use drover_wire::proto::v1::{self, cluster_server::Cluster, distribution_server::Distribution};
+use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -65,7 +65,7 @@ pub async fn list_routes(Extension(call): Extension<Call>, query: InQuery<Routes
         version: query.version.unwrap_or(0),
         ..Default::default()
     };
-    let page = call.services.distribution.list_routes(call.request(request)).await?.into_inner();
+    let page = call.services.distribution.list(call.session.caller(), request).await?;
     let routes = page.routes.into_iter().map(Route::from).collect();
     Ok(Json(Routes { version: page.version, routes, next: page.next.map(Key) }))
 }
@@ -119,10 +119,10 @@ pub async fn list_hot_ranges(Extension(call): Extension<Call>, query: InQuery<Ho
     if !routes.is_known() {
         return Err(Error::definite(Reason::Unavailable, "this node does not know the routes yet; try again").into());
     }
-    let status = call.services.cluster.get_status(call.request(v1::GetStatusRequest { statistics: true })).await?;
+    let status = call.services.cluster.status(v1::GetStatusRequest { statistics: true }).await;
     let (map, mut ranges, mut groups) = (routes.current(), Vec::new(), Vec::new());
     for group in view.topology.current().groups.keys() {
-        let leader = leader_of(&status.get_ref().nodes, group.0);
+        let leader = leader_of(&status.nodes, group.0);
         let measured = leader.and_then(|(_, replica)| replica.statistics.clone()).unwrap_or_default();
         groups.push(GroupLoad { group_id: group.0, load: measured.load, bytes: measured.bytes });
         ranges.extend(measured.routes.into_iter().filter_map(|one| {

@@ -4,10 +4,6 @@ use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
 use drover_report::json::{ReplicaStatus, present};
 use drover_wire::encode_topology;
-use drover_wire::proto::v1::balance_server::Balance;
-use drover_wire::proto::v1::cluster_server::Cluster;
-use drover_wire::proto::v1::distribution_server::Distribution;
-use drover_wire::proto::v1::keyspaces_server::Keyspaces;
 use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -78,18 +74,18 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let (status, policy, jobs, keyspaces) = tokio::join!(
-        services.cluster.get_status(call.request(Default::default())),
-        services.balance.get_policy(call.request(v1::GetPolicyRequest { timeout_ms })),
-        services.distribution.list_split_jobs(call.request(failed)),
-        services.keyspaces.status(call.request(v1::GetKeyspacesStatusRequest { with_sizes: false, timeout_ms })),
+        services.cluster.status(Default::default()),
+        services.balance.policy(v1::GetPolicyRequest { timeout_ms }),
+        services.distribution.jobs.list(failed),
+        services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
     );
-    let (status, view) = (status?.into_inner(), services.nodes.view());
+    let view = services.nodes.view();
     let mut observed = Observation::default();
     observed.nodes = status.nodes;
     observed.groups = present(encode_topology(&view.topology.current()).groups);
-    observed.policy = policy.ok().map(tonic::Response::into_inner);
-    observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_inner().jobs.into_iter().filter_map(|one| one.job).collect());
-    observed.keyspaces = keyspaces.ok().map(|status| status.into_inner().keyspaces);
+    observed.policy = policy.ok();
+    observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
+    observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
     Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))

@@ -3,16 +3,14 @@
 use std::time::{Duration, Instant};
 
 use axum::{Extension, Json};
-use drover_keys::NodeId;
 use drover_metrics::latency_buckets;
 use drover_metrics::traffic::{INTERVAL_MS, SAMPLES, unix_ms};
-use drover_wire::proto::v1::{self, cluster_client::ClusterClient};
+use drover_wire::proto::v1;
 use futures::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::admin::call::Call;
-use crate::status::Nodes;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,21 +49,14 @@ pub async fn get_traffic(Extension(call): Extension<Call>) -> Json<Traffic> {
     let (nodes, now_ms) = (&call.services.nodes, unix_ms());
     let (mut histories, mut silent_nodes) = (vec![nodes.view().front.metrics().traffic.history()], Vec::new());
     let others = nodes.others();
-    for (node, history) in others.keys().zip(join_all(others.keys().map(|node| fetch(nodes, *node))).await) {
+    let fetches = others.keys().map(|node| call.services.cluster.traffic_of(*node, Instant::now() + TIMEOUT));
+    for (node, history) in others.keys().zip(join_all(fetches).await) {
         match history {
             Some(history) => histories.push(history),
             None => silent_nodes.push(node.0),
         }
     }
     Json(Traffic { interval_ms: INTERVAL_MS, silent_nodes, points: merge(&histories, now_ms) })
-}
-
-async fn fetch(nodes: &Nodes, node: NodeId) -> Option<v1::TrafficHistory> {
-    let request = v1::GetNodeStatusRequest { traffic: true, ..Default::default() };
-    let send =
-        |channel, request: tonic::Request<_>| async { ClusterClient::new(channel).get_node_status(request).await };
-    let response = nodes.call(node, request, Instant::now() + TIMEOUT, send).await.ok()?;
-    response.traffic.filter(|_| response.node.is_some_and(|status| status.node_id == node.0))
 }
 
 /// Each point takes from each node the sample that covers the middle of its interval.

@@ -1,6 +1,19 @@
-//! `drover.v1.Keyspaces`. The catalog validates every change, and the driver in `migrator` carries it out.
+//! `drover.v1.Keyspaces`: creates, adopts, drops and describes keyspaces.
+//!
+//! # Model
+//!
+//! Each change is one catalog command. The catalog validates it, and the driver in `migrator` carries it out after the
+//! call has returned. Reads combine the catalog's records (`status`) with the groups' estimates (`sizes`). `routes`
+//! translates keys for the services that work on routes.
+//!
+//! # Invariants
+//!
+//! - A change to a keyspace returns only once this node routes by it, so the caller can use it at once.
+//! - Any failure after the catalog has recorded a change has an unknown outcome.
+//! - Only a caller who sees all keys receives cursors, row counts, attempts and sizes.
 
-pub(super) mod change;
+pub(crate) mod change;
+mod grpc;
 pub(super) mod routes;
 mod sizes;
 mod status;
@@ -13,15 +26,9 @@ use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map
 use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
 use drover_front::{Caller, Front};
 use drover_kv::{Error, Reason};
-use drover_wire::error_to_status;
-use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces};
-use tonic::{Request, Response, Status};
+use drover_wire::proto::v1;
 
-use super::Sessions;
-use super::call::grpc_timeout;
-use super::distribution::{actor, request_id, unexpected_reply};
-
-type Reply<T> = Result<Response<T>, Status>;
+use crate::services::command::{actor, request_id, unexpected_reply};
 
 /// `drover.v1.Keyspaces`.
 pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
@@ -34,7 +41,7 @@ impl KeyspacesService {
         self.0.change_catalog(id, actor(change.actor), kind, deadline).await
     }
 
-    async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
+    pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
         let sets_legacy = matches!(change.command, KeyspaceCommand::SetLegacy { .. });
         let record = match self.propose(change, deadline).await? {
             CatalogReply::Keyspace(record) => record,
@@ -45,7 +52,7 @@ impl KeyspacesService {
         Ok(status::progress(&record, map.keyspaces(), now.physical()))
     }
 
-    async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
+    pub async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
         self.propose(change, deadline).await?;
         self.all(false, deadline).await.map_err(after_change)
     }
@@ -79,7 +86,7 @@ impl KeyspacesService {
 
     async fn one(
         &self,
-        caller: Caller,
+        caller: &Caller,
         request: v1::GetKeyspaceRequest,
         deadline: Instant,
     ) -> Result<v1::Keyspace, Error> {
@@ -114,6 +121,21 @@ impl KeyspacesService {
         })
     }
 
+    pub async fn list(
+        &self,
+        caller: &Caller,
+        with_sizes: bool,
+        deadline: Instant,
+    ) -> Result<v1::KeyspacesStatus, Error> {
+        // The backup grant alone shows no keys, and no sizes.
+        let sees_all_keys = caller.sees_all_keys();
+        let mut status = self.all(with_sizes && sees_all_keys, deadline).await?;
+        for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_keys) {
+            (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
+        }
+        Ok(status)
+    }
+
     async fn all(&self, with_sizes: bool, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
         let coordinator = self.0.coordinator();
         let (registry, records) = match coordinator.history_refusal(deadline).await? {
@@ -134,52 +156,4 @@ fn after_change(error: Error) -> Error {
     let message =
         format!("the change was recorded, but could not be confirmed ({}); check `drover status`", error.name());
     Error::unknown(Reason::TimeoutIndefinite, message)
-}
-
-fn respond<T>(result: Result<T, Error>) -> Reply<T> {
-    result.map(Response::new).map_err(|error| error_to_status(&error))
-}
-
-#[tonic::async_trait]
-impl Keyspaces for KeyspacesService {
-    async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.change(request.into_inner().into(), deadline).await)
-    }
-
-    async fn adopt(&self, request: Request<v1::AdoptKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.change(request.into_inner().into(), deadline).await)
-    }
-
-    async fn set_legacy(&self, request: Request<v1::SetKeyspaceLegacyRequest>) -> Reply<v1::Keyspace> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.change(request.into_inner().into(), deadline).await)
-    }
-
-    async fn drop(&self, request: Request<v1::DropKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.change(request.into_inner().into(), deadline).await)
-    }
-
-    async fn set_policy(&self, request: Request<v1::SetKeyspacePolicyRequest>) -> Reply<v1::KeyspacesStatus> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.change_policy(request.into_inner().into(), deadline).await)
-    }
-
-    async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.one(Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)
-    }
-
-    async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
-        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        // The backup grant alone shows no keys, and no sizes.
-        let sees_all_keys = Sessions::FromPort.caller(&request)?.sees_all_keys();
-        let mut status = respond(self.all(request.get_ref().with_sizes && sees_all_keys, deadline).await)?;
-        for keyspace in status.get_mut().keyspaces.iter_mut().filter(|_| !sees_all_keys) {
-            (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
-        }
-        Ok(status)
-    }
 }

@@ -10,7 +10,7 @@ use drover_keys::{End, Interval};
 use drover_kv::Error;
 use drover_wire::proto::v1;
 
-use crate::services::distribution::facts;
+use crate::services::ranges::facts;
 
 /// Sets the size of each keyspace whose groups all respond.
 pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instant) -> Result<(), Error> {

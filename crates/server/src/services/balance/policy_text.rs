@@ -13,7 +13,7 @@ const MAX_TEXT_BYTES: usize = 64;
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], with the allowed names or values.
-pub(super) fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
+pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
     let invalid = |why: String| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed"));
     if name.len().max(text.len()) > MAX_TEXT_BYTES {
         return Err(invalid(format!("a setting's name and value have at most {MAX_TEXT_BYTES} bytes each")));
@@ -45,7 +45,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Erro
 }
 
 /// Formats a value so that [`parse`] reads it back exactly.
-pub(super) fn format(setting: PolicySetting, value: u64) -> String {
+pub fn format(setting: PolicySetting, value: u64) -> String {
     let text = match setting.unit() {
         PolicyUnit::Mode => BalanceMode::ALL.iter().find(|mode| **mode as u64 == value).map(BalanceMode::to_string),
         PolicyUnit::Flag => Some((value != 0).to_string()),
@@ -76,7 +76,7 @@ mod tests {
             let row = format!("| `{}` | `{}` |", setting.name(), format(setting, default));
             assert!(
                 setting == PolicySetting::Mode
-                    || include_str!("../../../../docs/operating/balancing.md").contains(&row),
+                    || include_str!("../../../../../docs/operating/balancing.md").contains(&row),
                 "{row}"
             );
         }

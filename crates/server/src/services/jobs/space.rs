@@ -37,7 +37,7 @@ pub fn set_pending(spaces: &mut [NodeRoom], moves: &[(Arc<[NodeId]>, u64)]) {
 ///
 /// # Errors
 /// [`Reason::FailedPrecondition`], definite. The message names the node with the least space.
-pub(super) fn check_space(target: GroupId, copy: RangeSize, spaces: &[NodeRoom]) -> Result<(), Error> {
+pub fn check_space(target: GroupId, copy: RangeSize, spaces: &[NodeRoom]) -> Result<(), Error> {
     let in_log = |space: &NodeRoom| match space.raftlog_max_bytes {
         0 => copy.rows.min(DEFAULT_LOG_BYTES),
         limit => copy.rows.min(limit),
@@ -70,16 +70,16 @@ pub(super) fn check_space(target: GroupId, copy: RangeSize, spaces: &[NodeRoom])
 
 /// The estimated size of a range to copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct RangeSize {
+pub struct RangeSize {
     /// Compressed bytes on disk.
-    pub(super) files: u64,
+    pub files: u64,
     /// Uncompressed row bytes, as transferred.
-    pub(super) rows: u64,
+    pub rows: u64,
 }
 
 impl RangeSize {
     /// The size that remains to be copied, given the job's progress.
-    pub(super) fn left(self, progress: Option<&JobProgress>) -> Self {
+    pub fn left(self, progress: Option<&JobProgress>) -> Self {
         let Some(JobProgress { bytes_total: total, bytes_copied: copied, .. }) = progress else { return self };
         let left = |bytes: u64| {
             let left = u128::from(bytes) * u128::from(total.saturating_sub(*copied));

@@ -1,8 +1,22 @@
-//! `drover.v1.Balance`. Calls that need the planner's observations run on the leader of the default group.
+//! `drover.v1.Balance`: the planner's policy and plan, and the changes that an operator asks of it.
+//!
+//! # Model
+//!
+//! The policy is in the catalog, so any node serves it. Only the leader of the default group has the planner's
+//! observations: `forward` takes the calls that need them there, and the `_locally` methods run them.
+//!
+//! # Invariants
+//!
+//! - A forwarded request is not forwarded again.
+//! - A retry of an applied request skips the planner's checks, so it gets the first reply.
+
+mod forward;
+mod grpc;
+pub(super) mod policy_text;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, PLACEMENT_SINCE,
@@ -11,25 +25,14 @@ use drover_catalog::{
 use drover_keys::{GroupId, NodeId, RouteId};
 use drover_kv::{Error, Reason};
 use drover_planner::{Subject, check_decommission, check_retire, explain, place_group, plan};
-use drover_wire::proto::v1::balance_client::BalanceClient;
-use drover_wire::proto::v1::balance_server::Balance;
-use drover_wire::proto::v1::{self, explain_request};
-use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error, error_to_status};
-use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use drover_wire::proto::v1;
+use drover_wire::proto::v1::explain_request;
+use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error};
+pub(crate) use forward::Sender;
 
-use super::distribution::{actor, deadline, request_id, unexpected_reply};
-use super::{Nodes, policy_text};
 use crate::planner::{Inputs, PlannerDriver};
-
-/// Marks a forwarded request, which is not forwarded again.
-const FORWARDED: &str = "drover-forwarded";
-/// Delay before looking for the leader again.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-type Reply<T> = Result<Response<T>, Status>;
-type Leader = BalanceClient<Channel>;
+use crate::services::command::{actor, deadline, request_id, unexpected_reply};
+use crate::status::Nodes;
 
 /// `drover.v1.Balance`.
 pub(crate) struct BalanceService {
@@ -38,39 +41,6 @@ pub(crate) struct BalanceService {
 }
 
 impl BalanceService {
-    /// Runs `local` if this node leads the default group, and otherwise sends the request there with `remote`.
-    async fn on_leader<Q: Clone, R, L: Future<Output = Result<R, Error>>, F: Future<Output = Reply<R>>>(
-        &self,
-        request: Request<Q>,
-        timeout_ms: u32,
-        local: impl Fn(Q, Instant) -> L,
-        remote: impl Fn(Leader, Request<Q>) -> F,
-    ) -> Result<R, Error> {
-        let (view, deadline) = (self.nodes.view(), deadline(timeout_ms));
-        if request.metadata().contains_key(FORWARDED) {
-            return local(request.into_inner(), deadline).await;
-        }
-        let message = request.into_inner();
-        let forward = |channel, mut request: Request<Q>| {
-            request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-            remote(Leader::new(channel), request)
-        };
-        loop {
-            // This read waits out an election and finds the leader.
-            self.read_policy(deadline).await?;
-            let result = match view.front.coordinator().dispatcher().believed_leader(GroupId::DEFAULT) {
-                Some(leader) if leader != view.node => {
-                    self.nodes.call(leader, message.clone(), deadline, &forward).await
-                }
-                Some(_) | None => local(message.clone(), deadline).await,
-            };
-            if !matches!(&result, Err(error) if error.reason == Reason::NotLeader && !error.is_unknown()) {
-                return result;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    }
-
     async fn read_policy(&self, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
         let (mut policy, mut cluster_version) = (Policy::default(), None);
         for row in self.nodes.view().front.coordinator().read_catalog(CatalogPart::Meta, u32::MAX, deadline).await? {
@@ -83,7 +53,7 @@ impl BalanceService {
         Ok((policy, cluster_version))
     }
 
-    async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
+    pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
         let (policy, cluster_version) = self.read_policy(deadline(request.timeout_ms)).await?;
         let setting = |&setting: &PolicySetting| v1::BalanceSetting {
             name: setting.name().to_owned(),
@@ -99,7 +69,7 @@ impl BalanceService {
         })
     }
 
-    async fn set(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
+    pub async fn set(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
         let (setting, value) = policy_text::parse(&request.name, &request.value)?;
         let (id, command) = (request_id(&request.request_id)?, PlacementCommand::SetPolicy { setting, value });
         changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
@@ -111,7 +81,7 @@ impl BalanceService {
         changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
     }
 
-    async fn dry_run(&self, request: v1::GetPlanRequest, deadline: Instant) -> Result<v1::BalancePlan, Error> {
+    async fn plan_locally(&self, request: v1::GetPlanRequest, deadline: Instant) -> Result<v1::BalancePlan, Error> {
         let mode = (!request.mode.is_empty()).then(|| policy_text::parse("mode", &request.mode)).transpose()?;
         let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
         let mut policy = catalog.policy().clone();
@@ -132,7 +102,7 @@ impl BalanceService {
         Ok(v1::BalancePlan { mode, paused, actions: actions.collect(), blocked: blocked.collect() })
     }
 
-    async fn why(&self, request: v1::ExplainRequest, deadline: Instant) -> Result<v1::Explanation, Error> {
+    async fn explain_locally(&self, request: v1::ExplainRequest, deadline: Instant) -> Result<v1::Explanation, Error> {
         let (subject, unknown) = match request.subject.ok_or(WireError::Missing("subject"))? {
             explain_request::Subject::NodeId(id) => {
                 (Subject::Node(NodeId(id)), CatalogRefusal::UnknownNode { node: NodeId(id) })
@@ -149,7 +119,7 @@ impl BalanceService {
         Ok(v1::Explanation { lines: lines.ok_or_else(|| catalog_refusal_to_error(&unknown))? })
     }
 
-    async fn create(
+    async fn create_locally(
         &self,
         request: v1::CreateGroupRequest,
         deadline: Instant,
@@ -175,7 +145,11 @@ impl BalanceService {
         }
     }
 
-    async fn retire(&self, request: v1::ChangeGroupRequest, deadline: Instant) -> Result<v1::BalanceChange, Error> {
+    async fn retire_locally(
+        &self,
+        request: v1::ChangeGroupRequest,
+        deadline: Instant,
+    ) -> Result<v1::BalanceChange, Error> {
         let (id, group) = (request_id(&request.request_id)?, GroupId(request.group_id));
         let command = PlacementCommand::RetireGroup { group, on: !request.undo };
         let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
@@ -185,7 +159,7 @@ impl BalanceService {
         changed(self.propose(id, request.actor, command, deadline).await?)
     }
 
-    async fn decommission(
+    async fn decommission_locally(
         &self,
         request: v1::DecommissionNodeRequest,
         deadline: Instant,
@@ -238,59 +212,5 @@ fn changed(reply: CatalogReply) -> Result<v1::BalanceChange, Error> {
     match reply {
         CatalogReply::Done { changed } => Ok(v1::BalanceChange { changed }),
         other => Err(unexpected_reply(&other)),
-    }
-}
-
-fn respond<T>(result: Result<T, Error>) -> Reply<T> {
-    result.map(Response::new).map_err(|error| error_to_status(&error))
-}
-
-#[tonic::async_trait]
-impl Balance for BalanceService {
-    async fn get_policy(&self, request: Request<v1::GetPolicyRequest>) -> Reply<v1::BalancePolicy> {
-        respond(self.policy(request.into_inner()).await)
-    }
-
-    async fn set_policy(&self, request: Request<v1::SetPolicyRequest>) -> Reply<v1::BalanceChange> {
-        respond(self.set(request.into_inner()).await)
-    }
-
-    async fn get_plan(&self, request: Request<v1::GetPlanRequest>) -> Reply<v1::BalancePlan> {
-        let timeout_ms = request.get_ref().timeout_ms;
-        let local = |request, deadline| self.dry_run(request, deadline);
-        let remote = |mut leader: Leader, request| async move { leader.get_plan(request).await };
-        respond(self.on_leader(request, timeout_ms, local, remote).await.map_err(Error::for_read))
-    }
-
-    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
-        let timeout_ms = request.get_ref().timeout_ms;
-        let local = |request, deadline| self.why(request, deadline);
-        let remote = |mut leader: Leader, request| async move { leader.explain(request).await };
-        respond(self.on_leader(request, timeout_ms, local, remote).await.map_err(Error::for_read))
-    }
-
-    async fn create_group(&self, request: Request<v1::CreateGroupRequest>) -> Reply<v1::CreateGroupResponse> {
-        let timeout_ms = request.get_ref().timeout_ms;
-        let local = |request, deadline| self.create(request, deadline);
-        let remote = |mut leader: Leader, request| async move { leader.create_group(request).await };
-        respond(self.on_leader(request, timeout_ms, local, remote).await)
-    }
-
-    async fn remove_group(&self, request: Request<v1::ChangeGroupRequest>) -> Reply<v1::BalanceChange> {
-        let timeout_ms = request.get_ref().timeout_ms;
-        let local = |request, deadline| self.retire(request, deadline);
-        let remote = |mut leader: Leader, request| async move { leader.remove_group(request).await };
-        respond(self.on_leader(request, timeout_ms, local, remote).await)
-    }
-
-    async fn pin_group(&self, request: Request<v1::ChangeGroupRequest>) -> Reply<v1::BalanceChange> {
-        respond(self.pin(request.into_inner()).await)
-    }
-
-    async fn decommission_node(&self, request: Request<v1::DecommissionNodeRequest>) -> Reply<v1::BalanceChange> {
-        let timeout_ms = request.get_ref().timeout_ms;
-        let local = |request, deadline| self.decommission(request, deadline);
-        let remote = |mut leader: Leader, request| async move { leader.decommission_node(request).await };
-        respond(self.on_leader(request, timeout_ms, local, remote).await)
     }
 }

@@ -1,0 +1,30 @@
+//! Refuses requests that are meant for another cluster.
+
+use drover_keys::ClusterId;
+use drover_kv::{Error, Reason};
+use drover_wire::error_to_status;
+use tonic::Status;
+
+/// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas
+/// that it must keep.
+pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), Error> {
+    if requested.is_empty() || requested == cluster.to_string() {
+        return Ok(());
+    }
+    let message = format!("this is cluster {cluster}, not {requested}; nothing was changed");
+    Err(Error::definite(Reason::WrongCluster, message))
+}
+
+/// An interceptor that refuses any request whose metadata names another cluster, before its body is read.
+pub fn require_cluster(
+    cluster: ClusterId,
+) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
+    move |request| check_cluster_header(cluster, request.metadata()).map(|()| request)
+}
+
+/// Refuses a request whose metadata names another cluster.
+pub(crate) fn check_cluster_header(cluster: ClusterId, metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
+    let Some(expected) = metadata.get(drover_wire::CLUSTER_HEADER) else { return Ok(()) };
+    check_cluster(cluster, &String::from_utf8_lossy(expected.as_encoded_bytes()))
+        .map_err(|error| error_to_status(&error))
+}

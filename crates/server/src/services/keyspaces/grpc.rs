@@ -1,0 +1,46 @@
+//! Serves [`KeyspacesService`] over gRPC.
+
+use drover_wire::proto::v1;
+use drover_wire::proto::v1::keyspaces_server::Keyspaces;
+use tonic::Request;
+
+use super::KeyspacesService;
+use crate::services::call::{Reply, Sessions, grpc_timeout, respond};
+
+#[tonic::async_trait]
+impl Keyspaces for KeyspacesService {
+    async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn adopt(&self, request: Request<v1::AdoptKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn set_legacy(&self, request: Request<v1::SetKeyspaceLegacyRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn drop(&self, request: Request<v1::DropKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn set_policy(&self, request: Request<v1::SetKeyspacePolicyRequest>) -> Reply<v1::KeyspacesStatus> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change_policy(request.into_inner().into(), deadline).await)
+    }
+
+    async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.one(&Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)
+    }
+
+    async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.list(&Sessions::FromPort.caller(&request)?, request.get_ref().with_sizes, deadline).await)
+    }
+}
