@@ -1,5 +1,5 @@
-//! Workload and statistics for range move benchmarks: self-verifying rows, closed-loop clients and client-side
-//! latencies. Shared by `drover bench move`, the demo and the equivalent Redis benchmark.
+//! Workloads and statistics for benchmarks. [`generator`] measures throughput and latency. The rest measures range moves
+//! with self-verifying rows, for `drover bench move`, the demo and the equivalent Redis benchmark.
 //!
 //! # Model
 //!
@@ -14,10 +14,12 @@
 //! # Invariants
 //!
 //! - Pauses are measured at the clients, never taken from the nodes' own reports.
-//! - A failed request counts both as a latency sample and as an error.
+//! - During a move benchmark, a failed request counts both as a latency sample and as an error.
 
+pub mod generator;
 mod load;
 mod mover;
+mod released;
 mod rows;
 mod stage;
 mod stats;
@@ -26,28 +28,9 @@ mod traffic;
 
 pub use load::{fill, load};
 pub use mover::{MoveError, MoveOptions, Moved, has_left_backfill, move_range, route_over};
+pub use released::*;
 pub use rows::{Anomalies, Anomaly, Rows, verify};
 pub use stage::Stage;
 pub use stats::{ClientStats, Latencies, quantile};
 pub use store::Store;
 pub use traffic::{Clients, Traffic};
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use Anomaly as Flaw;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use Anomalies as Flaws;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use ClientStats as Seen;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use MoveOptions as MoveTerms;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use quantile as at_rank;

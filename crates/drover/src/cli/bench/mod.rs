@@ -1,48 +1,27 @@
-//! `drover bench`: a closed-loop benchmark for Drover or etcd. `drover bench move` measures clients of a moving range.
+//! `drover bench`: the flags, progress bars and reports of the benchmarks in `drover_bench`, which generates the load.
 //!
-//! Each client picks a key and sends its next request when the previous one returns. Both systems get the same
-//! setup: one connection per endpoint, the same prefilled keys, the same loop and linearizable reads. Latency is
-//! measured around each call. Because the loop is closed, the latencies apply only to the throughput that the run
-//! reached.
+//! Flags are checked before anything is sent. With `--metrics`, the nodes' usage is read at both ends of a measurement.
 
-mod cas;
-mod channels;
-mod etcd;
-mod keys;
-mod mix;
 mod move_report;
 mod moves;
 mod report;
 mod target;
-mod txn;
-mod unary;
 mod usage;
 mod watch;
-mod workload;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::ValueEnum;
+use drover_bench::generator::{self, Distribution, Mix, Plan, Workload};
 use indicatif::ProgressBar;
-use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
 use super::output::Output;
 use super::{Global, notice};
-use keys::{Distribution, key};
-use mix::Mix;
-use report::{Report, Sample};
-use target::Target;
+use report::Measurement;
 use usage::Usage;
-use workload::Workload;
-
-/// Concurrent requests during the prefill.
-const PREFILL_PARALLEL: u64 = 256;
 
 /// Which system is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -125,6 +104,17 @@ pub struct Args {
     seed: u64,
 }
 
+impl Args {
+    fn plan(&self) -> Plan {
+        let mut plan = Plan::new(self.mix, self.keys, self.value_bytes);
+        plan.distribution = self.distribution.unwrap_or(plan.distribution);
+        plan.accounts = self.accounts;
+        plan.clients = self.clients;
+        plan.seed = self.seed;
+        plan
+    }
+}
+
 pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     match args.what.take() {
         Some(Benchmark::Move(args)) => return moves::run(global, args, output).await,
@@ -138,14 +128,18 @@ pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow
     }
     // Report a wrong address before the prefill.
     Usage::read(&args.metrics).await?;
-    let target = Target::connect(global, args.target, args.client, args.idempotency_keys == Keyed::On).await?;
+    let target = target::connect(global, args.target, args.client, args.idempotency_keys == Keyed::On).await?;
     if !args.no_prefill {
-        prefill(&target, &args).await?;
+        let bar = ProgressBar::new(args.keys).with_message("writing the keys");
+        let progress = bar.clone();
+        generator::prefill(&target, &args.plan(), move || progress.inc(1)).await?;
+        bar.finish_and_clear();
     }
-    let work = Workload::prepare(target, &args).await?;
-    let report = measure(&work, &args).await?;
+    let work = Workload::prepare(target, &args.plan()).await?;
+    let measurement = measure(&work, &args).await?;
     work.audit().await?;
-    report.print(global.json, &args, output)?;
+    measurement.print(global.json, &args, output)?;
+    let report = measurement.report;
     if let Some(first) = &report.first_failure {
         notice(&format!("{} requests failed; the first: {first}", report.failed));
         return Ok(Exit::No);
@@ -153,41 +147,9 @@ pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow
     Ok(Exit::Done)
 }
 
-fn random_value(random: &mut StdRng, bytes: usize) -> Bytes {
-    let mut value = vec![0; bytes];
-    random.fill_bytes(&mut value);
-    value.into()
-}
-
-async fn prefill(target: &Target, args: &Args) -> anyhow::Result<()> {
-    let bar = ProgressBar::new(args.keys).with_message("writing the keys");
-    let mut writers = JoinSet::new();
-    for lane in 0..PREFILL_PARALLEL.min(args.keys) {
-        let (target, bar) = (target.clone(), bar.clone());
-        let (keys, bytes, seed) = (args.keys, args.value_bytes, args.seed);
-        writers.spawn(async move {
-            let mut random = StdRng::seed_from_u64(seed ^ (lane << 32));
-            for number in (lane..keys).step_by(PREFILL_PARALLEL as usize) {
-                target.put(lane as usize, key(number), random_value(&mut random, bytes)).await?;
-                bar.inc(1);
-            }
-            anyhow::Ok(())
-        });
-    }
-    while let Some(writer) = writers.join_next().await {
-        writer??;
-    }
-    bar.finish_and_clear();
-    Ok(())
-}
-
-async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Report> {
+async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Measurement> {
     let from = Instant::now() + args.warm_up;
     let to = from + Duration::from_secs(args.seconds);
-    let mut clients = JoinSet::new();
-    for number in 0..args.clients {
-        clients.spawn(run_client(work.clone(), args.clone(), number, from, to));
-    }
     let [before, after] = [from, to].map(|at| {
         let addresses = args.metrics.clone();
         tokio::spawn(async move {
@@ -195,39 +157,16 @@ async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Report> {
             Usage::read(&addresses).await
         })
     });
-    let mut report = Report::new(Duration::from_secs(args.seconds))?;
+    let mut clients = std::pin::pin!(generator::measure(work, from, to));
     let whole = args.warm_up + Duration::from_secs(args.seconds);
     let bar = ProgressBar::new(whole.as_secs()).with_message("measuring");
     let mut tick = tokio::time::interval(Duration::from_secs(1));
-    loop {
+    let report = loop {
         tokio::select! {
-            client = clients.join_next() => match client {
-                Some(client) => report.add(&client??)?,
-                None => break,
-            },
+            report = &mut clients => break report?,
             _ = tick.tick() => bar.set_position(whole.saturating_sub(to.saturating_duration_since(Instant::now())).as_secs()),
         }
-    }
+    };
     bar.finish_and_clear();
-    report.usage = before.await??.zip(after.await??);
-    Ok(report)
-}
-
-/// Runs one client and records the requests that complete between `from` and `to`.
-async fn run_client(work: Workload, args: Args, number: u32, from: Instant, to: Instant) -> anyhow::Result<Sample> {
-    let mut random =
-        StdRng::seed_from_u64(args.seed.wrapping_add(u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let mut sample = Sample::new()?;
-    // Generate values outside the measurement. A few are enough, as neither system compresses across values.
-    let values: Vec<Bytes> = (0..4).map(|_| random_value(&mut random, args.value_bytes)).collect();
-    while Instant::now() < to {
-        let kind = args.mix.draw(&mut random);
-        let value = values[random.random_range(0..values.len())].clone();
-        let (started, result) = work.run(number as usize, kind, value, &mut random).await?;
-        let ended = Instant::now();
-        if (from..to).contains(&ended) {
-            sample.record(kind, ended - started, result);
-        }
-    }
-    Ok(sample)
+    Ok(Measurement { report, usage: before.await??.zip(after.await??) })
 }

@@ -1,27 +1,12 @@
 //! `drover bench watch`: the time from sending a put to receiving its event.
-//!
-//! The loop is open: puts start at a fixed rate, whatever their latency. Each value holds the time at which it was sent.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use bytes::{Buf, Bytes};
-use drover_client::{Interval, WatchBatch};
-use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryStreamExt};
-use hdrhistogram::Histogram;
+use drover_bench::generator::Watchers;
 use serde_json::json;
-use tokio::time::Instant;
 
-use super::target::Target;
 use super::usage::Usage;
-use super::{ClientKind, Exit, Global, Output, PREFILL_PARALLEL, System};
-
-const VALUE_BYTES: usize = 256;
-const MAX_PUTS_IN_FLIGHT: usize = 4_096;
-
-/// The values of the events in each response.
-pub type Values = BoxStream<'static, anyhow::Result<Vec<Bytes>>>;
+use super::{ClientKind, Exit, Global, Output, System, target};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
@@ -43,22 +28,12 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
-    let target = Target::connect(global, args.target, ClientKind::Native, true).await?;
+    let target = target::connect(global, args.target, ClientKind::Native, true).await?;
     let idle = Usage::read(&args.metrics).await?;
-    let mut values = stream::select_all(watch(&target, args.watchers, global.endpoints.len()).await?);
+    let mut watchers = Watchers::open(target, args.watchers).await?;
     let before = Usage::read(&args.metrics).await?;
     let (start, puts) = (Instant::now(), args.rate * args.seconds);
-    let mut latencies_us = Histogram::<u64>::new(3)?;
-    let receive = async {
-        while latencies_us.len() < u64::from(puts) {
-            let next = tokio::time::timeout(global.timeout + Duration::from_secs(1), values.try_next()).await;
-            for mut value in next.context("an event did not arrive in time")??.context("a watch ended")? {
-                latencies_us.record(micros_since(start).saturating_sub(value.try_get_u64()?))?;
-            }
-        }
-        anyhow::Ok(())
-    };
-    tokio::try_join!(send(&target, &args, start), receive)?;
+    let latencies_us = watchers.measure(args.rate, puts, global.timeout + Duration::from_secs(1)).await?;
     let per_second = f64::from(puts) / start.elapsed().as_secs_f64().max(f64::from(args.seconds));
     let after = Usage::read(&args.metrics).await?;
 
@@ -83,44 +58,4 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         ))?;
     }
     Ok(Exit::Done)
-}
-
-fn key(number: u32) -> Bytes {
-    Bytes::from(format!("bench-watch/{number:07}"))
-}
-
-fn micros_since(start: Instant) -> u64 {
-    u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
-
-async fn watch(target: &Target, watchers: u32, endpoints: usize) -> anyhow::Result<Vec<Values>> {
-    match target {
-        Target::Drover(client) => {
-            let values = |batch: WatchBatch| batch.events.into_iter().filter_map(|e| Some(e.version?.value)).collect();
-            let watches = stream::iter(0..watchers).map(|number| client.watch(Interval::point(key(number))));
-            let watches: Vec<_> = watches.buffer_unordered(PREFILL_PARALLEL as usize).try_collect().await?;
-            Ok(watches.into_iter().map(|watch| watch.into_stream().map_ok(values).err_into().boxed()).collect())
-        }
-        Target::Etcd(etcd) => {
-            let mut streams = Vec::new();
-            for node in 0..endpoints.min(watchers as usize) {
-                streams.push(etcd.watch(node, (0..watchers).skip(node).step_by(endpoints).map(key).collect()).await?);
-            }
-            Ok(streams)
-        }
-        Target::Unary(_) => bail!("watches need the native client"),
-    }
-}
-
-async fn send(target: &Target, args: &Args, start: Instant) -> anyhow::Result<()> {
-    let due = stream::iter(0..args.rate * args.seconds).then(|number| async move {
-        tokio::time::sleep_until(start + Duration::from_secs(number.into()) / args.rate).await;
-        anyhow::Ok(number)
-    });
-    let put = |number: u32| async move {
-        let mut value = micros_since(start).to_be_bytes().to_vec();
-        value.resize(VALUE_BYTES, 0);
-        target.put(number as usize, key(number % args.watchers), value.into()).await.map(drop)
-    };
-    due.try_for_each_concurrent(MAX_PUTS_IN_FLIGHT, put).await
 }

@@ -26,6 +26,10 @@ impl Channels {
         Ok(Self { channels, timeout })
     }
 
+    pub fn count(&self) -> usize {
+        self.channels.len()
+    }
+
     pub fn of(&self, client: usize) -> Channel {
         self.channels[client % self.channels.len()].clone()
     }

@@ -20,6 +20,7 @@ pub fn key(number: u64) -> Bytes {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
 pub enum Distribution {
     Uniform,
     /// A few keys, scattered over the range, get most requests.

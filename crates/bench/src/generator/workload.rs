@@ -5,7 +5,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use super::Args;
+use super::Plan;
 use super::cas::{self, Versions};
 use super::keys::{Keys, key};
 use super::mix::Mix;
@@ -20,7 +20,7 @@ const MAX_SCAN_ROWS: u64 = 100;
 #[derive(Clone)]
 pub struct Workload {
     target: Target,
-    mix: Mix,
+    pub(super) plan: Plan,
     keys: Arc<Keys>,
     /// Set if the native client runs transactions.
     transactions: Option<Transactions>,
@@ -29,27 +29,28 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub async fn prepare(target: Target, args: &Args) -> anyhow::Result<Workload> {
+    /// Reads or writes what the mix needs beyond the prefilled keys.
+    pub async fn prepare(target: Target, plan: &Plan) -> anyhow::Result<Workload> {
         let transactions = match &target {
-            Target::Drover(client) if args.mix.has_transactions() => {
-                Some(Transactions::on(client.clone(), args.keys, args.accounts).await?)
+            Target::Drover(client) if plan.mix.has_transactions() => {
+                Some(Transactions::on(client.clone(), plan.keys, plan.accounts).await?)
             }
             _ => None,
         };
-        if let (Mix::Bank, Some(bank)) = (args.mix, &transactions) {
+        if let (Mix::Bank, Some(bank)) = (plan.mix, &transactions) {
             bank.open_accounts().await?;
         }
-        let versions = match args.mix {
-            Mix::Cas => Some(Versions::read(&target, args.keys).await?),
+        let versions = match plan.mix {
+            Mix::Cas => Some(Versions::read(&target, plan.keys).await?),
             _ => None,
         };
-        let keys = Arc::new(Keys::new(args.keys, args.distribution.unwrap_or(args.mix.default_distribution()))?);
-        Ok(Workload { target, mix: args.mix, keys, transactions, versions })
+        let keys = Arc::new(Keys::new(plan.keys, plan.distribution)?);
+        Ok(Workload { target, plan: *plan, keys, transactions, versions })
     }
 
     /// Checks the workload's invariant, if it has one.
     pub async fn audit(&self) -> anyhow::Result<()> {
-        match (self.mix, &self.transactions) {
+        match (self.plan.mix, &self.transactions) {
             (Mix::Bank, Some(bank)) => bank.audit().await,
             _ => Ok(()),
         }
@@ -59,7 +60,7 @@ impl Workload {
     ///
     /// # Errors
     /// If no suitable keys exist. The inner result reports a failure of the request itself.
-    pub async fn run(
+    pub(super) async fn run(
         &self,
         client: usize,
         kind: Kind,

@@ -8,6 +8,7 @@ use super::report::Kind;
 
 /// The workload. The YCSB mixes follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
 pub enum Mix {
     Put,
     Get,
@@ -44,11 +45,11 @@ impl Mix {
         matches!(self, Mix::TxnOneGroup | Mix::TxnTwoGroups | Mix::Bank)
     }
 
-    pub fn has_transactions(self) -> bool {
+    pub(super) fn has_transactions(self) -> bool {
         self.has_two_keys() || matches!(self, Mix::Rmw | Mix::YcsbF)
     }
 
-    pub fn default_distribution(self) -> Distribution {
+    pub(super) fn default_distribution(self) -> Distribution {
         match self {
             Mix::YcsbA | Mix::YcsbB | Mix::YcsbC | Mix::YcsbE | Mix::YcsbF => Distribution::Zipfian,
             Mix::YcsbD => Distribution::Latest,
@@ -57,7 +58,7 @@ impl Mix {
     }
 
     /// Draws the type of the next request.
-    pub fn draw(self, random: &mut impl Rng) -> Kind {
+    pub(super) fn draw(self, random: &mut impl Rng) -> Kind {
         let mut either = |share, this, other| if random.random_bool(share) { this } else { other };
         match self {
             Mix::Put => Kind::Put,

@@ -1,0 +1,24 @@
+use super::{Distribution, Mix};
+
+/// The load to generate.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Plan {
+    pub mix: Mix,
+    pub distribution: Distribution,
+    /// The number of prefilled keys; at least 1.
+    pub keys: u64,
+    pub value_bytes: usize,
+    /// The number of accounts of [`Mix::Bank`]; at least 2.
+    pub accounts: u64,
+    /// Each client has one request in flight.
+    pub clients: u32,
+    pub seed: u64,
+}
+
+impl Plan {
+    /// A plan for one client, with the mix's usual distribution.
+    pub fn new(mix: Mix, keys: u64, value_bytes: usize) -> Plan {
+        Plan { mix, distribution: mix.default_distribution(), keys, value_bytes, accounts: 2, clients: 1, seed: 1 }
+    }
+}

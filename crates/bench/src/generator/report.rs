@@ -1,0 +1,184 @@
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+
+use super::target::Hit;
+use super::txn::Execution;
+
+/// Upper bound of the latency histograms, in microseconds.
+const LONGEST_US: u64 = 120_000_000;
+/// Significant decimal digits of the latency histograms.
+const DIGITS: u8 = 3;
+
+/// The type of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    Put,
+    Get,
+    Cas,
+    /// A transaction that reads and writes one key.
+    Rmw,
+    /// A transaction that reads and writes two keys of one group.
+    TxnOne,
+    /// A transaction that reads and writes two keys of two groups.
+    TxnTwo,
+    /// A transfer between two accounts.
+    Bank,
+    /// A put of a new key.
+    Insert,
+    Scan,
+}
+
+impl Kind {
+    const COUNT: usize = 9;
+    const ALL: [Kind; Kind::COUNT] =
+        [Kind::Put, Kind::Get, Kind::Cas, Kind::Rmw, Kind::TxnOne, Kind::TxnTwo, Kind::Bank, Kind::Insert, Kind::Scan];
+
+    /// Whether the request is a transaction, which may take several attempts.
+    pub(super) fn is_transaction(self) -> bool {
+        matches!(self, Kind::Rmw | Kind::TxnOne | Kind::TxnTwo | Kind::Bank)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Put => "put",
+            Kind::Get => "get",
+            Kind::Cas => "cas",
+            Kind::Rmw => "rmw",
+            Kind::TxnOne => "txn-one-group",
+            Kind::TxnTwo => "txn-two-groups",
+            Kind::Bank => "bank",
+            Kind::Insert => "insert",
+            Kind::Scan => "scan",
+        }
+    }
+}
+
+/// One client's measurements.
+#[derive(Debug)]
+pub struct Sample {
+    latencies_us: [Histogram<u64>; Kind::COUNT],
+    /// Requests with a negative result, such as an absent key or a failed comparison.
+    missed: u64,
+    /// Total attempts of the transactions that committed.
+    runs: u64,
+    failed: u64,
+    first_failure: Option<String>,
+}
+
+impl Sample {
+    pub fn new() -> anyhow::Result<Self> {
+        let one = Histogram::new_with_bounds(1, LONGEST_US, DIGITS)?;
+        let latencies_us = std::array::from_fn(|_| one.clone());
+        Ok(Self { latencies_us, missed: 0, runs: 0, failed: 0, first_failure: None })
+    }
+
+    /// Records one request. Failed requests are left out of the latencies.
+    pub fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Execution>) {
+        match result {
+            Ok(Execution { hit, runs }) => {
+                let latency_us = u64::try_from(latency.as_micros()).unwrap_or(LONGEST_US);
+                self.latencies_us[kind as usize].saturating_record(latency_us);
+                self.missed += u64::from(hit == Hit::No);
+                self.runs += if kind.is_transaction() { runs } else { 0 };
+            }
+            Err(error) => {
+                self.failed += 1;
+                self.first_failure.get_or_insert_with(|| format!("{error:#}"));
+            }
+        }
+    }
+}
+
+/// The combined measurements of all clients.
+#[derive(Debug)]
+pub struct Report {
+    total: Sample,
+    measured: Duration,
+    pub failed: u64,
+    pub first_failure: Option<String>,
+}
+
+impl Report {
+    pub(super) fn new(measured: Duration) -> anyhow::Result<Self> {
+        Ok(Self { total: Sample::new()?, measured, failed: 0, first_failure: None })
+    }
+
+    pub(super) fn add(&mut self, sample: &Sample) -> anyhow::Result<()> {
+        for (total, part) in self.total.latencies_us.iter_mut().zip(&sample.latencies_us) {
+            total.add(part)?;
+        }
+        self.total.missed += sample.missed;
+        self.total.runs += sample.runs;
+        self.failed += sample.failed;
+        if self.first_failure.is_none() {
+            self.first_failure.clone_from(&sample.first_failure);
+        }
+        Ok(())
+    }
+
+    /// The latencies of each type of request that completed, in microseconds.
+    pub fn kinds(&self) -> impl Iterator<Item = (Kind, &Histogram<u64>)> {
+        Kind::ALL.into_iter().zip(&self.total.latencies_us).filter(|(_, latencies)| !latencies.is_empty())
+    }
+
+    /// The fraction of transaction attempts that conflicted and were retried; `None` without transactions.
+    pub fn abort_share(&self) -> Option<f64> {
+        let completed: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, hit)| hit.len()).sum();
+        (self.total.runs > 0).then(|| 1.0 - completed as f64 / self.total.runs as f64)
+    }
+
+    pub fn completed(&self) -> u64 {
+        self.total.latencies_us.iter().map(Histogram::len).sum()
+    }
+
+    /// The number of requests with a negative result.
+    pub fn missed(&self) -> u64 {
+        self.total.missed
+    }
+
+    pub fn per_second(&self, requests: u64) -> f64 {
+        requests as f64 / self.measured.as_secs_f64()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_add_up_and_failures_have_no_latency() {
+        let mut report = Report::new(Duration::from_secs(2)).unwrap();
+        for (ms, hit) in [(1, Hit::Yes), (3, Hit::No)] {
+            let mut sample = Sample::new().unwrap();
+            sample.record(Kind::Get, Duration::from_millis(ms), Ok(Execution { hit, runs: 1 }));
+            sample.record(Kind::Put, Duration::from_millis(900), Err(anyhow::anyhow!("broken {ms}")));
+            report.add(&sample).unwrap();
+        }
+        let kinds: Vec<_> = report.kinds().map(|(kind, latencies)| (kind, latencies.len())).collect();
+        assert_eq!(kinds, [(Kind::Get, 2)]);
+        assert_eq!(report.per_second(2), 1.0);
+        assert_eq!((report.failed, report.total.missed), (2, 1));
+        assert_eq!(report.first_failure.as_deref(), Some("broken 1"));
+        assert_eq!(report.abort_share(), None);
+    }
+
+    #[test]
+    fn abort_share_is_conflicts_over_attempts() {
+        let mut report = Report::new(Duration::from_secs(1)).unwrap();
+        let mut sample = Sample::new().unwrap();
+        for runs in [1, 1, 3] {
+            sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: Hit::Yes, runs }));
+        }
+        report.add(&sample).unwrap();
+        assert_eq!(report.abort_share(), Some(1.0 - 3.0 / 5.0));
+    }
+
+    #[test]
+    fn latency_saturates_at_the_histogram_bound() {
+        let mut sample = Sample::new().unwrap();
+        sample.record(Kind::Put, Duration::MAX, Ok(Execution { hit: Hit::Yes, runs: 1 }));
+        assert_eq!(sample.latencies_us[Kind::Put as usize].len(), 1);
+    }
+}
