@@ -225,20 +225,20 @@ print_memory() {
 
 # Finds Redis, or unpacks Debian's packages. Unlike installing, unpacking starts no service and needs no root.
 find_redis() {
-    local cache="$CACHE/redis" package
+    local unpacked="$CACHE/redis" package
     if have redis-server && have redis-cli; then
         REDIS_BIN="$(dirname "$(command -v redis-server)")"
         return
     fi
-    if [[ ! -e "$cache/complete" ]]; then
+    if [[ ! -e "$unpacked/complete" ]]; then
         for package in redis-tools redis-server libjemalloc2 liblzf1 libatomic1; do
-            unpack_package "$package" "$cache" ||
+            unpack_package "$package" "$unpacked" ||
                 die "cannot download Redis. Run: sudo apt-get update && sudo apt-get install -y redis-server"
         done
-        touch "$cache/complete"
+        touch "$unpacked/complete"
     fi
-    REDIS_BIN="$cache/usr/bin"
-    REDIS_LIBRARIES="$(echo "$cache"/usr/lib/*-linux-gnu)"
+    REDIS_BIN="$unpacked/usr/bin"
+    REDIS_LIBRARIES="$(echo "$unpacked"/usr/lib/*-linux-gnu)"
 }
 
 # Runs a Redis program with its libraries.

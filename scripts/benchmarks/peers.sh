@@ -18,17 +18,17 @@ ETCD_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 
 # Finds etcd, or unpacks Debian's package. Unlike installing, unpacking starts no service and needs no root.
 find_etcd() {
-    local cache="$CACHE/etcd"
+    local unpacked="$CACHE/etcd"
     if have etcd; then
         command -v etcd
         return
     fi
-    if [[ ! -x "$cache/usr/bin/etcd" ]]; then
-        if ! unpack_package etcd-server "$cache"; then
+    if [[ ! -x "$unpacked/usr/bin/etcd" ]]; then
+        if ! unpack_package etcd-server "$unpacked"; then
             die "cannot download etcd. Run: sudo apt-get update && sudo apt-get install -y etcd-server"
         fi
     fi
-    echo "$cache/usr/bin/etcd"
+    echo "$unpacked/usr/bin/etcd"
 }
 
 # Waits until the cluster accepts a write.

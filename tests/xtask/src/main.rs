@@ -8,6 +8,8 @@ mod layers;
 #[cfg(test)]
 mod links;
 #[cfg(test)]
+mod profiles;
+#[cfg(test)]
 mod purity;
 
 use std::process::ExitCode;

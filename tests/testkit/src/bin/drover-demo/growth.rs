@@ -14,6 +14,12 @@ use crate::scenario::{Records, spinner};
 const POLICY: [(&str, &str); 4] =
     [("interval", "500ms"), ("leader_cooldown", "2s"), ("group_cooldown", "5s"), ("mode", "full")];
 const TIMEOUT: Duration = Duration::from_secs(180);
+/// The statistics window of the demo's nodes.
+pub const WINDOW_MS: u32 = 1_000;
+/// Nodes average the load over six windows. Until then, the much heavier traffic of the move hides that of this step.
+const LOAD_MEMORY: Duration = Duration::from_millis(7 * WINDOW_MS as u64);
+/// The smallest data group has a sixth of the records.
+const MIN_LOAD_PERCENT: u64 = 10;
 
 /// What the new node took over.
 pub struct Growth {
@@ -43,6 +49,7 @@ pub async fn add_node(cluster: &mut Cluster, client: &Client, rows: &Records) ->
         for (name, value) in POLICY {
             client.set_balance_policy(name, value, "demo").await?;
         }
+        tokio::time::sleep(LOAD_MEMORY.saturating_sub(began.elapsed())).await;
         anyhow::Ok(
             wait_until("the new node to take its share", TIMEOUT, async || share(client, node, began).await).await?,
         )
@@ -74,7 +81,7 @@ async fn share(client: &Client, node: NodeId, began: Instant) -> Result<Growth> 
             load = (load.0 + if status.node_id == node.0 { known } else { 0 }, load.1 + known);
         }
     }
-    anyhow::ensure!(load.0 > 0, "the node leads no data group");
+    anyhow::ensure!(100 * load.0 > MIN_LOAD_PERCENT * load.1, "the node serves {} of {} units of load", load.0, load.1);
     Ok(Growth { node, took: began.elapsed(), replicas, load, requests: 0 })
 }
 
@@ -84,7 +91,7 @@ impl fmt::Display for Growth {
         let (seconds, percent) = (took.as_secs_f64(), 100 * load.0 / load.1);
         writeln!(
             f,
-            "node joined    node {node} took {held} of {all} replicas and {percent}% of the load in {seconds:.1} s"
+            "node joined    after {seconds:.1} s, node {node} has {held} of {all} replicas and serves {percent}% of the load"
         )?;
         write!(f, "during join    {requests} requests, no errors")
     }

@@ -113,7 +113,7 @@ async fn start(rows: &Records) -> Result<Cluster> {
     let mut keys: Vec<&Bytes> = rows.iter().map(|(key, _)| key).collect();
     keys.sort_unstable();
     let cuts = [1, 2].map(|n| keys[keys.len() * n / 3].to_vec());
-    let builder = Cluster::builder().set("statistics.window_ms", 1_000);
+    let builder = Cluster::builder().set("statistics.window_ms", growth::WINDOW_MS);
     let cluster = builder.nodes(3).data_groups(3).split(Split::At(cuts.into())).start().await?;
     bar.finish_with_message("cluster ready: 3 nodes, 3 data groups");
     Ok(cluster)
