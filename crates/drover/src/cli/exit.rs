@@ -154,6 +154,13 @@ mod tests {
     }
 
     #[test]
+    fn released_exit_codes_are_unchanged() {
+        use Exit::*;
+        let codes = [Done, No, Usage, Unknown, Refused, Local, JobFailed, LockLost].map(|exit| exit.code());
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7]);
+    }
+
+    #[test]
     fn help_and_docs_agree_on_exit_codes() {
         let page = include_str!("../../../../docs/reference/cli.md");
         let help = EXIT_CODES.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -59,4 +59,6 @@ async fn a_silent_connection_is_closed() {
     let mut silent =
         wait_until("the port", TIMEOUT, async || TcpStream::connect(node.grpc_address()).await).await.unwrap();
     assert_eq!(tokio::time::timeout(TIMEOUT, silent.read(&mut [0])).await.unwrap().unwrap(), 0);
+    let series = r#"drover_connections_closed_total{cause="handshake_timeout",port="grpc"}"#;
+    wait_metric(&node.admin_address(), series, |closed| closed >= 1).await;
 }
