@@ -380,7 +380,7 @@ pub const MUTANTS: &[Mutant] = &[
         time_s: 25,
         ..BASE
     },
-    Mutant { guards: "SettlingIsExempt", workload: Kind::Bank, ..BASE },
+    Mutant { guards: "FinishingIsExempt", workload: Kind::Bank, ..BASE },
     Mutant { guards: "JobsDisjoint", nemeses: &[Fault::Move, Fault::Move, Fault::Move], ..BASE },
     Mutant { guards: "AbandonedClearsUp", nemeses: &[Fault::Abandon, Fault::Abandon], ..BASE },
     Mutant { guards: "CursorNamesVersion", probes: &["cut-key"], ..LIGHT_PROBED },
