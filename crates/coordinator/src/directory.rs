@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
 use crate::JobBoard;
+use crate::opaque::Opaque;
 
 /// A replica on this node.
 #[derive(Clone)]
@@ -30,7 +31,7 @@ pub enum Replica {
 /// The replicas on this node, and the member nodes of every group.
 #[derive(Default)]
 pub struct GroupDirectory {
-    local: RwLock<BTreeMap<GroupId, Replica>>,
+    local: Opaque<RwLock<BTreeMap<GroupId, Replica>>>,
     members: RwLock<BTreeMap<GroupId, Arc<[NodeId]>>>,
     jobs: JobBoard,
 }

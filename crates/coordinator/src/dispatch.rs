@@ -9,10 +9,12 @@ use drover_transport::{PeerPool, Sent};
 use drover_wire::{
     GroupCall, GroupDigest, GroupOp, GroupReply, decode_group_response, encode_group_request, take_newer_routes,
 };
+use futures::{FutureExt, TryFutureExt};
 use rand::Rng;
 
 use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
+use crate::opaque::Opaque;
 use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected, preserve_unknown};
 use crate::{GroupDirectory, RouteCache};
 
@@ -100,7 +102,7 @@ struct Hint {
 pub struct Dispatcher {
     node: NodeId,
     directory: Arc<GroupDirectory>,
-    peers: Arc<PeerPool>,
+    peers: Opaque<Arc<PeerPool>>,
     routes: Arc<RouteCache>,
     leaders: Leaders,
     attempt_timeout: AttemptTimeout,
@@ -109,6 +111,7 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// Creates the dispatcher of `node`.
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, routes: Arc<RouteCache>) -> Self {
+        let peers = Opaque::new(peers);
         Self { node, directory, peers, routes, leaders: Leaders::default(), attempt_timeout: AttemptTimeout::default() }
     }
 
@@ -279,19 +282,19 @@ impl Dispatcher {
         self.attempt(target, group, op, false, deadline).await
     }
 
-    async fn attempt(
+    fn attempt(
         &self,
         target: NodeId,
         group: GroupId,
         op: GroupOp,
         pass_on: bool,
         deadline: Instant,
-    ) -> Result<GroupReply, Failure> {
+    ) -> impl Future<Output = Result<GroupReply, Failure>> {
         let call = GroupCall { group, timeout_ms: 0, pass_on, op };
         if target == self.node {
-            return self.directory.serve(call, deadline).await.map_err(Failure::Answered);
+            return self.directory.serve(call, deadline).map_err(Failure::Answered).left_future();
         }
-        Box::pin(self.call_node(target, &call, deadline)).await
+        async move { self.call_node(target, &call, deadline).await }.boxed().right_future()
     }
 
     /// Makes every replica of a group compute a digest, and returns the leader's.

@@ -41,6 +41,7 @@ mod job_board;
 mod join;
 pub mod keyspace;
 mod leaders;
+mod opaque;
 mod options;
 pub mod parking;
 mod reads;
