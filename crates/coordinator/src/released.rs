@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use drover_kv::Error;
 use drover_raftgroup::Group;
 
-use crate::parking::{Interest, RouteStatus, WakeReason};
+use crate::parking::{Interest, RouteStatus};
 use crate::retry::Suspicion;
 use crate::txn::LockSweep;
 use crate::{Coordinator, Failure};
@@ -55,13 +55,4 @@ impl Failure {
     pub fn doubt(&self) -> Option<Suspicion> {
         self.suspicion()
     }
-}
-
-#[allow(non_upper_case_globals)]
-impl WakeReason {
-    #[doc(hidden)]
-    pub const News: Self = Self::RoutesChanged;
-
-    #[doc(hidden)]
-    pub const Impatience: Self = Self::BackoffElapsed;
 }

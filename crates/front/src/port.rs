@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drover_kv::Error;
 
 use crate::slots::{Slot, Slots};
-use crate::{Credentials, Ingress, Memory, Session};
+use crate::{Credentials, Ingress, Memory, Operation, Session};
 
 /// All that a protocol gets from its node.
 pub struct Port {
@@ -37,7 +37,22 @@ impl Connection {
     /// # Errors
     /// As [`crate::Authority::authenticate`], or `OVERLOADED` if the port has too many clients.
     pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Session, Error> {
+        self.authenticate_for(credentials, None).await
+    }
+
+    /// Like [`Connection::authenticate`], but a caller that may not run `operation` gets no session and no slot.
+    ///
+    /// # Errors
+    /// Also as [`crate::Caller::require`].
+    pub async fn authenticate_for(
+        &self,
+        credentials: Credentials<'_>,
+        operation: Option<Operation>,
+    ) -> Result<Session, Error> {
         let caller = self.memory.ingress().authority().authenticate(credentials).await?;
+        if let Some(operation) = operation {
+            caller.require(operation).await?;
+        }
         self.slot.keep_as_client()?;
         Ok(Session::new(caller, self.memory.clone()))
     }

@@ -8,7 +8,6 @@ use drover_keys::{Interval, JobId};
 use drover_mvcc::ChecksumScan;
 
 use crate::codec::txn::TxnRecord;
-use crate::gate::fence::Class;
 use crate::moving::{Moves, Released};
 use crate::{ExpectedContents, FsmHandle, GroupState, MoveView, ReadError};
 
@@ -55,12 +54,6 @@ impl GroupState {
     pub fn mends_at(&self) -> Option<Timestamp> {
         self.coalesces_at()
     }
-}
-
-#[allow(non_upper_case_globals)]
-impl Class {
-    #[doc(hidden)]
-    pub const Settling: Self = Self::Finishing;
 }
 
 impl TxnRecord {

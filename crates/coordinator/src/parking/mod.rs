@@ -58,10 +58,19 @@ pub type ParkingObserver = Arc<dyn Fn(ParkingEvent) + Send + Sync>;
 /// Why a parked request woke up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WakeReason {
+    // The released names stay the variants, because a program may import those but not a constant.
+    #[doc(hidden)]
+    News,
+    #[doc(hidden)]
+    Impatience,
+}
+
+#[allow(non_upper_case_globals)]
+impl WakeReason {
     /// The request's routes changed.
-    RoutesChanged,
+    pub const RoutesChanged: Self = Self::News;
     /// The backoff elapsed. The map may still show the fence.
-    BackoffElapsed,
+    pub const BackoffElapsed: Self = Self::Impatience;
 }
 
 /// Why a request could not be parked, or could not stay parked.

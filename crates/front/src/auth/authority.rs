@@ -17,6 +17,8 @@ use super::footprint::Footprint;
 use super::policy::{Policy, Proof};
 use super::source::{self, Reading};
 
+/// The name that operators use in `log.filter`.
+const LOG_TARGET: &str = "drover_server::auth::authority";
 /// The time between polls of the catalog.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between polls while requests wait for one. It bounds the load that denied requests put on the catalog.
@@ -101,9 +103,9 @@ impl Authority {
             let is_stale = self.policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(Instant::now()));
             match (&polled, was_stale, is_stale) {
                 (Err(error), false, true) => {
-                    tracing::warn!(%error, "cannot read the users; serving only root and nodes")
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot read the users; serving only root and nodes")
                 }
-                (_, true, false) => tracing::info!("serving all users again"),
+                (_, true, false) => tracing::info!(target: LOG_TARGET, "serving all users again"),
                 _ => {}
             }
             was_stale = is_stale;

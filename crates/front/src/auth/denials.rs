@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 use tokio::time::Instant;
 
+/// The name that operators use in `log.filter`.
+const LOG_TARGET: &str = "drover_server::auth::denials";
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u32 = 10;
 
@@ -35,7 +37,7 @@ impl Denials {
         }
         let limit = if error.is_unauthenticated() { &self.unauthenticated } else { &self.permission_denied };
         let Some(skipped) = limit.lock().admit(Instant::now()) else { return };
-        tracing::info!(remote = remote.map(tracing::field::display), %error, skipped, "request denied");
+        tracing::info!(target: LOG_TARGET, remote = remote.map(tracing::field::display), %error, skipped, "request denied");
     }
 }
 

@@ -80,11 +80,10 @@ pub async fn admit(connection: &Connection, head: &Parts) -> Result<Admitted, St
     if let Some(method) = method.filter(|method| info.enforces && method.rule == Rule::Public) {
         return Ok(Admitted { session: None, method });
     }
-    let session =
-        connection.authenticate(credentials(info, &head.headers)).await.map_err(|error| error_to_status(&error))?;
+    let session = connection.authenticate_for(credentials(info, &head.headers), method.map(Method::operation)).await;
+    let session = session.map_err(|error| error_to_status(&error))?;
     // A newer client takes this code to mean an older node.
     let method = method.ok_or_else(|| Status::unimplemented("this node has no rule for the method"))?;
-    session.caller().require(method.operation()).await.map_err(|error| error_to_status(&error))?;
     Ok(Admitted { session: Some(session), method })
 }
 

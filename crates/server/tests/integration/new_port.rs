@@ -8,7 +8,9 @@ use drover_catalog::access::{AccessCommand, Edit, Grant};
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_config::{Config, Sources};
 use drover_datadir::DataDir;
-use drover_front::{Authority, Credentials, Front, Ingress, Request, Session, WatchLimits, WatchRequest, token};
+use drover_front::{
+    Authority, Credentials, Front, Ingress, Operation, Privilege, Request, Session, WatchLimits, WatchRequest, token,
+};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Reservation, TxnId, TxnStatus, WriteKind};
@@ -140,6 +142,12 @@ async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_gran
     ] {
         assert_eq!(outcome(connection.authenticate(credentials).await), "UNAUTHENTICATED");
     }
+
+    // On a full port, a denial comes before the refusal that a client would retry.
+    let (full, user) = (node.ingress.port("new", 0, 1).connect().await.unwrap(), Subject::User("ada".into()));
+    let (valid, freeze) = (Credentials::tls(None, Some(&user)), Operation::new("Freeze", &[Privilege::Operate]));
+    assert_eq!(outcome(full.authenticate_for(valid, Some(freeze)).await), "PERMISSION_DENIED");
+    assert_eq!(outcome(full.authenticate(valid).await), "OVERLOADED");
 
     let ada = session(&node.ingress, "ada").await;
     assert_eq!(try_all(&ada, "ada/k").await, ["OK"; 8]);
