@@ -13,8 +13,8 @@ use drover_wire::proto::v1::{WatchRoutesRequest, WatchTopologyRequest};
 
 /// A few seconds, with a margin for a busy machine.
 const SOON: Duration = Duration::from_secs(12);
-/// Long enough for a replica that is cut off to notice it and turn to other nodes.
-const LOSS_OF_CONTACT: Duration = Duration::from_secs(6);
+/// Long enough for a replica that is cut off to notice it, and for a call to each unreachable node to time out.
+const LOSS_OF_CONTACT: Duration = Duration::from_secs(18);
 /// Leads the default group throughout.
 const LEADER: NodeId = NodeId(3);
 
