@@ -38,16 +38,19 @@ pub async fn prefill(target: &Target, plan: &Plan, on_key: impl Fn() + Clone + S
 }
 
 /// Runs the clients from now until `to`, and reports the requests that complete after `from`.
-pub async fn measure(work: &Workload, from: Instant, to: Instant) -> anyhow::Result<Report> {
+pub fn measure(work: &Workload, from: Instant, to: Instant) -> impl Future<Output = anyhow::Result<Report>> {
+    // Spawning outside the future compiles the clients in this crate, whose caller may be unoptimized.
     let mut clients = JoinSet::new();
     for number in 0..work.plan.clients {
         clients.spawn(run_client(work.clone(), number, from, to));
     }
-    let mut report = Report::new(to - from)?;
-    while let Some(client) = clients.join_next().await {
-        report.add(&client??)?;
+    async move {
+        let mut report = Report::new(to - from)?;
+        while let Some(client) = clients.join_next().await {
+            report.add(&client??)?;
+        }
+        Ok(report)
     }
-    Ok(report)
 }
 
 /// Runs one client and records the requests that complete between `from` and `to`.

@@ -195,11 +195,13 @@ fn parse_slot(kind: Kind, bytes: &[u8]) -> Option<MarkRecord> {
 }
 
 /// Whether the bytes are a valid `DURABLE` file.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn is_mark(bytes: &[u8]) -> bool {
     parse(bytes).is_some()
 }
 
 /// Returns a sample `DURABLE` file.
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn example() -> Vec<u8> {
     let mut file =
         render([MarkRecord { number: 6, values: [300, 0] }, MarkRecord { number: 2, values: [7, 4096] }]).to_vec();

@@ -142,6 +142,7 @@ fn has_valid_checksum(bytes: &[u8], signature: u32) -> bool {
 }
 
 /// Builds a file that passes [`check`], with one batch per element of `contents`.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn build_file(contents: &[&[u8]], signature: u32) -> Vec<u8> {
     let mut file = [MAGIC, &FORMAT_VERSION.to_be_bytes(), &0_u64.to_be_bytes()].concat();
     for items in contents {
@@ -156,6 +157,7 @@ pub(crate) fn build_file(contents: &[&[u8]], signature: u32) -> Vec<u8> {
 }
 
 /// Writes valid checksums into a file's batches, up to the first implausible header.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn write_checksums(file: &mut [u8], signature: u32) {
     let mut rest = file.get_mut(FILE_HEADER_LEN..).unwrap_or_default();
     while let Some((items, len)) = extent(rest) {
