@@ -1,5 +1,7 @@
-use std::fs::File;
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// These ports are below Linux's ephemeral range, so an outgoing connection cannot take a node's port while the node
 /// restarts.
@@ -11,21 +13,17 @@ pub enum PortError {
     /// All ports are in use.
     #[error("no free port between {} and {}", RANGE.start, RANGE.end)]
     None,
-    /// The lock directory is unusable.
-    #[error("locking ports in {directory}: {source}")]
-    Lock {
-        /// The lock directory.
-        directory: String,
-        /// The cause.
-        source: std::io::Error,
-    },
+    /// The lock cannot be created.
+    #[error("cannot lock a port")]
+    Lock(#[from] std::io::Error),
 }
 
 /// A loopback TCP port, reserved across all test processes until this value is dropped.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    _lock: File,
+    /// An abstract socket. Unlike a lock file, it has no owner who could keep the machine's other users out.
+    _lock: UnixDatagram,
 }
 
 impl Port {
@@ -67,12 +65,13 @@ impl Port {
     }
 
     pub(super) fn first_free(candidates: impl Iterator<Item = u16>) -> Result<Self, PortError> {
-        let directory = std::env::temp_dir().join("drover-test-ports");
-        let failed = |source| PortError::Lock { directory: directory.display().to_string(), source };
-        std::fs::create_dir_all(&directory).map_err(failed)?;
         for number in candidates {
-            let lock = File::create(directory.join(number.to_string())).map_err(failed)?;
-            if lock.try_lock().is_ok() && TcpListener::bind((Ipv4Addr::LOCALHOST, number)).is_ok() {
+            let lock = match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("drover-port-{number}"))?)
+            {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => continue,
+                bound => bound?,
+            };
+            if TcpListener::bind((Ipv4Addr::LOCALHOST, number)).is_ok() {
                 return Ok(Self { number, _lock: lock });
             }
         }
@@ -99,6 +98,7 @@ mod tests {
         let ports: Vec<Port> = (0..50).map(|_| Port::take().unwrap()).collect();
         let numbers: std::collections::HashSet<u16> = ports.iter().map(Port::number).collect();
         assert_eq!(numbers.len(), ports.len());
+        assert!(matches!(Port::first_free(numbers.into_iter()), Err(PortError::None)));
         let listener = TcpListener::bind(ports[0].address()).unwrap();
         let taken = ports[0].number();
         drop(ports);
