@@ -9,7 +9,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::traffic::value;
 use drover_testkit::wait::wait_until;
 
-use super::{ACTOR, QUICK, nodes_of, set_policy, settled};
+use super::{ACTOR, QUICK, converged, nodes_of, set_policy};
 use crate::cli::Cli;
 use crate::registered::all_live;
 
@@ -87,14 +87,15 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
     for place in [Place::ReplicaAddCleared, Place::ReplicaAddRecorded, Place::ReplicaAddOpened, Place::MembersDiffer] {
         let group = crash_at(place).await;
         founder.start().unwrap();
-        let groups = settled(&client, "the group to be active", |groups| groups.iter().all(|one| !one.creating)).await;
+        let groups =
+            converged(&client, "the group to be active", |groups| groups.iter().all(|one| !one.creating)).await;
         assert_eq!(groups.last().map(|last| (last.group_id, nodes_of(last))), Some((group.0, vec![2])));
         founder.wait_ready(TIMEOUT).await.unwrap();
     }
 
     assert_eq!(crash_at(Place::MembersDiffer).await, GroupId(7));
     set_policy(&client, &[("dead_after", "2s")]).await;
-    settled(&client, "the unfounded group to be removed", |groups| groups.len() == 6).await;
+    converged(&client, "the unfounded group to be removed", |groups| groups.len() == 6).await;
     founder.start().unwrap();
     founder.wait_ready(TIMEOUT).await.unwrap();
     let deleted = async || (!founder.data_dir().join("groups/7").exists()).then_some(()).ok_or("it exists");

@@ -11,7 +11,7 @@ use drover_testkit::wait::wait_until;
 use drover_workloads::{Bank, BankReport};
 use tokio_util::sync::CancellationToken;
 
-use super::{QUICK, nodes_of, set_policy, settled};
+use super::{QUICK, converged, nodes_of, set_policy};
 use crate::cli::Cli;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,14 +43,14 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
         check("one node").await;
         cluster.add_node(None).await.unwrap();
         cluster.add_node(None).await.unwrap();
-        assert_eq!(settled(&client, "three replicas of each group", replicated_without(&[])).await.len(), 2);
+        assert_eq!(converged(&client, "three replicas of each group", replicated_without(&[])).await.len(), 2);
         check("three nodes").await;
 
         cluster.add_node(None).await.unwrap();
         cluster.add_node(None).await.unwrap();
         let uses_all =
             |groups: &[GroupInfo]| (1..=5).all(|node| groups.iter().any(|one| nodes_of(one).contains(&node)));
-        settled(&client, "a third group, and replicas on all nodes", |groups| groups.len() >= 3 && uses_all(groups))
+        converged(&client, "a third group, and replicas on all nodes", |groups| groups.len() >= 3 && uses_all(groups))
             .await;
         wait_until("the hot range to split", 2 * TIMEOUT, async || {
             let routes = client.routes().await.unwrap().routes;
@@ -62,13 +62,13 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
 
         // The founder, and the only address that the client was given.
         cluster.node(NodeId(1)).kill().unwrap();
-        settled(&client, "the dead node's replicas to be replaced", replicated_without(&[1])).await;
+        converged(&client, "the dead node's replicas to be replaced", replicated_without(&[1])).await;
         check("after the repair").await;
 
         let removed = Cli::of(&cluster).run("node decommission 2 --timeout 60s").await;
         assert_eq!((removed.code, removed.out.as_str()), (0, "node 2 was emptied and removed\n"), "{}", removed.err);
         cluster.node(NodeId(2)).wait_exit(TIMEOUT).await.unwrap();
-        settled(&client, "three nodes to hold everything", replicated_without(&[1, 2])).await;
+        converged(&client, "three nodes to hold everything", replicated_without(&[1, 2])).await;
         check("after the decommission").await;
         stop.cancel();
     };
@@ -81,6 +81,6 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
     rows.retain(|key, _| key[1..].starts_with(b"/row/"));
     ledger.audit(&rows).assert_clean();
     set_policy(&client, &[("paused", "true")]).await;
-    settled(&client, "the last changes to finish", |_| true).await;
+    converged(&client, "the last changes to finish", |_| true).await;
     cluster.assert_replicas_equal().await.unwrap();
 }

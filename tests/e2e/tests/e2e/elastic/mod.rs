@@ -24,7 +24,7 @@ fn nodes_of(group: &GroupInfo) -> Vec<u64> {
 }
 
 /// Waits until no replica is changing and the groups satisfy `wanted`. On a timeout, shows what the planner intends.
-pub async fn settled(client: &Client, what: &str, wanted: impl Fn(&[GroupInfo]) -> bool) -> Vec<GroupInfo> {
+pub async fn converged(client: &Client, what: &str, wanted: impl Fn(&[GroupInfo]) -> bool) -> Vec<GroupInfo> {
     let groups = wait_until(what, 2 * TIMEOUT, async || {
         let groups = client.groups().await.map_err(|error| error.to_string())?;
         let idle = groups.iter().flat_map(|group| &group.replicas).all(|one| one.state() == ReplicaState::Active);

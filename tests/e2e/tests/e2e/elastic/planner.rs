@@ -8,7 +8,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::traffic::value;
 use drover_testkit::wait::wait_until;
 
-use super::{QUICK, nodes_of, planner_actions, set_policy, settled};
+use super::{QUICK, converged, nodes_of, planner_actions, set_policy};
 use crate::cli::Cli;
 use crate::registered::all_live;
 
@@ -46,7 +46,7 @@ async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
     assert_eq!(planner_actions(&client).await, [""; 0]);
 
     cli.text("balance resume").await;
-    let groups = settled(&client, "group 1 to grow", |groups| nodes_of(&groups[0]) == [1, 2]).await;
+    let groups = converged(&client, "group 1 to grow", |groups| nodes_of(&groups[0]) == [1, 2]).await;
     assert_eq!(nodes_of(&groups[1]), [1]);
     shows("status", "group 1 has two voters, which tolerate no failure").await;
 }
@@ -84,7 +84,7 @@ async fn an_hour_with_all_nodes_stopped_causes_no_repair() {
     assert_eq!(planner_actions(&client).await, [""; 0]);
     // Only the timer held the repair back.
     set_policy(&client, &[("dead_after", "5s")]).await;
-    settled(&client, "the repair", |groups| groups.iter().all(|group| nodes_of(group) == [1, 2, 4])).await;
+    converged(&client, "the repair", |groups| groups.iter().all(|group| nodes_of(group) == [1, 2, 4])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +97,7 @@ async fn replicas_spread_over_zones() {
         cluster.add_node(Some(zone)).await.unwrap();
     }
     let spread = |groups: &[GroupInfo]| groups.iter().all(|group| matches!(nodes_of(group)[..], [_, 4, 5]));
-    settled(&client, "one replica in each zone", spread).await;
+    converged(&client, "one replica in each zone", spread).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,6 +128,6 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
     .unwrap();
     let owner = client.routes().await.unwrap().routes[0].group_id;
     let no_empty_group = |groups: &[GroupInfo]| groups.iter().all(|group| [1, 2, owner].contains(&group.group_id));
-    settled(&client, "the planner to remove its empty groups", no_empty_group).await;
+    converged(&client, "the planner to remove its empty groups", no_empty_group).await;
     assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
 }

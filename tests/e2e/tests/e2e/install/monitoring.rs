@@ -105,7 +105,7 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
         cluster.add_node(None).await.unwrap();
     }
     let client = cluster.client().await.unwrap();
-    crate::elastic::settled(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;
+    crate::elastic::converged(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;
     cluster.node(NodeId(3)).kill().unwrap();
     cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
     cli.text("balance set dead_after 1s --timeout 1m").await;

@@ -9,7 +9,7 @@ use drover_testkit::cluster::{Node, TIMEOUT, drover_binary, spawn};
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
 
-use crate::elastic::settled;
+use crate::elastic::converged;
 
 const SURVIVOR: NodeId = NodeId(3);
 
@@ -65,7 +65,7 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     for _ in 0..2 {
         cluster.add_node(None).await.unwrap();
     }
-    settled(&old, "three replicas", replicated).await;
+    converged(&old, "three replicas", replicated).await;
     let txn = old.begin();
     (0..500).for_each(|n| txn.put(format!("row/{n}"), n.to_string()));
     txn.commit().await.unwrap();
@@ -100,7 +100,7 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     assert_eq!((expected.len(), rows(&client).await), (501, expected));
     assert_eq!(client.get_at("deleted", first).await.unwrap_err().reason, Reason::SnapshotTooOld);
     assert!(client.put("new", "v").await.unwrap() > last);
-    settled(&client, "three replicas again", replicated).await;
+    converged(&client, "three replicas again", replicated).await;
     for line in checks {
         wait_until(line, TIMEOUT, async || run(&cluster, line, 0)).await.unwrap();
     }
