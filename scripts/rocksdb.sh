@@ -26,7 +26,7 @@ choose_rocksdb() {
     else
         reason="a prebuilt RocksDB $version needs micromamba, mamba or conda, and access to conda-forge"
     fi
-    say "using the bundled RocksDB, which adds about 30 minutes to the first build on two cores: $reason"
+    say "using the bundled RocksDB, which makes the first build much longer: $reason"
     # ccache keeps RocksDB's object files when the target directory changes.
     if have ccache && have gcc && have g++; then
         export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
