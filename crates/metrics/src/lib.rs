@@ -71,6 +71,8 @@ pub struct Metrics {
     pub disk: DiskMetrics,
     /// 1 while the disk is stalled.
     pub disk_stalled: IntGauge,
+    /// Log lines that standard error did not take.
+    pub dropped_log_lines: IntCounter,
     /// Connections to other nodes.
     pub links: LinkMetrics,
     /// The node's hybrid logical clock.
@@ -196,6 +198,8 @@ impl Metrics {
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),
             disk_stalled: families.gauge("drover_disk_stalled", "1 while a write or sync exceeds the stall timeout"),
+            dropped_log_lines: families
+                .counter("drover_log_dropped_lines_total", "Log lines that standard error did not take"),
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
             admission: admission::AdmissionMetrics::register(&families),

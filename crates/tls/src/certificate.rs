@@ -125,6 +125,7 @@ pub struct Certificate {
     /// The encoded certificate.
     pub der: CertificateDer<'static>,
     pub(crate) is_v3: bool,
+    pub(crate) distinguished_name: String,
 }
 
 impl Certificate {
@@ -149,6 +150,7 @@ impl Certificate {
             public_key: parsed.public_key().raw.to_vec(),
             der: der.to_vec().into(),
             is_v3,
+            distinguished_name: parsed.subject().to_string(),
         })
     }
 

@@ -50,6 +50,8 @@ pub struct Summary {
     pub chain: Option<Validity>,
     /// The first CA to expire.
     pub ca: Validity,
+    /// The name of a trusted CA above the certificate's own issuer. All its other issuers are trusted too.
+    pub ca_above_issuer: Option<String>,
     /// Why files on disk are not in use.
     pub problems: Vec<FileError>,
 }
@@ -103,6 +105,7 @@ impl Certificates {
         let Current { trust, identity, problems } = self.current();
         Summary {
             certificate: identity.as_ref().map(|identity| identity.chain[0].clone()),
+            ca_above_issuer: identity.as_ref().and_then(|identity| trust.ca_above_issuer(&identity.chain)),
             chain: identity.map(|identity| identity.validity()),
             ca: first_to_expire(&trust.authorities),
             problems,

@@ -1,42 +1,78 @@
 //! The client's side of a handshake, and gRPC channels over it.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_seams::net;
+use drover_seams::{is_simulated, net};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
-use tokio::io::AsyncBufReadExt;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tonic::ConnectError;
+use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::util::BoxService;
 
 use crate::certificate::server_name;
 use crate::certificates::Current;
-use crate::{Certificates, HandshakeError, Protocol, Stream};
+use crate::{Certificates, HandshakeError, Protocol, Stream, race};
+
+/// What an HTTP/2 client sends first: the preface and an empty `SETTINGS` frame.
+const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Connects to nodes. The default uses plaintext, and its channels use the simulated network in a simulation.
 #[derive(Debug, Clone, Default)]
-pub struct Dialer(Option<Arc<Certificates>>);
+pub struct Dialer {
+    certificates: Option<Arc<Certificates>>,
+    target: Option<SocketAddr>,
+}
 
 impl Dialer {
     /// A dialer that uses TLS and never falls back to plaintext.
     pub fn new(certificates: Arc<Certificates>) -> Self {
-        Self(Some(certificates))
+        Self { certificates: Some(certificates), target: None }
     }
 
     /// Whether connections use TLS.
     pub fn is_tls(&self) -> bool {
-        self.0.is_some()
+        self.certificates.is_some()
     }
 
-    /// Connects to `address` (`host:port`). The caller must apply a timeout.
+    /// Returns one dialer for each IP address of `address` (`host:port`), and at least one. Each connects only to its
+    /// own, and still verifies the host name. They are for callers that need more than any node that responds.
+    ///
+    /// # Errors
+    /// If the name does not resolve.
+    pub async fn resolve(&self, address: &str) -> io::Result<Vec<Self>> {
+        if is_simulated() {
+            return Ok(vec![self.clone()]);
+        }
+        let targets = self.targets(address).await?;
+        Ok(targets.into_iter().map(|target| Self { target: Some(target), ..self.clone() }).collect())
+    }
+
+    /// The IP address of a dialer from [`Dialer::resolve`].
+    pub fn target(&self) -> Option<SocketAddr> {
+        self.target
+    }
+
+    async fn targets(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Some(target) = self.target {
+            return Ok(vec![target]);
+        }
+        let mut seen = BTreeSet::new();
+        let targets: Vec<_> = lookup_host(address).await?.filter(|target| seen.insert(*target)).collect();
+        if targets.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(targets) }
+    }
+
+    /// Connects to the first IP address of `address` (`host:port`) that responds. The caller must apply a timeout.
     ///
     /// A TLS 1.3 client finishes its handshake before the server has seen its certificate. For gRPC, this therefore
     /// waits for the server's first frame, so that a refusal cannot leave a request with an unknown outcome.
@@ -45,17 +81,35 @@ impl Dialer {
     /// If either side refuses the other, or the connection fails.
     pub fn open<'a>(&'a self, address: &'a str, protocol: Protocol) -> BoxFuture<'a, Result<Stream, HandshakeError>> {
         Box::pin(async move {
-            let tcp = TcpStream::connect(address).await?;
-            tcp.set_nodelay(true)?;
-            let Some(certificates) = &self.0 else { return Ok(tcp.into()) };
-            let secured = handshake(certificates, tcp, address, protocol).await;
-            if let Err(HandshakeError::Refused(cause)) = &secured
+            let opened = self.open_any(&self.targets(address).await?, address, protocol).await;
+            if let (Err(HandshakeError::Refused(cause)), Some(certificates)) = (&opened, &self.certificates)
                 && certificates.dial_failures.allows(format!("{address} {cause}"), Instant::now())
             {
                 tracing::warn!(address, %cause, "cannot connect with TLS");
             }
-            secured
+            opened
         })
+    }
+
+    async fn open_any(
+        &self,
+        targets: &[SocketAddr],
+        address: &str,
+        protocol: Protocol,
+    ) -> Result<Stream, HandshakeError> {
+        let attempt = |target: SocketAddr| async move {
+            let tcp = match targets.len() > 1 && !self.is_tls() && protocol == Protocol::Grpc {
+                true => tokio::try_join!(TcpStream::connect(target), greet(target))?.0,
+                false => TcpStream::connect(target).await?,
+            };
+            tcp.set_nodelay(true)?;
+            match &self.certificates {
+                Some(certificates) => handshake(certificates, tcp, address, protocol).await,
+                None => Ok(tcp.into()),
+            }
+        };
+        let attempts = targets.iter().copied().map(attempt).collect();
+        race(attempts, |error| matches!(error, HandshakeError::Refused(_))).await
     }
 
     /// Connects a channel. See [`Endpoint::connect`].
@@ -63,7 +117,7 @@ impl Dialer {
     /// # Errors
     /// As [`Dialer::open`].
     pub fn connect(&self, endpoint: Endpoint) -> BoxFuture<'static, Result<Channel, tonic::transport::Error>> {
-        match self.is_tls() {
+        match self.needs_connector(&endpoint) {
             true => Channel::connect(self.connector(&endpoint), endpoint).boxed(),
             false => net::connect(endpoint).boxed(),
         }
@@ -71,7 +125,16 @@ impl Dialer {
 
     /// Creates a channel that connects on first use. See [`Endpoint::connect_lazy`].
     pub fn connect_lazy(&self, endpoint: Endpoint) -> Channel {
-        if self.is_tls() { Channel::new(self.connector(&endpoint), endpoint) } else { net::connect_lazy(endpoint) }
+        match self.needs_connector(&endpoint) {
+            true => Channel::new(self.connector(&endpoint), endpoint),
+            false => net::connect_lazy(endpoint),
+        }
+    }
+
+    /// tonic's own connector lacks TLS, and stays with a name's first address that accepts, even if it never responds.
+    fn needs_connector(&self, endpoint: &Endpoint) -> bool {
+        let is_name = |host: &Authority| host.port().is_some() && host.as_str().parse::<SocketAddr>().is_err();
+        self.is_tls() || (!is_simulated() && endpoint.uri().authority().is_some_and(is_name))
     }
 
     /// Applies the timeout itself, because tonic's would not be a [`ConnectError`], the proof that nothing was sent.
@@ -86,6 +149,15 @@ impl Dialer {
             }
         }))
     }
+}
+
+/// Waits until a plaintext HTTP/2 server responds, since the kernel also accepts connections for a frozen process. This
+/// takes a separate connection, because the caller's must start with its own greeting.
+async fn greet(target: SocketAddr) -> io::Result<()> {
+    let mut tcp = TcpStream::connect(target).await?;
+    tcp.write_all(HTTP2_GREETING).await?;
+    let closed = |_| io::Error::other("the connection closed without a response; check that this is the gRPC port");
+    tcp.read_u8().await.map(drop).map_err(closed)
 }
 
 async fn handshake(
@@ -119,4 +191,31 @@ async fn handshake(
         tls.fill_buf().await.map_err(explain)?;
     }
     Ok(Stream::secured(tls.into(), trust, certificates))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_dial_passes_dead_and_silent_addresses() {
+        let dead = TcpSocket::new_v4().unwrap();
+        dead.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let live = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let targets = [dead.local_addr(), silent.local_addr(), live.local_addr()].map(Result::unwrap);
+        tokio::spawn(async move {
+            let mut open = Vec::new();
+            while let Ok((mut tcp, _)) = live.accept().await {
+                tcp.write_u8(7).await.unwrap();
+                open.push(tcp);
+            }
+        });
+        let dialer = Dialer::default();
+        let read = async { dialer.open_any(&targets, "name:1", Protocol::Grpc).await.unwrap().read_u8().await };
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), read).await.unwrap().unwrap(), 7);
+        assert!(dialer.open_any(&[targets[0]; 2], "name:1", Protocol::Grpc).await.is_err());
+    }
 }

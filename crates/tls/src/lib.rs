@@ -12,6 +12,7 @@
 //! - Every connection verifies the whole chain. Sessions are never resumed.
 //! - A stream fails once the other side's certificate has expired or lost its CA.
 //! - A dial succeeds only after the node has accepted the certificate, so a refusal proves that nothing was sent.
+//! - A dial tries every address of a name, so a dead or silent one only delays it.
 //! - No message contains any part of a key file. There is no process-wide state.
 //!
 //! The `drover-ca` crate issues certificates, and the server decides what a subject may do.
@@ -24,6 +25,7 @@ mod error;
 mod files;
 mod identity;
 pub mod pem;
+mod race;
 mod stream;
 mod throttle;
 mod trust;
@@ -33,5 +35,6 @@ pub use certificates::{Certificates, Summary};
 pub use dial::Dialer;
 pub use error::{FileError, HandshakeError};
 pub use files::Files;
+pub use race::race;
 pub use stream::{Protocol, Stream};
 pub use throttle::Throttle;

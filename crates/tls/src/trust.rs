@@ -47,6 +47,17 @@ impl Trust {
         Ok(Self { authorities, provider, roots, webpki: webpki.expect("there is a CA and no revocation list") })
     }
 
+    /// The name of a trusted CA above the issuer of `chain[0]`.
+    pub fn ca_above_issuer(&self, chain: &[Certificate]) -> Option<String> {
+        let known = || chain[1..].iter().chain(&self.authorities);
+        let parent = |name: &&String| {
+            known().find(|ca| ca.distinguished_name == **name && ca.issuer != **name).map(|ca| &ca.issuer)
+        };
+        // CAs may have signed each other.
+        let mut above = std::iter::successors(Some(&chain[0].issuer), parent).skip(1).take(known().count());
+        above.find(|name| self.authorities.iter().any(|ca| ca.distinguished_name == **name)).cloned()
+    }
+
     /// Checks everything but the host name.
     pub fn verify(
         &self,

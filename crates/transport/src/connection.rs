@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_seams::{blocking, is_simulated, net};
-use drover_tls::{Dialer, Protocol};
+use drover_tls::{Dialer, Protocol, race};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_client::InternalClient;
 use drover_wire::status_to_error;
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects, performs the handshake and opens the links. The caller must apply a timeout.
+    /// Connects to the first IP address of `address` at which node `to` responds. The caller must apply a timeout.
     pub(crate) async fn open(
         dialer: &Dialer,
         address: &str,
@@ -51,7 +51,27 @@ impl Connection {
         identities: &Arc<PeerIdentities>,
         stats: &Arc<PeerStats>,
     ) -> Result<Self, Error> {
-        let channel = connect(dialer, address, &me.tuning).await?;
+        let endpoint = endpoint(address, &me.tuning).map_err(|error| {
+            let message = format!("{address:?} is not a valid address: {error}; nothing was changed");
+            Error::definite(Reason::InvalidArgument, message)
+        })?;
+        let dialers = dialer.resolve(address).await.map_err(|error| unavailable(address, &error))?;
+        let attempt = |dialer: Dialer| {
+            let endpoint = endpoint.clone();
+            async move { Self::establish(connect(&dialer, address, endpoint).await?, to, me, identities, stats).await }
+        };
+        let attempts = dialers.into_iter().map(attempt).collect();
+        race(attempts, |error| error.reason != Reason::Unavailable).await
+    }
+
+    /// Performs the handshake and opens the links.
+    async fn establish(
+        channel: Channel,
+        to: NodeId,
+        me: &PeerOptions,
+        identities: &Arc<PeerIdentities>,
+        stats: &Arc<PeerStats>,
+    ) -> Result<Self, Error> {
         let mut client = InternalClient::new(channel)
             .max_decoding_message_size(me.tuning.max_message_bytes)
             .max_encoding_message_size(me.tuning.max_message_bytes);
@@ -146,26 +166,21 @@ fn spawn_reader(
 }
 
 /// A channel over one TCP connection. It does not reconnect: each connection needs a handshake of its own.
-async fn connect(dialer: &Dialer, address: &str, tuning: &Tuning) -> Result<Channel, Error> {
-    let unavailable = |error: &dyn std::fmt::Display| {
-        Error::definite(Reason::Unavailable, format!("no connection to {address}: {error}; nothing was changed"))
-    };
-    let endpoint = endpoint(address, tuning).map_err(|error| {
-        Error::definite(
-            Reason::InvalidArgument,
-            format!("{address:?} is not a valid address: {error}; nothing was changed"),
-        )
-    })?;
+async fn connect(dialer: &Dialer, address: &str, endpoint: Endpoint) -> Result<Channel, Error> {
     if is_simulated() {
-        return net::connect(endpoint).await.map_err(|error| unavailable(&error));
+        return net::connect(endpoint).await.map_err(|error| unavailable(address, &error));
     }
-    let stream = dialer.open(address, Protocol::Grpc).await.map_err(|error| unavailable(&error))?;
+    let stream = dialer.open(address, Protocol::Grpc).await.map_err(|error| unavailable(address, &error))?;
     let once = Mutex::new(Some(stream));
     let connector = tower::service_fn(move |_: Uri| {
         let stream = once.lock().take();
         async move { stream.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
-    endpoint.connect_with_connector(connector).await.map_err(|error| unavailable(&error))
+    endpoint.connect_with_connector(connector).await.map_err(|error| unavailable(address, &error))
+}
+
+fn unavailable(address: &str, error: &dyn std::fmt::Display) -> Error {
+    Error::definite(Reason::Unavailable, format!("no connection to {address}: {error}; nothing was changed"))
 }
 
 fn endpoint(address: &str, tuning: &Tuning) -> Result<Endpoint, tonic::transport::Error> {

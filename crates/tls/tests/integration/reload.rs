@@ -68,3 +68,21 @@ async fn expiry_wakes_and_closes_an_idle_connection_on_either_side() {
         assert!(read.unwrap_err().to_string().contains("expired at"));
     }
 }
+
+#[tokio::test]
+async fn a_trusted_ca_above_the_issuer_is_reported_for_as_long_as_it_admits_a_sibling_issuer() {
+    let dir = Dir::new();
+    assert_eq!(dir.load("node").summary().ca_above_issuer, None);
+    dir.bash(
+        "for ca in own sibling; do openssl genpkey -algorithm ed25519 -out $ca.key; sign $ca /CN=$ca ca TRUE; done
+         sign node /CN=node own FALSE; cat own.crt >>node.crt
+         sign client.root /CN=root sibling FALSE; cat sibling.crt >>client.root.crt; cp ca.crt company.crt",
+    );
+    let (node, sibling) = (Certificates::for_node(dir.files("node")).unwrap(), dir.load("root"));
+    for (bundle, is_open) in [("company.crt", true), ("own.crt company.crt", true), ("own.crt", false)] {
+        dir.bash(&format!("cat {bundle} >ca.crt"));
+        node.refresh(SystemTime::now());
+        assert_eq!(node.summary().ca_above_issuer.is_some(), is_open, "{bundle}");
+        assert_eq!(connect(&sibling, &node).await.is_ok(), is_open, "{bundle}");
+    }
+}
