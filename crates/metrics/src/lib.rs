@@ -63,6 +63,8 @@ pub struct Metrics {
     pub planner: planner::PlannerMetrics,
     /// Abnormal exits of job drivers.
     pub failed_drivers: IntCounter,
+    /// 1 for each group that should have a leader; label `group`.
+    pub groups: IntGaugeVec,
     /// Local replicas.
     pub replicas: ReplicaMetrics,
     /// The Raft log of the node.
@@ -194,6 +196,7 @@ impl Metrics {
             holds: holds::HoldMetrics::register(&families),
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
+            groups: families.gauges("drover_group_info", "1 for each group that should have a leader", &["group"]),
             replicas: ReplicaMetrics::register(&families),
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),

@@ -106,7 +106,7 @@ impl ReplicaMetrics {
             counters[counters.len() - 1].clone()
         };
         Self {
-            is_leader: gauge("drover_replica_is_leader", "1 if the replica leads its group"),
+            is_leader: gauge("drover_replica_is_leader", "1 if the replica leads a majority that responds"),
             term: gauge("drover_replica_term", "Raft term"),
             last_log_index: gauge("drover_replica_last_log_index", "Highest index in the log, durable or not"),
             committed_index: gauge("drover_replica_committed_index", "Highest log index known to be committed"),
