@@ -12,7 +12,7 @@ use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
-use crate::keyspace::{Layout, Span, merge, to_user_keys, within_one_route};
+use crate::keyspace::{Layout, Scope, Span, merge, to_user_keys, within_one_route};
 use crate::routing::{Backoff, Reader, unexpected};
 use crate::scan::within;
 
@@ -81,9 +81,10 @@ impl Coordinator {
         let rows = within(query.limits.rows, self.options().scan_rows);
         let bytes = within(query.limits.bytes, self.page_row_bytes().max(1));
         let query = query.page(rows, bytes);
-        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        let (mut attempts, mut backoff, mut is_confirmed) = (Attempts::default(), Backoff::default(), false);
         loop {
-            let routes = self.routes().current();
+            let routes =
+                self.routes_for_range(Scope::Keyspace(keyspace), &query.interval, &mut is_confirmed, deadline).await?;
             match self.reader(&routes, &mut attempts, deadline).changes(keyspace, &query, &rest).await {
                 Ok(page) => return Ok(page),
                 Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
@@ -101,8 +102,7 @@ impl Reader<'_> {
         rest: &Interval,
     ) -> Result<ChangesPage, CallError> {
         let layout = Layout::new(self.routes, keyspace)?;
-        layout.check_interval(&query.interval)?;
-        layout.check_history(rest, query.after)?;
+        layout.check_range(&query.interval, rest, query.after)?;
         let mut page = ChangesPage::default();
         let Some(mut span) = layout.first_span(rest, false) else { return Ok(page) };
         if !span.location.is_refused() {

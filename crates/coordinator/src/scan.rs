@@ -35,7 +35,7 @@ impl Coordinator {
         self.limits().check_interval(&scan.interval)?;
         let hash = request_hash_in(keyspace, &scan.interval, &[scan.reverse, scan.keys_only, scan.count_only]);
         let cursor = scan.cursor.as_ref().map(|token| Cursor::decode(token, hash)).transpose()?;
-        let read_ts = match (&cursor, scan.options.read_ts) {
+        let requested_ts = match (&cursor, scan.options.read_ts) {
             (Some(cursor), at) if at.is_none_or(|at| at == cursor.read_ts) => Some(cursor.read_ts),
             (Some(_), _) => {
                 let message = "the cursor has a different read timestamp; omit read_ts or send the original one";
@@ -44,12 +44,21 @@ impl Coordinator {
             (None, at) => at,
         };
         // The cursor's timestamp comes from the client too, so it needs the same check.
-        let read_ts = match &cursor {
+        let mut read_ts = match &cursor {
             Some(cursor) if !guards::on(Guard::CursorChecked) => cursor.read_ts,
-            _ => self.snapshot(read_ts, deadline).await?,
+            _ => self.snapshot(requested_ts, deadline).await?,
         };
-        let start = cursor.map(|cursor| cursor.next);
-        let mut page = self.collect(Scope::Keyspace(keyspace), &scan, start, read_ts, deadline, hold).await?;
+        let (start, mut backoff) = (cursor.map(|cursor| cursor.next), Backoff::default());
+        let mut page = loop {
+            match self.collect(Scope::Keyspace(keyspace), &scan, start.clone(), read_ts, deadline, hold).await {
+                // A change of keyspaces has overtaken a snapshot that the client has not seen.
+                Err(error) if error.reason == Reason::SnapshotTooOld && requested_ts.is_none() => {
+                    self.back_off(&mut backoff, &Attempts::default(), deadline).await.map_err(|_| error)?;
+                    read_ts = self.fresh_timestamp(deadline).await?;
+                }
+                page => break page?,
+            }
+        };
         let encoded = ScanLimits { rows: u64::MAX, bytes: self.page_row_bytes() };
         truncate(&mut page, encoded, ROW_OVERHEAD_BYTES, scan.reverse);
         let cursor = page.cursor.map(|next| Cursor { request: hash, read_ts, next: next.0 }.encode());
@@ -89,15 +98,14 @@ impl Coordinator {
             rows: within(scan.limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
             bytes: within(scan.limits.bytes, self.options().scan_bytes),
         };
-        let mut backoff = Backoff::default();
-        let mut attempts = Attempts::default();
+        let (mut attempts, mut backoff, mut is_confirmed) = (Attempts::default(), Backoff::default(), false);
         let mut rest = remaining(&scan.interval, start, scan.reverse)?;
         // A timeout would discard the rows read so far, so end the page once half of the time is used.
         let begun = Instant::now();
         let page_deadline = begun + deadline.saturating_duration_since(begun) / 2;
         while let Some(interval) = rest.clone() {
             hold(entries_bytes(&page.entries))?;
-            let routes = self.routes().current();
+            let routes = self.routes_for_range(scope, &scan.interval, &mut is_confirmed, deadline).await?;
             let request = ScanRequest {
                 interval: interval.clone(),
                 read_ts,
@@ -152,8 +160,7 @@ impl Reader<'_> {
         mut request: ScanRequest,
     ) -> Result<(ScanPage, Interval), CallError> {
         let layout = Layout::of(self.routes, scope)?;
-        layout.check_interval(whole)?;
-        layout.check_history(&request.interval, request.read_ts)?;
+        layout.check_range(whole, &request.interval, request.read_ts)?;
         let span = match layout.first_span(&request.interval, request.reverse) {
             None => return Ok((ScanPage::default(), request.interval)),
             Some(span) if span.location.is_refused() => return Ok((ScanPage::default(), span.keys)),

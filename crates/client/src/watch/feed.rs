@@ -106,7 +106,7 @@ impl Feed {
         if advanced {
             (self.failures, self.stalls, self.interruption) = (0, 0, None);
         }
-        // A node that is cut off from its peers still sends notices, so a repeated one does not count.
+        // A node that is cut off from a group still sends notices, so a repeated one does not count.
         if advanced || is_first || !events.is_empty() {
             self.set_timeout(MIN_TIMEOUT.max(self.query.notice_interval() * MISSED_NOTICES));
         }

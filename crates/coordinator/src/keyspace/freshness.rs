@@ -12,8 +12,8 @@ use drover_keys::{CatalogVersion, Interval, KeyspaceId};
 use drover_kv::{Error, Reason};
 use drover_wire::{CatalogPart, Request, catalog_refusal_to_error};
 
-use super::Layout;
 use super::location::is_refused;
+use super::{Layout, Scope};
 use crate::coordinator::Coordinator;
 
 impl Coordinator {
@@ -52,6 +52,24 @@ impl Coordinator {
         }
     }
 
+    /// Returns the map for one attempt of a range read, whose timestamp has been issued. If the map skips keys, it is
+    /// at least as new as the catalog was at that timestamp. All attempts share `is_confirmed`.
+    pub(crate) async fn routes_for_range(
+        &self,
+        scope: Scope,
+        interval: &Interval,
+        is_confirmed: &mut bool,
+        deadline: Instant,
+    ) -> Result<Arc<RouteMap>, Error> {
+        let routes = self.routes().current();
+        let skips = |layout: Layout<'_>| !layout.refused(interval).is_empty();
+        if *is_confirmed || !Layout::of(&routes, scope).is_ok_and(skips) {
+            return Ok(routes);
+        }
+        *is_confirmed = true;
+        Box::pin(self.current_routes(deadline)).await
+    }
+
     async fn routes_after(&self, version: CatalogVersion, deadline: Instant) -> Result<(), Error> {
         if self.routes().newer_than(version, deadline).await {
             return Ok(());
@@ -73,8 +91,8 @@ pub(crate) fn needs_current_map(routes: &RouteMap, keyspace: KeyspaceId, request
         Request::Get { key, .. } | Request::LatestCommitTs { key, .. } | Request::Settle { key, .. } => refuses(key),
         Request::BatchGet { keys, .. } => keys.iter().any(refuses),
         Request::Write { kind, .. } => refuses(kind.record_key()),
-        Request::Scan(scan) => skips(&scan.interval),
-        Request::Changes { query, .. } => skips(&query.interval),
+        // These confirm the map once they have their timestamp; see `routes_for_range`.
+        Request::Scan(_) | Request::Changes { .. } => false,
         Request::DeleteRange { interval, .. } => skips(interval),
         Request::Commit(commit) => {
             commit.mutations.iter().map(|mutation| &mutation.key).chain(&commit.reads.keys).any(refuses)

@@ -90,12 +90,28 @@ impl<'a> Layout<'a> {
 
     /// Refuses an interval that lies within a refused prefix. Wider ones skip the prefix.
     pub(crate) fn check_interval(&self, interval: &Interval) -> Result<(), Error> {
-        let covers = |prefix: &Bytes| Interval::prefix(prefix.clone()).covers(interval);
         match self.adopted(interval).next() {
-            Some((keyspace, _)) if is_refused(keyspace) && keyspace.prefix.as_ref().is_some_and(covers) => {
-                Err(refusal(keyspace))
-            }
+            Some((keyspace, _)) if is_refused(keyspace) && lies_within(interval, keyspace) => Err(refusal(keyspace)),
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Checks that `rest`, the unread part of `whole`, has the same keys at `at` as it had under every earlier map.
+    pub(crate) fn check_range(&self, whole: &Interval, rest: &Interval, at: Timestamp) -> Result<(), Error> {
+        self.check_interval(whole)?;
+        self.check_history(rest, at)?;
+        // A range within the prefix never skips it, so it has only one answer.
+        let has_changed = |keyspace: &&Keyspace| at < keyspace.legacy_since && !lies_within(whole, keyspace);
+        match self.adopted(rest).map(|(keyspace, _)| keyspace).find(has_changed) {
+            None => Ok(()),
+            Some(keyspace) if keyspace.is_legacy_pending() => Err(paused()),
+            Some(Keyspace { name, legacy_since, .. }) => {
+                let message = format!(
+                    "`drover keyspace legacy {name}` changed the keys of this range at {legacy_since}, after the \
+                     snapshot at {at}; nothing was changed; start again at a newer timestamp"
+                );
+                Err(Error::definite(Reason::SnapshotTooOld, message))
+            }
         }
     }
 
@@ -212,6 +228,10 @@ pub(super) fn marker_of(routes: &RouteMap) -> Option<Marker> {
 /// Whether the keys under the keyspace's prefix are no longer ordinary default keys.
 fn has_left_default(keyspace: &Keyspace) -> bool {
     !matches!(keyspace.state, KeyspaceState::Alias | KeyspaceState::Switching)
+}
+
+fn lies_within(interval: &Interval, keyspace: &Keyspace) -> bool {
+    keyspace.prefix.clone().is_some_and(|prefix| Interval::prefix(prefix).covers(interval))
 }
 
 /// Whether a key of `interval` starts with `prefix`. Does not allocate.

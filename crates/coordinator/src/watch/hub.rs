@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval};
-use drover_kv::Error;
 use drover_kv::watch::{Position, SpanPage, SpanRead, Topic};
+use drover_kv::{Error, Reason};
 use drover_raftgroup::WATCH_LEASE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::feed::{Feed, WatchSpec};
 use super::link::Link;
@@ -33,6 +33,8 @@ const SLOW_REFRESH: Duration = Duration::from_secs(5);
 const MANY_WATCHERS: usize = 2_000;
 /// How long a new watch waits for its subscriptions.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the timer may fail to get a timestamp before the node counts as cut off. It outlasts an election.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(8);
 
 const _: () = assert!(SLOW_REFRESH.as_secs() * 2 < WATCH_LEASE.as_secs());
 
@@ -46,6 +48,7 @@ pub struct Hub {
     /// Subscriptions or hints may have been lost.
     is_suspect: AtomicBool,
     reads: AtomicU64,
+    cut_off: Notify,
 }
 
 /// A hub's current use.
@@ -100,10 +103,10 @@ impl Registry {
 impl Hub {
     /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event.
     pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32) -> Arc<Self> {
-        let (registry, is_suspect, reads) = Default::default();
+        let (registry, is_suspect, reads, cut_off) = Default::default();
         let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));
         let lookups = Semaphore::new(CONCURRENT_LOOKUPS);
-        Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads })
+        Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads, cut_off })
     }
 
     /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::check_history`].
@@ -134,6 +137,17 @@ impl Hub {
         .boxed()
     }
 
+    /// Waits until the node's watches have been unable to get a timestamp for several seconds. Their clients should
+    /// receive the error, because another node may be able to serve them.
+    pub async fn cut_off(&self) -> Error {
+        self.cut_off.notified().await;
+        let message = format!(
+            "this node has not reached a leader of group 1 for {CUT_OFF_AFTER:?}; no event was skipped; resume after \
+             resolved_ts on another node, or run `drover status`"
+        );
+        Error::definite(Reason::Unavailable, message)
+    }
+
     /// The hub's current use.
     pub fn stats(&self) -> HubStats {
         let buffer_bytes = self.buffer_bytes as usize - self.buffers.available_permits();
@@ -157,16 +171,26 @@ impl Hub {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a timestamp request")]
     async fn run_timer(self: Arc<Self>) {
         let mut routed_by = self.coordinator.routes().current().version();
+        // Shared by a series of failed requests.
+        let mut shared_deadline = None;
         loop {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
             let Some(due) = self.registry.lock().tick(all) else { return };
-            if !due.is_empty() {
-                match self.coordinator.fresh_timestamp(Instant::now() + SLOW_REFRESH).await {
-                    Ok(now) => due.iter().for_each(|feed| feed.raise(now)),
-                    Err(_) => self.refresh_all(),
-                }
+            if due.is_empty() {
+                continue;
+            }
+            let deadline = shared_deadline.take().unwrap_or_else(|| Instant::now() + CUT_OFF_AFTER);
+            if let Ok(now) = self.coordinator.fresh_timestamp(deadline).await {
+                due.iter().for_each(|feed| feed.raise(now));
+                continue;
+            }
+            self.refresh_all();
+            if Instant::now() < deadline {
+                shared_deadline = Some(deadline);
+            } else {
+                self.cut_off.notify_waiters();
             }
         }
     }

@@ -1,24 +1,25 @@
 //! Completes previous values while an adoption copies. The primary may not have received a key's older versions yet.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use drover_catalog::RouteMap;
 use drover_keys::{KeyspaceId, Marker};
 use drover_kv::watch::{Event, Position, SpanPage};
 use drover_kv::{Error, Versioned};
 use drover_wire::{ReadOptions, Request};
-use futures::stream::{self, StreamExt};
+use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::hub::Hub;
+use super::link::READ_TIMEOUT;
 use crate::Answer;
 use crate::coordinator::unexpected_response;
 use crate::keyspace::Layout;
 
 /// Lookups that a node runs at once. Their size is unknown, so no reservation covers them.
 pub(super) const CONCURRENT_LOOKUPS: usize = 8;
-/// Lookups per page, so that an attempt ends in time.
-const MAX_LOOKUPS: usize = 128;
+/// How long a page may keep starting lookups.
+const PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// An event whose previous value may be in the fallback.
 pub(super) struct Lookup {
@@ -28,8 +29,8 @@ pub(super) struct Lookup {
     position: Position,
 }
 
-/// The lookups for `page`, which is shortened if there are too many.
-pub(super) fn lookups(routes: &RouteMap, layout: &Layout<'_>, page: &mut SpanPage) -> Vec<Lookup> {
+/// The lookups for `page`.
+pub(super) fn lookups(routes: &RouteMap, layout: &Layout<'_>, page: &SpanPage) -> Vec<Lookup> {
     let Some(marker) = routes.keyspaces().marker().and_then(|bytes| Marker::from_bytes(bytes)) else {
         return Vec::new();
     };
@@ -40,31 +41,34 @@ pub(super) fn lookups(routes: &RouteMap, layout: &Layout<'_>, page: &mut SpanPag
         Some(Lookup { index, keyspace, position: Position { ts: *ts, key } })
     };
     let unknown = page.events.iter().enumerate().filter(|(_, event)| event.previous.is_none());
-    let mut lookups: Vec<_> = unknown.filter_map(lookup).take(MAX_LOOKUPS + 1).collect();
-    if let Some(extra) = lookups.get(MAX_LOOKUPS) {
-        end_before(page, extra.index);
-        lookups.pop();
-    }
-    lookups
+    unknown.filter_map(lookup).collect()
 }
 
-/// Runs the lookups, and shortens `page` to stay within `max_bytes`.
+/// Runs the first lookups, and ends `page` before the others. Also shortens it to stay within `max_bytes`.
+#[expect(clippy::disallowed_methods, reason = "I/O driver: limits the time for one page")]
 pub(super) async fn complete(
     hub: &Hub,
     page: &mut SpanPage,
     lookups: Vec<Lookup>,
     max_bytes: usize,
-    deadline: Instant,
 ) -> Result<(), Error> {
-    let mut found = stream::iter(lookups).map(|lookup| look_up(hub, lookup, deadline)).buffered(CONCURRENT_LOOKUPS);
+    let (mut waiting, ends_at) = (lookups.into_iter(), Instant::now() + PAGE_TIME);
+    let mut running: FuturesOrdered<_> =
+        waiting.by_ref().take(CONCURRENT_LOOKUPS).map(|lookup| look_up(hub, lookup)).collect();
     let mut bytes: usize = page.events.iter().map(Event::bytes).sum();
-    while let Some((index, previous, _turn)) = found.next().await.transpose()? {
+    while let Some((index, previous, _turn)) = running.next().await.transpose()? {
         let Some(event) = page.events.get_mut(index) else { break };
         bytes += previous.as_ref().map_or(0, |version| version.value.len());
         event.previous = previous;
         while bytes > max_bytes {
             bytes -= end_before(page, page.events.len() - 1);
         }
+        if Instant::now() < ends_at {
+            running.extend(waiting.next().map(|lookup| look_up(hub, lookup)));
+        }
+    }
+    if let Some(next) = waiting.next().filter(|next| next.index < page.events.len()) {
+        end_before(page, next.index);
     }
     Ok(())
 }
@@ -76,12 +80,14 @@ fn end_before(page: &mut SpanPage, index: usize) -> usize {
     page.next_bytes
 }
 
+#[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a read")]
 async fn look_up(
     hub: &Hub,
     Lookup { index, keyspace, position }: Lookup,
-    deadline: Instant,
 ) -> Result<(usize, Option<Versioned>, SemaphorePermit<'_>), Error> {
     let turn = hub.lookups.acquire().await.expect("the semaphore is never closed");
+    // The wait for other watches does not count, or enough of them would make every lookup time out.
+    let deadline = Instant::now() + READ_TIMEOUT;
     let options = ReadOptions { read_ts: Some(position.resolved()), timeout_ms: None };
     match hub.coordinator.handle(Request::Get { key: position.key, options }.in_keyspace(keyspace), deadline).await? {
         Answer::Get { version, .. } => {

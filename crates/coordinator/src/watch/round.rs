@@ -65,8 +65,8 @@ impl Round {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
     async fn attempt(&self, cached: Arc<RouteMap>, is_probe: bool) -> Result<Page, Error> {
         let Self { hub, feed, from, through, size } = self;
-        let (spec, deadline) = (&feed.spec, || Instant::now() + READ_TIMEOUT);
-        let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline()).await?;
+        let (spec, deadline) = (&feed.spec, Instant::now() + READ_TIMEOUT);
+        let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline).await?;
         let layout = Layout::new(&routes, spec.keyspace)?;
         let parts = parts(&routes, &layout.windows(&spec.interval, from.resolved(), *through)?, from);
         let max_bytes =
@@ -76,9 +76,9 @@ impl Round {
         let reads: Vec<_> = parts.iter().map(|part| self.read(part, routes.version(), max_bytes(part))).collect();
         let pages = tokio::time::timeout(READ_TIMEOUT, try_join_all(reads)).await.map_err(|_| timeout())??;
         let mut merged = merge(pages, *through);
-        let lookups = if spec.previous { previous::lookups(&routes, &layout, &mut merged) } else { Vec::new() };
+        let lookups = if spec.previous { previous::lookups(&routes, &layout, &merged) } else { Vec::new() };
         if !lookups.is_empty() {
-            Box::pin(previous::complete(hub, &mut merged, lookups, reserved, deadline())).await?;
+            Box::pin(previous::complete(hub, &mut merged, lookups, reserved)).await?;
         }
         // Versions from before the subscription have caused no hint.
         if merged.newest > *through {

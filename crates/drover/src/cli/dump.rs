@@ -175,8 +175,8 @@ async fn export(
 fn explain(error: Error, rows: u64) -> anyhow::Error {
     match error.reason == Reason::SnapshotTooOld && rows > 0 {
         true => anyhow::Error::from(error).context(format!(
-            "the dump's snapshot expired after {rows} rows, because it had no hold or lost it: if it cannot take \
-             one, raise storage.gc_retention_ms on all nodes, or dump smaller ranges"
+            "the dump's snapshot expired after {rows} rows, so its output is incomplete; unless a keyspace changed, it \
+             had no hold or lost it: raise storage.gc_retention_ms on all nodes, or dump smaller ranges"
         )),
         false => error.into(),
     }

@@ -163,6 +163,7 @@ impl Stream {
                 );
                 Error::definite(Reason::Overloaded, message)
             }
+            error = self.watches.hub.cut_off() => error,
             error = self.caller.revoked(Operation::AUTHENTICATED) => error,
             end = watches => return self.outbox.finish(end.map_err(|error| self.report(error))),
         };

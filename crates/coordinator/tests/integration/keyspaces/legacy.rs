@@ -1,13 +1,16 @@
 //! Snapshots, transactions and retries that outlast the forwarding of a prefix.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::keyspace::KeyspaceCommand;
+use drover_coordinator::Answer;
 use drover_coordinator::keyspace::Layout;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyspaceId};
-use drover_kv::{ChangesQuery, Expectation, Reason, TxnStatus};
+use drover_kv::{ChangesQuery, Error, Expectation, Reason, TxnStatus};
 use drover_wire::{ReadOptions, Request, ScanPageRequest, decode_keyspaces, encode_keyspaces};
+use futures::FutureExt;
 
 use super::adoption::*;
 use crate::support::{request, set, soon};
@@ -100,4 +103,58 @@ async fn a_forwarded_write_keeps_its_outcome_after_a_drop() {
         assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
     }
     assert_eq!([fixture.value(DEFAULT, "a/j").await, fixture.value(DEFAULT, "a/y").await], [None, Some("new".into())]);
+}
+
+fn rows(answer: Result<Answer, Error>) -> Result<usize, Reason> {
+    match answer.map_err(|error| error.reason)? {
+        Answer::Scan { entries, .. } => Ok(entries.len()),
+        Answer::Changes(page) => Ok(page.changes.len()),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_read_at_a_timestamp_keeps_its_answer_or_fails() {
+    let fixture = adopted().await;
+    let wide = Interval::new("a/j", End::Key("b".into())).unwrap();
+    for (refuse, seen, within) in [(true, 1, Err(Reason::FailedPrecondition)), (false, 0, Ok(1))] {
+        let after = fixture.now().await;
+        fixture.run(APP, put("k", "new")).await.unwrap();
+        let (at, old_map) = (fixture.now().await, fixture.routes());
+        let reads = |interval: &Interval| {
+            let options = ReadOptions { read_ts: Some(at), ..ReadOptions::default() };
+            [
+                Request::Scan(ScanPageRequest { options, ..scan(interval.clone()) }),
+                Request::Changes { query: ChangesQuery::new(interval.clone(), after, at), timeout_ms: None },
+            ]
+        };
+        for read in reads(&wide) {
+            assert_eq!(rows(fixture.run(DEFAULT, read).await), Ok(seen));
+        }
+        fixture.set_legacy(refuse).await;
+        for (keyspace, interval, expected) in [
+            (DEFAULT, wide.clone(), Err(Reason::SnapshotTooOld)),
+            (DEFAULT, Interval::prefix("a/k"), within),
+            (DEFAULT, Interval::prefix("b"), Ok(0)),
+            (APP, Interval::all(), Ok(1)),
+        ] {
+            for read in reads(&interval) {
+                assert_eq!(rows(run(&fixture.stale_node(&old_map), keyspace, read).await), expected, "{interval:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_without_a_timestamp_takes_another_if_the_prefix_changes_meanwhile() {
+    let fixture = Arc::new(adopted().await);
+    for (refuse, expected) in [(true, 0), (false, 1)] {
+        let (node, changing) = (fixture.stale_node(&fixture.routes()), Arc::clone(&fixture));
+        fixture.on_timestamp(move |_| {
+            let fixture = Arc::clone(&changing);
+            fixture.clock.hook.lock().take();
+            async move { fixture.set_legacy(refuse).await }.boxed()
+        });
+        assert_eq!(rows(run(&node, DEFAULT, Request::Scan(scan(Interval::prefix("a")))).await), Ok(expected));
+    }
 }

@@ -4,6 +4,8 @@ mod keyspaces;
 mod limits;
 mod protocol;
 
+use std::time::Duration;
+
 use drover_client::{Client, Error, GroupId, NodeId, Reason, Timestamp};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
@@ -153,4 +155,18 @@ async fn commit(client: &Client, keys: &[&str], value: &str) -> Timestamp {
     let txn = client.begin();
     keys.iter().for_each(|key| txn.put((*key).to_owned(), value.to_owned()));
     txn.commit().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_ends_its_watches() {
+    let (cluster, client) = start(builder(3).with_proxies()).await;
+    let mut watch = One::open(connect(&cluster, FIRST), prefix("")).await.unwrap();
+    cluster.isolate(FIRST);
+    let error = tokio::time::timeout(TIMEOUT, watch.error()).await.unwrap();
+    assert!(error.reason == Reason::Unavailable && error.message.contains("on another node"), "{error}");
+
+    cluster.heal();
+    let end = client.put("k", "v").await.unwrap();
+    let create = v1::WatchCreate { after_ts: watch.resolved_ts, ..prefix("") };
+    assert_eq!(show(One::open(connect(&cluster, FIRST), create).await.unwrap().until(end).await.unwrap()), "k:>v");
 }
