@@ -6,14 +6,14 @@ use serde_json::json;
 use super::*;
 
 impl Site {
-    async fn run(&self, lines: &[&str]) {
+    pub(super) async fn run(&self, lines: &[&str]) {
         for line in lines {
             self.expect(line, 0, "").await;
         }
     }
 
     /// The prefix, forwarding and rows of every keyspace.
-    async fn keyspaces(&self) -> Vec<String> {
+    pub(super) async fn keyspaces(&self) -> Vec<String> {
         let mut all = Vec::new();
         for one in self.client.keyspaces(false).await.unwrap().keyspaces {
             let scan = self.client.keyspace(&one.name).await.unwrap().scan(ScanQuery::new(Interval::all()));

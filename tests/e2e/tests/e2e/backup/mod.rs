@@ -2,6 +2,7 @@
 
 mod commands;
 mod keyspaces;
+mod pairs;
 mod stores;
 mod workload;
 

@@ -13,7 +13,7 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use crate::cli::Cli;
 
 /// Three nodes with configured ids, and groups 1 to 3 on the given ones. Groups 2 and 3 split the keys at `n`.
-fn layout(replicas: [&[i64]; 3]) -> ClusterBuilder {
+pub fn layout(replicas: [&[i64]; 3]) -> ClusterBuilder {
     let group = |(id, nodes): (i64, &[i64])| format!("id = {id}\nreplicas = {nodes:?}").parse::<toml::Table>().unwrap();
     let groups: Vec<_> = (1..).zip(replicas).map(group).collect();
     let builder = Cluster::builder().data_groups(2);
@@ -21,7 +21,7 @@ fn layout(replicas: [&[i64]; 3]) -> ClusterBuilder {
 }
 
 /// Inspects the survivors and writes the plan.
-async fn plan(cluster: &Cluster, survivors: &[u64]) -> Plan {
+pub async fn plan(cluster: &Cluster, survivors: &[u64]) -> Plan {
     let (cli, dir) = (Cli::of(cluster), cluster.dir().display());
     let mut line = format!("recover plan --accept-empty -o {dir}/plan.json");
     for id in survivors {
@@ -39,7 +39,7 @@ fn apply_line(cluster: &Cluster, node: NodeId) -> String {
 }
 
 /// Applies the plan on all survivors, updates their configurations and starts them.
-async fn apply_and_start(cluster: &Cluster, plan: &Plan) {
+pub async fn apply_and_start(cluster: &Cluster, plan: &Plan) {
     let nodes = || plan.survivors.iter().map(|survivor| cluster.node(survivor.node));
     for node in nodes() {
         let applied = Cli::of(cluster).json(&apply_line(cluster, node.id())).await;
