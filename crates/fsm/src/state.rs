@@ -1,5 +1,6 @@
 //! The replicated control state of a group.
 
+use drover_catalog::{Catalog, Version};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, End, Interval, RouteId, ShardId};
 
@@ -41,6 +42,13 @@ pub struct OracleCeiling {
     pub physical: PhysicalMs,
     /// The term of the entry that set the ceiling.
     pub term: u64,
+}
+
+impl OracleCeiling {
+    /// Whether the cluster version lets a term lower its own ceiling.
+    pub fn can_fall(catalog: &Catalog) -> bool {
+        catalog.meta().is_some_and(|meta| meta.cluster_version >= Some(Version::new(0, 4)))
+    }
 }
 
 /// The replicated control state of a group, excluding per-key state.

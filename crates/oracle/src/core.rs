@@ -41,6 +41,14 @@ impl OracleCore {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
+    /// Gives up the unused time below the ceiling, and returns the ceiling for a successor to start above. Like that
+    /// successor, this oracle then issues nothing until a higher ceiling is committed.
+    pub(crate) fn surrender(&mut self, now: PhysicalMs) -> PhysicalMs {
+        let reached = now.max(self.floor).min(self.ceiling).max(self.last.physical());
+        *self = Self::new(reached);
+        reached
+    }
+
     /// Records that `elapsed` has passed on the monotonic clock since the last call, or since the leadership began.
     ///
     /// While the wall clock is behind the issued timestamps, physical time advances at half speed: locks and values
@@ -55,9 +63,9 @@ impl OracleCore {
     /// `ahead_ms` ahead of `now`, above the current ceiling, and at most `max_step_ms` above anything that may have
     /// been issued.
     ///
-    /// If the issued timestamps are ahead of the clock, as after every leader change, only the logical counter and
+    /// If the issued timestamps are ahead of the clock, as after every failover, only the logical counter and
     /// [`OracleCore::pass`] advance them until the clock catches up. They need little headroom. Adding `ahead_ms` here
-    /// too would push time ahead by that much on every leader change.
+    /// too would push time ahead by that much on every failover.
     pub fn next_ceiling(&self, now: PhysicalMs, ahead_ms: u64, max_step_ms: u64) -> (PhysicalMs, bool) {
         let issued = self.last.physical();
         let base = issued.max(self.ceiling);
@@ -240,6 +248,10 @@ mod tests {
         Pass(u64),
         Issue(u32),
         Renew,
+        /// A transfer begins. It has failed unless `NewLeader` follows.
+        Surrender {
+            entry_survives: bool,
+        },
         /// The leader crashes and loses its memory. A ceiling that it proposed may or may not have been committed.
         NewLeader {
             proposal_survives: bool,
@@ -252,6 +264,7 @@ mod tests {
             (0u64..20_000).prop_map(Step::Pass),
             (1u32..70_000).prop_map(Step::Issue),
             Just(Step::Renew),
+            any::<bool>().prop_map(|entry_survives| Step::Surrender { entry_survives }),
             any::<bool>().prop_map(|proposal_survives| Step::NewLeader { proposal_survives }),
         ]
     }
@@ -271,9 +284,16 @@ mod tests {
                     Step::Pass(elapsed_ms) => core.pass(Duration::from_millis(elapsed_ms)),
                     Step::Renew => {
                         let (ceiling, _) = core.next_ceiling(now, AHEAD_MS, STEP_MS);
-                        prop_assert!(ceiling > committed);
+                        prop_assert!(ceiling > core.ceiling().max(highest.physical()));
                         committed = ceiling;
                         core.raise_ceiling(ceiling);
+                    }
+                    Step::Surrender { entry_survives } => {
+                        let lowered = core.surrender(now);
+                        prop_assert!(lowered <= committed);
+                        if entry_survives {
+                            committed = lowered;
+                        }
                     }
                     Step::Issue(count) => {
                         if let Ok(first) = core.issue(now, count) {

@@ -6,7 +6,7 @@
 //! group's log and renews about once a second, up to three seconds ahead. A new leader first commits a higher ceiling
 //! in its own term, and issues strictly above the previous ceiling. No timestamp is therefore issued twice, whatever
 //! state the old leader lost. (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in
-//! Raft.)
+//! Raft.) Before a leadership transfer, the leader lowers the ceiling to the present, so that time does not jump.
 //!
 //! # Invariants
 //!

@@ -2,12 +2,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::Command;
+use drover_fsm::{Command, OracleCeiling};
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::{PhysicalMs, Timestamp, WallClock};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_raftgroup::{Group, Leadership, reached};
+use drover_raftgroup::{Group, Handover, Leadership, reached};
 use drover_rafttypes::ControlReply;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -61,11 +61,42 @@ struct TermState {
     reference: Reference,
     /// Whether the wall clock has jumped and the voters did not confirm the jump.
     clock_rejected: bool,
+    /// How often a transfer has lowered the ceiling.
+    surrenders: u64,
 }
 
 impl TermState {
+    fn new(leadership: Arc<Leadership>, previous: PhysicalMs, ahead_ms: u64, now: Instant) -> Self {
+        // The previous leader's clock when it last renewed the ceiling, or earlier if it lowered the ceiling.
+        let reference = Reference { time: previous.saturating_sub_ms(ahead_ms), at: now };
+        Self {
+            leadership,
+            core: OracleCore::new(previous),
+            passed: now,
+            reference,
+            clock_rejected: false,
+            surrenders: 0,
+        }
+    }
+
     fn read_clock(&self, wall: PhysicalMs, now: Instant, max_step_ms: u64) -> Reading {
         self.reference.read(wall, now, self.core.last().physical().max(self.core.ceiling()), max_step_ms)
+    }
+
+    fn surrender(&mut self, time: PhysicalMs, now: Instant) -> PhysicalMs {
+        self.surrenders += 1;
+        self.passed = now;
+        self.core.surrender(time)
+    }
+
+    /// Adopts the result of a renewal, and returns whether the clock was rejected before. Ignores a renewal that began
+    /// before a surrender, because the lower ceiling may follow it in the log.
+    fn adopt(&mut self, renewed: &Self) -> Option<bool> {
+        (self.surrenders == renewed.surrenders).then(|| {
+            self.core.raise_ceiling(renewed.core.ceiling());
+            self.reference = renewed.reference;
+            std::mem::replace(&mut self.clock_rejected, renewed.clock_rejected)
+        })
     }
 }
 
@@ -179,7 +210,7 @@ impl Oracle {
         .boxed()
     }
 
-    async fn renew_forever(&self) {
+    async fn renew_forever(self: &Arc<Self>) {
         loop {
             let leadership = self.group.led().await;
             let deadline = Instant::now() + Duration::from_secs(5);
@@ -197,7 +228,7 @@ impl Oracle {
     }
 
     /// Checks the clock, and commits a higher ceiling if one is due.
-    async fn renew(&self, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
+    async fn renew(self: &Arc<Self>, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
         self.begin(leadership, deadline).await?;
         // Work on a copy, so that a confirmed jump takes effect together with the ceiling that covers it.
         let copy = self.with_state(leadership, |state| {
@@ -274,11 +305,7 @@ impl Oracle {
 
     /// Makes a renewal's ceiling and clock check visible to requests.
     fn publish(&self, next: &TermState) {
-        let was_rejected = self.with_state(&next.leadership, |state| {
-            state.core.raise_ceiling(next.core.ceiling());
-            state.reference = next.reference;
-            std::mem::replace(&mut state.clock_rejected, next.clock_rejected)
-        });
+        let was_rejected = self.with_state(&next.leadership, |state| state.adopt(next)).flatten();
         self.raised.notify_waiters();
         match (was_rejected, next.clock_rejected) {
             (Some(false), true) => tracing::warn!(
@@ -294,17 +321,56 @@ impl Oracle {
 
     /// Initializes a new leadership from the replicated ceiling. The proof ensures that everything earlier leaders
     /// committed is applied here.
-    async fn begin(&self, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
+    async fn begin(self: &Arc<Self>, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
         if self.with_state(leadership, |_| ()).is_some() {
             return Ok(());
         }
         self.group.prove_leadership(leadership, deadline).await?;
         let previous = self.group.fsm().state().oracle_ceiling.physical;
-        let core = OracleCore::new(previous);
-        let (leadership, now) = (Arc::clone(leadership), Instant::now());
-        // The previous leader's clock, when it last renewed the ceiling.
-        let reference = Reference { time: previous.saturating_sub_ms(self.options.ceiling_ahead_ms), at: now };
-        *self.term_state.lock() = Some(TermState { leadership, core, passed: now, reference, clock_rejected: false });
+        let state = TermState::new(Arc::clone(leadership), previous, self.options.ceiling_ahead_ms, Instant::now());
+        *self.term_state.lock() = Some(state);
+        leadership.on_transfer(Arc::<Self>::downgrade(self));
         Ok(())
+    }
+}
+
+impl Handover for Oracle {
+    /// Stops issuing and lowers the ceiling to the present. If the transfer fails, the next renewal resumes service.
+    fn last_command(&self, leadership: &Leadership) -> Option<Command> {
+        if !OracleCeiling::can_fall(&self.group.fsm().catalog().borrow()) {
+            return None;
+        }
+        self.with_state(leadership, |state| {
+            let now = Instant::now();
+            let reading = state.read_clock(self.clock.now(), now, self.options.max_clock_step_ms);
+            Command::SetCeiling(state.surrender(reading.time, now))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::impls::leader_id_std::LeaderId;
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+
+    /// Hazard H29.
+    #[test]
+    fn only_a_renewal_that_began_after_a_surrender_resumes_service() {
+        let ms = |n| PhysicalMs::new(n).unwrap();
+        let renewal = |state: &TermState| {
+            let mut next = state.clone();
+            next.core.raise_ceiling(ms(5_000));
+            next
+        };
+        let mut state = TermState::new(Leadership::begin(LeaderId::new(1, 1)), ms(1_000), 3_000, Instant::now());
+        state.core.raise_ceiling(ms(4_000));
+        let early = renewal(&state);
+        assert_eq!(state.surrender(ms(2_000), Instant::now()), ms(2_000));
+        state.adopt(&early);
+        assert_eq!(state.core.issue(ms(2_000), 1), Err(CoreError::CeilingReached));
+        state.adopt(&renewal(&state));
+        assert_eq!(state.core.issue(ms(2_000), 1), Ok(Timestamp::new(ms(2_001), 0)));
     }
 }

@@ -1,6 +1,6 @@
 //! The in-memory state of a leader: its term and that term's pending writes. None of it outlives the leadership.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use drover_kv::{Error, Reason};
@@ -14,6 +14,7 @@ use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
 use crate::reservations::Reservations;
 use crate::throttle::Throttle;
+use crate::transfer::Handover;
 
 /// One leadership of this replica.
 #[derive(Debug)]
@@ -38,6 +39,7 @@ pub struct Leadership {
     pub over: CancellationToken,
     /// The number of running leadership transfers. No entry is admitted while it is nonzero.
     holds: watch::Sender<u32>,
+    pub(crate) handover: OnceLock<Weak<dyn Handover>>,
 }
 
 /// Stops the leader from admitting new entries until it is dropped.
@@ -68,7 +70,13 @@ impl Leadership {
             load: load_window.map(|window| Mutex::new(LoadRecorder::new(window, leader_id.term))),
             over: CancellationToken::new(),
             holds: watch::Sender::new(0),
+            handover: OnceLock::new(),
         })
+    }
+
+    /// Involves `handover` in every transfer of this leadership. Only the first call has an effect.
+    pub fn on_transfer(&self, handover: Weak<dyn Handover>) {
+        self.handover.get_or_init(|| handover);
     }
 
     /// Blocks the admission of new entries until the returned hold is dropped.

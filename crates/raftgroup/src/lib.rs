@@ -69,4 +69,5 @@ pub use stats::{GroupStats, GroupStatsSnapshot};
 pub use step::reached;
 pub use suspend::{ClockLead, clock_lead};
 pub use timestamps::{SharedTimestamps, TimestampSource};
+pub use transfer::Handover;
 pub use watch::{WATCH_LEASE, WATCH_POLL_WAIT, WatchBudget};

@@ -416,6 +416,15 @@ fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> 
     }
 }
 
+/// Queues a command for a caller that holds admission itself, and does not wait for the outcome.
+pub(crate) async fn enqueue_unadmitted(
+    raft: &GroupRaft,
+    leadership: &Leadership,
+    command: CommandBytes,
+) -> Result<(), Error> {
+    bind_to_term(raft.write(command), leadership).await.map_err(|_| stopped())
+}
+
 /// Proposes a command that needs no timestamp, waits until it is applied, and returns its log index and reply. Anything
 /// proposed after `on_queued` is called follows this command in the log.
 ///

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use drover_fsm::Command;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_rafttypes::TypeConfig;
@@ -9,6 +10,15 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::group::Group;
+use crate::leadership::Leadership;
+use crate::proposer::enqueue_unadmitted;
+
+/// A service on a leader that passes state to its successor through the log.
+pub trait Handover: Send + Sync {
+    /// Returns a command for the successor's log. The transfer may still fail. The command may be lost, but never
+    /// follows one whose proposal begins after this call.
+    fn last_command(&self, leadership: &Leadership) -> Option<Command>;
+}
 
 impl Group {
     /// Transfers leadership to `to`, and returns the new term once `to` leads.
@@ -29,6 +39,13 @@ impl Group {
         // no new entries so that it can catch up.
         let _admission = leadership.hold_admission();
         self.wait_until_matched(to, deadline).await?;
+        // The service may pause from here on, so it is asked only once the target is known to keep up.
+        if let Some(command) =
+            leadership.handover.get().and_then(|service| service.upgrade()?.last_command(&leadership))
+        {
+            enqueue_unadmitted(&self.raft, &leadership, command.encode(leadership.term)?).await?;
+            self.wait_until_matched(to, deadline).await?;
+        }
         self.raft
             .trigger()
             .transfer_leader(to.0)

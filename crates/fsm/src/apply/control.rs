@@ -30,7 +30,9 @@ impl Prepared<'_> {
                 false => ControlReply::AlreadyDone,
             }),
             Command::GrantRange(grants) => Ok(grant_range(state, grants)),
-            Command::SetCeiling(physical) => Ok(set_ceiling(state, *physical, term)),
+            Command::SetCeiling(physical) => {
+                Ok(set_ceiling(state, *physical, term, OracleCeiling::can_fall(&self.catalog)))
+            }
             Command::AdvanceSafePoint(to) => self.advance_safe_point(*to),
             Command::JoinIntervals(interval) => self.join_intervals(index, interval),
             Command::Keyspace(step, observed) => self.keyspace_step(index, step, *observed),
@@ -183,10 +185,11 @@ fn granted(grant: &Grant) -> OwnedInterval {
     }
 }
 
-/// Raises the oracle ceiling. A value that is not higher leaves the ceiling and its term unchanged, so a new leader
-/// must raise the ceiling before it can issue timestamps.
-fn set_ceiling(state: &mut GroupState, physical: PhysicalMs, term: u64) -> ControlReply {
-    if physical <= state.oracle_ceiling.physical && guards::on(Guard::CeilingRises) {
+/// Sets the oracle ceiling. Only the term that set it knows what was issued, so no other can lower it: a new leader must
+/// raise the ceiling before it can issue timestamps.
+fn set_ceiling(state: &mut GroupState, physical: PhysicalMs, term: u64, can_fall: bool) -> ControlReply {
+    let may_lower = can_fall && term == state.oracle_ceiling.term;
+    if physical <= state.oracle_ceiling.physical && !may_lower && guards::on(Guard::CeilingRises) {
         return ControlReply::AlreadyDone;
     }
     state.oracle_ceiling = OracleCeiling { physical, term };
@@ -253,8 +256,19 @@ mod tests {
             (6, 2, ControlReply::Done, (6, 2)),
         ];
         for (to, term, reply, (physical, by)) in table {
-            assert_eq!(set_ceiling(&mut group, ms(to), term), reply);
+            assert_eq!(set_ceiling(&mut group, ms(to), term, false), reply);
             assert_eq!(group.oracle_ceiling, OracleCeiling { physical: ms(physical), term: by });
+        }
+    }
+
+    #[test]
+    fn only_the_term_that_set_a_ceiling_lowers_it() {
+        let ms = |n| PhysicalMs::new(n).unwrap();
+        for (term, can_fall, expected) in [(2, true, 4), (2, false, 9), (3, true, 9)] {
+            let mut group = GroupState::default();
+            set_ceiling(&mut group, ms(9), 2, can_fall);
+            set_ceiling(&mut group, ms(4), term, can_fall);
+            assert_eq!(group.oracle_ceiling, OracleCeiling { physical: ms(expected), term: 2 });
         }
     }
 

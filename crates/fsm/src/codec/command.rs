@@ -80,7 +80,8 @@ pub enum Command {
     Write(Vec<TimedWrite>),
     /// Grants the group its initial intervals. Takes effect only once.
     GrantRange(Vec<Grant>),
-    /// Default group only: raises the ceiling on the timestamps that the oracle may issue.
+    /// Default group only: raises the ceiling on the timestamps that the oracle may issue. Since cluster version 0.4,
+    /// the term that set the ceiling can also lower it.
     SetCeiling(PhysicalMs),
     /// Raises the safe point of every owned interval.
     AdvanceSafePoint(Timestamp),
