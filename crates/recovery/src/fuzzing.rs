@@ -51,7 +51,7 @@ pub(crate) fn sample() -> Inspection {
         complete: true,
         voters: vec![[node].into()],
         members: vec![Member { node, replica: id, address: "a:1".to_owned() }],
-        owned: vec![Owned { rows, route: RouteId(1), version: CatalogVersion::FIRST, moving_to: None }],
+        owned: vec![Owned { rows, route: RouteId(1), version: CatalogVersion::FIRST, floor: clock, moving_to: None }],
         locks: vec![Locks { txn, primary: Key("a".into()), keys: vec![Key("\0".into())] }],
         ..Replica::default()
     };

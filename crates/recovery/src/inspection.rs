@@ -1,7 +1,7 @@
 //! The inspect file: what one node holds after replaying its logs. It contains keys, but no values or credentials.
 //!
 //! ```text
-//! magic "DROVERIN" (8) | format = 2 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
+//! magic "DROVERIN" (8) | format = 3 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
 //! ```
 //!
 //! The encoding is positional and the file short-lived, so any change to these types takes a new format number.
@@ -22,7 +22,7 @@ use crate::plan::NextIds;
 use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 
 /// The summary of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,14 +113,25 @@ pub(crate) struct Rows {
     #[serde(with = "text::optional")]
     pub last_commit: Option<Timestamp>,
     /// The prefixes with versions, among those that look like a primary's and the fallbacks that the node knows.
-    pub prefixes: BTreeSet<Key>,
+    pub prefixes: Vec<Prefix>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Prefix {
+    pub key: Key,
+    #[serde(with = "text")]
+    pub last_commit: Timestamp,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owned {
     pub rows: Rows,
     pub route: RouteId,
+    /// The oldest map that the owner accepts.
     pub version: CatalogVersion,
+    /// The time of the handover to this owner, or of the latest among joined intervals.
+    #[serde(with = "text")]
+    pub floor: Timestamp,
     pub moving_to: Option<GroupId>,
 }
 
@@ -220,6 +231,8 @@ pub(crate) struct Handover {
     pub job: JobId,
     pub epoch: JobEpoch,
     pub version: CatalogVersion,
+    #[serde(with = "text")]
+    pub floor: Timestamp,
     #[serde(with = "text")]
     pub history_start: Timestamp,
     #[serde(with = "text")]

@@ -9,7 +9,8 @@
 //!
 //! - A node's stores and log are never opened, only copies of them.
 //! - The plan depends on nothing but the inspections and the options, not even on their order.
-//! - Every acknowledged write that is lost lies in a range that is not intact, or in a transaction in doubt.
+//! - Every acknowledged write that is lost lies in a range or keyspace that is not intact, in a transaction in doubt, or
+//!   in a keyspace that no survivor knows.
 //! - The result uses no format that the surviving cluster version lacks.
 
 mod catalog;
@@ -28,5 +29,8 @@ pub use disk::{Recovered, apply, inspect};
 pub use error::RecoveryError;
 pub use inspection::{AttemptName, Fault, Inspection, Position, Replica};
 pub use plan::{Condition, Group, Keyspace, Plan, Range, Survivor, Transaction};
+#[cfg(feature = "model")]
+#[doc(hidden)]
+pub use planning::model;
 pub use planning::{PlanOptions, plan};
 pub use text::Key;

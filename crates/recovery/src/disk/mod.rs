@@ -11,7 +11,7 @@ mod apply;
 mod files;
 mod replay;
 mod rewrite;
-mod summary;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 

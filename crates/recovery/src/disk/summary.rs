@@ -1,6 +1,6 @@
 //! Extracts from a replayed replica what planning needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use drover_catalog::keyspace::Keyspaces;
 use drover_catalog::{BalanceMode, Catalog, PolicySetting};
 use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use drover_fsm::moving::ImportPhase;
-use drover_fsm::{ApplyError, OwnedInterval};
+use drover_fsm::{ApplyError, GroupState, OwnedInterval};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, NodeId, ReplicaId, ShardId};
 use drover_kv::{LockInfo, TxnId, TxnRef};
@@ -17,7 +17,7 @@ use drover_mvcc::{RecordKind, RecordRow, StoreSnapshot};
 use super::replay::Replayed;
 use crate::inspection::{
     AttemptName, CatalogSummary, Commit, Handover, Import, KnownGroup, KnownNode, KnownRoute, Locks, Member, Owned,
-    Release, Replica, Rows, primary_of,
+    Prefix, Release, Replica, Rows, primary_of,
 };
 use crate::plan::NextIds;
 use crate::text::Key;
@@ -25,17 +25,8 @@ use crate::text::Key;
 pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> Result<Replica, ApplyError> {
     let (state, snapshot) = (&replayed.state, replayed.store.snapshot());
     let (moves, membership) = (&state.moves, replayed.applied.membership.stored().membership());
-    let (mut owned, mut imports, mut commits) = (Vec::new(), Vec::new(), Vec::new());
-    for one in &state.owned {
-        let rows = scan(&snapshot, one.shard, &one.interval, keyspaces, &mut commits)?;
-        let moving_to = moves.leaving(&one.interval).next().map(|source| source.target);
-        owned.push(Owned { rows, route: one.route, version: one.acquired_version, moving_to });
-    }
-    for one in &moves.imports {
-        let rows = scan(&snapshot, one.shard, &one.interval, keyspaces, &mut commits)?;
-        let closed_in = (one.phase == ImportPhase::Closed).then_some(one.closed_in);
-        imports.push(Import { rows, job: one.job, source: one.source, closed_in });
-    }
+    let mut commits = Vec::new();
+    let ranges = of_ranges(state, |shard, interval| scan(&snapshot, shard, interval, keyspaces, &mut commits))?;
     let locks = locks(&snapshot, &state.owned)?;
     let times = (state.owned.iter().flat_map(|one| [one.floor_ts, one.history_start, one.safe_point, one.txn_horizon]))
         .chain([state.max_commit_ts, state.read_floor, state.record_horizon])
@@ -48,11 +39,6 @@ pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> 
         replica: node.replica,
         address: node.addr.clone(),
     });
-    let releases = (moves.released.iter()).map(|one| Release {
-        interval: one.interval.clone(),
-        target: one.group,
-        version: one.version,
-    });
     Ok(Replica {
         group: replayed.applied.group,
         id,
@@ -63,9 +49,6 @@ pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> 
         highest: times.max().unwrap_or_default(),
         record_horizon: state.record_horizon,
         highest_job: jobs.chain(moves.retired.iter().copied()).fold(moves.horizon, JobId::max),
-        owned,
-        imports,
-        releases: releases.collect(),
         locks: (locks.into_iter())
             .map(|(txn, (first, keys))| Locks {
                 txn,
@@ -75,7 +58,30 @@ pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> 
             .collect(),
         commits,
         catalog: of_catalog(&replayed.catalog),
+        ..ranges
     })
+}
+
+/// A replica with only the ranges that `state` owns, imports and has released.
+pub fn of_ranges<E>(
+    state: &GroupState,
+    mut scan: impl FnMut(ShardId, &Interval) -> Result<Rows, E>,
+) -> Result<Replica, E> {
+    let mut replica = Replica::default();
+    for one in &state.owned {
+        let (rows, version) = (scan(one.shard, &one.interval)?, one.acquired_version);
+        let moving_to = state.moves.leaving(&one.interval).next().map(|source| source.target);
+        replica.owned.push(Owned { rows, route: one.route, version, floor: one.floor_ts, moving_to });
+    }
+    for one in &state.moves.imports {
+        let rows = scan(one.shard, &one.interval)?;
+        let closed_in = (one.phase == ImportPhase::Closed).then_some(one.closed_in);
+        replica.imports.push(Import { rows, job: one.job, source: one.source, closed_in });
+    }
+    for one in &state.moves.released {
+        replica.releases.push(Release { interval: one.interval.clone(), target: one.group, version: one.version });
+    }
+    Ok(replica)
 }
 
 /// The first lock and all locked keys of each attempt.
@@ -104,10 +110,12 @@ fn scan(
     keyspaces: &Keyspaces,
     commits: &mut Vec<Commit>,
 ) -> Result<Rows, ApplyError> {
-    let (mut last_commit, mut prefixes, mut decoded) = (None, BTreeSet::new(), Ok(()));
+    let (mut last_commit, mut prefixes, mut decoded) = (None, BTreeMap::new(), Ok(()));
     snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, at, _| {
         let fallback = || keyspaces.of_legacy_key(&key)?.prefix.clone();
-        prefixes.extend(primary_of(&key).map(|(prefix, _)| prefix).or_else(fallback).map(Key));
+        if let Some(prefix) = primary_of(&key).map(|(prefix, _)| prefix).or_else(fallback) {
+            prefixes.entry(Key(prefix)).and_modify(|newest| *newest = at.max(*newest)).or_insert(at);
+        }
         last_commit = last_commit.max(Some(at));
         ControlFlow::Continue(())
     })?;
@@ -115,6 +123,7 @@ fn scan(
         decoded = commit(row).map(|commit| commits.extend(commit));
         if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
+    let prefixes = prefixes.into_iter().map(|(key, last_commit)| Prefix { key, last_commit }).collect();
     decoded.map(|()| Rows { interval: interval.clone(), shard, last_commit, prefixes })
 }
 
@@ -158,7 +167,7 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
     let handovers = catalog.jobs().filter_map(|job| {
         let drover_catalog::job::Handover { version, terms } = job.handover?;
         let (history_start, record_horizon) = (terms.history_start, terms.record_horizon);
-        Some(Handover { job: job.id, epoch: job.epoch, version, history_start, record_horizon })
+        Some(Handover { job: job.id, epoch: job.epoch, version, floor: terms.floor_ts, history_start, record_horizon })
     });
     Some(CatalogSummary {
         version: meta.version,

@@ -7,7 +7,7 @@ use drover_keys::{CatalogVersion, GroupId, NodeId};
 
 use crate::error::{RecoveryError, refused};
 use crate::inspection::{CatalogSummary, Inspection, Replica};
-use crate::plan::NextIds;
+use crate::plan::{NextIds, Range};
 
 pub struct Evidence<'a> {
     pub nodes: BTreeMap<NodeId, &'a Inspection>,
@@ -76,6 +76,14 @@ impl<'a> Evidence<'a> {
         let saved = self.nodes.values().map(|node| &node.keyspaces);
         let all = self.catalog.map(|catalog| &catalog.keyspaces).into_iter().chain(saved);
         all.max_by_key(|keyspaces| keyspaces.version()).expect("a node has survived")
+    }
+
+    /// Whether the owner of `range` may have seen a map whose keyspaces no survivor knows.
+    pub fn is_ahead_of_keyspaces(&self, range: &Range) -> bool {
+        let known = self.catalog.map_or(CatalogVersion::FIRST, |one| one.version).max(self.keyspaces().version());
+        let mut owned = self.best.get(&range.group).into_iter().flat_map(|(_, replica)| &replica.owned);
+        !self.is_intact(GroupId::DEFAULT)
+            && !owned.any(|one| one.rows.interval.covers(&range.interval) && one.version <= known)
     }
 
     /// Every recorded address, the most reliable first.

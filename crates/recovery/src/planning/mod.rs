@@ -13,6 +13,8 @@
 mod evidence;
 mod groups;
 mod keyspaces;
+#[cfg(feature = "model")]
+pub mod model;
 mod notes;
 mod ranges;
 #[cfg(test)]

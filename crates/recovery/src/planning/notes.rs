@@ -62,7 +62,7 @@ pub fn unknown(evidence: &Evidence, ranges: &[Range]) -> Vec<String> {
         unknown.push("Whether a lost oracle ran further ahead. If clients saw later timestamps, use --time-above.");
         unknown.push(
             "Whether a keyspace changed after the survivors last saw the catalog. The prefix of one that is not listed \
-             may have old values.",
+             may have old values or lack keys, even in an intact range.",
         );
     }
     unknown.into_iter().map(str::to_owned).collect()

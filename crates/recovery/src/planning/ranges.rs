@@ -1,4 +1,7 @@
 //! Gives each key one owner, from the claims of the groups' best replicas.
+//!
+//! Floors order the owners of a key, because each handover takes a fresh timestamp. Versions do not: a keyspace step
+//! also raises that of a piece that was handed over, and a deposed leader may log one for a range that has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +20,8 @@ struct Claim<'a> {
     group: GroupId,
     rows: &'a Rows,
     version: CatalogVersion,
+    /// No later than the handover to any newer owner.
+    floor: Timestamp,
     is_owned: bool,
     is_intact: bool,
     reason: String,
@@ -72,19 +77,19 @@ fn of_owner<'a>(evidence: &Evidence, group: GroupId, owned: &'a Owned) -> Claim<
     };
     let (history_start, record_horizon) = Default::default();
     let (rows, version) = (&owned.rows, owned.version);
-    Claim { group, rows, version, is_owned: true, is_intact, reason, history_start, record_horizon }
+    Claim { group, rows, version, floor: owned.floor, is_owned: true, is_intact, reason, history_start, record_horizon }
 }
 
 /// A closed import is a claim if the catalog or the source's release shows its handover.
 fn of_import<'a>(evidence: &Evidence, group: GroupId, import: &'a Import) -> Option<Claim<'a>> {
     let (rows, closed_in) = (&import.rows, import.closed_in?);
     let handover = evidence.catalog.and_then(|catalog| catalog.handovers.iter().find(|one| one.job == import.job));
-    let (version, history_start, record_horizon) = match handover {
-        Some(handover) => (handover.version, handover.history_start, handover.record_horizon),
+    let (version, floor, history_start, record_horizon) = match handover {
+        Some(handover) => (handover.version, handover.floor, handover.history_start, handover.record_horizon),
         None => {
             let (_, source) = evidence.best.get(&import.source)?;
             let release = source.releases.iter().rfind(|one| one.target == group && one.interval == rows.interval)?;
-            (release.version, Timestamp::ZERO, source.record_horizon)
+            (release.version, rows.last_commit.unwrap_or_default(), Timestamp::ZERO, source.record_horizon)
         }
     };
     // A damaged catalog may show a handover that was never committed, after which the source accepted more writes.
@@ -92,7 +97,7 @@ fn of_import<'a>(evidence: &Evidence, group: GroupId, import: &'a Import) -> Opt
     let is_intact = is_certain && evidence.is_intact(group);
     let doubt = if is_intact { "" } else { ", and may lack later writes" };
     let reason = format!("it is the copy that job {} moved from group {}{doubt}", import.job, import.source);
-    Some(Claim { group, rows, version, is_owned: false, is_intact, reason, history_start, record_horizon })
+    Some(Claim { group, rows, version, floor, is_owned: false, is_intact, reason, history_start, record_horizon })
 }
 
 /// Cuts the key space at `starts` and at the bounds of all claims. Returns each piece with the claims on it.
@@ -116,8 +121,13 @@ fn cut<'a>(claims: &'a [Claim<'a>], starts: impl Iterator<Item = &'a Bytes>) -> 
 /// The newest claim wins, but no copy is newer than the rows of an intact owner.
 fn winner<'a>(evidence: &Evidence, candidates: &[&'a Claim<'a>]) -> Option<&'a Claim<'a>> {
     let has_intact_owner = candidates.iter().any(|claim| claim.is_owned && evidence.is_intact(claim.group));
-    let eligible = candidates.iter().copied().filter(|claim| claim.is_owned || !has_intact_owner);
-    eligible.max_by_key(|claim| (guards::on(Guard::RecoveryNewestOwner).then_some(claim.version), claim.is_owned))
+    let floor = |claim: &Claim| guards::on(Guard::RecoveryNewestOwner).then_some(claim.floor);
+    let claims = || candidates.iter().copied();
+    let owner = claims().filter(|claim| claim.is_owned).max_by_key(|claim| (floor(claim), claim.version));
+    // A copy's version is exact, but its floor may be a lower bound. Either can prove that it is newer.
+    let is_newer = |copy: &&Claim| owner.is_none_or(|owner| copy.version > owner.version || floor(copy) > floor(owner));
+    let copies = claims().filter(|claim| !claim.is_owned && !has_intact_owner);
+    copies.filter(is_newer).max_by_key(|copy| copy.version).or(owner)
 }
 
 fn begin(owner: &Owner, interval: Interval, ceiling: Timestamp, next: &mut NextIds) -> Range {

@@ -70,7 +70,7 @@ impl History {
 
     fn owner(&self, n: u8) -> (u64, Owned) {
         let all = self.now.groups.iter().flat_map(|(id, (one, _))| one.owned.iter().map(|owned| (*id, owned.clone())));
-        all.filter(|(_, owned)| owned.rows.interval.contains(&key(n).0)).max_by_key(|(_, owned)| owned.version).unwrap()
+        all.filter(|(_, owned)| owned.rows.interval.contains(&key(n).0)).max_by_key(|(_, owned)| owned.floor).unwrap()
     }
 
     fn write(&mut self, n: u8) {
@@ -112,7 +112,7 @@ impl History {
         let (neighbour, left) = self.owner(start.saturating_sub(1));
         let shard = if neighbour == target { left.rows.shard } else { ShardId(id) };
         let rows = Rows { interval: interval(&keys), shard, last_commit: None, prefixes: [].into() };
-        let (job, epoch, version) = (JobId(id), JobEpoch(1), CatalogVersion(id));
+        let (job, epoch, version) = (JobId(id), JobEpoch(1), CatalogVersion(2 * id));
 
         let import = Import { rows: rows.clone(), job, source: GroupId(source), closed_in: None };
         self.step(target, |one, _| one.imports.push(import));
@@ -127,6 +127,7 @@ impl History {
         let copy = self.now.groups[&source].1.clone();
         self.step(target, |one, values| {
             values.extend(copy.range(keys.clone()));
+            one.imports[0].rows.last_commit = copy.range(keys.clone()).map(|(_, at)| *at).max();
             one.imports[0].closed_in = Some(epoch);
         });
         if self.rng.random_bool(0.25) {
@@ -134,12 +135,17 @@ impl History {
             self.write(start);
             return self.step(target, |one, _| one.imports.clear());
         }
-        let handover = Handover { job, epoch, version, ..Handover::default() };
+        let floor = self.time();
+        let handover = Handover { job, epoch, version, floor, ..Handover::default() };
         self.step(1, |one, _| one.catalog.as_mut().unwrap().handovers.push(handover));
+        // A keyspace step beside the range raises the version of all pieces.
+        if self.rng.random() {
+            self.step(source, |one, _| one.owned.iter_mut().for_each(|owned| owned.version.0 = version.0 + 1));
+        }
         self.step(target, |one, _| {
             one.imports.clear();
             one.releases.retain(|release| !release.interval.overlaps(&rows.interval));
-            one.owned.push(Owned { rows, route: RouteId(id), version, moving_to: None });
+            one.owned.push(Owned { rows, route: RouteId(id), version, floor, moving_to: None });
         });
         self.write(start);
         self.step(source, |one, _| {

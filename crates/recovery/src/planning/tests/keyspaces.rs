@@ -1,17 +1,18 @@
 use drover_catalog::access::{AccessRow, Grant};
 use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
-use drover_catalog::keyspace::{KEYSPACES_SINCE, Keyspace, Keyspaces};
+use drover_catalog::keyspace::{FreedPrefix, KEYSPACES_SINCE, Keyspace, Keyspaces};
 use drover_catalog::{Catalog, CatalogRow};
 use drover_keys::{End, Interval, KeyspaceId, Marker};
 
 use super::*;
 use crate::catalog::rebuild;
+use crate::inspection::Prefix;
 
-fn marker() -> Marker {
+pub fn marker() -> Marker {
     Marker::new([7; 16])
 }
 
-fn map(version: u64, id: u32, state: KeyspaceState) -> Keyspaces {
+pub fn map(version: u64, id: u32, state: KeyspaceState) -> Keyspaces {
     let mut keyspace = Keyspace::new(id, "app".into(), Some("app/".into()), state);
     keyspace.switch_ts = matches!(state, Copying | Complete | Dropping).then_some(Timestamp::from_raw(5));
     Keyspaces::new(CatalogVersion(version), Some(marker().as_bytes().to_vec().into()), true, [keyspace])
@@ -29,7 +30,8 @@ fn survivor(keyspaces: Keyspaces, groups: &str) -> Inspection {
         };
         let mut replica = owner(group, voters, 1);
         replica.owned[0].rows.interval = interval.unwrap();
-        replica.owned[0].rows.prefixes.extend(letter.is_uppercase().then_some(Key(prefix)));
+        let prefix = Prefix { key: Key(prefix), last_commit: Timestamp::from_raw(4) };
+        replica.owned[0].rows.prefixes.extend(letter.is_uppercase().then_some(prefix));
         replica
     });
     Inspection { keyspaces, ..node(1, replicas) }
@@ -55,7 +57,7 @@ fn the_rows_correct_the_known_state_and_every_doubt_is_reported() {
         (Complete, "dDI", "complete intact holds"),
         (Complete, "iIl", "copying damaged restarts holds"),
         (Dropping, "iDI", "dropping intact holds"),
-        (Dropping, "dII", "dropping intact"),
+        (Dropping, "dII", "dropping intact holds"),
     ] {
         let plan = plan(&[survivor(map(9, 1, state), groups)], OPTIONS).unwrap();
         let (planned, catalog) = (&plan.keyspaces[0], rebuild(&Catalog::default(), &plan).unwrap());
@@ -91,4 +93,44 @@ fn the_newest_map_wins_and_a_reused_name_inherits_no_grant_from_an_old_catalog()
         assert_eq!(new.keyspace(id).unwrap().keyspace.state, Switching);
         assert_eq!(new.access().unwrap().roles["r"].len(), grants);
     }
+}
+
+#[test]
+fn the_report_warns_of_old_keys_if_the_fallback_may_have_been_purged() {
+    for (state, groups, warns) in [
+        (Complete, "iiD", true),
+        (Complete, "iID", true),
+        (Copying, "diD", true),
+        (Alias, "dil", true),
+        (Copying, "iID", false),
+    ] {
+        let plan = plan(&[survivor(map(9, 1, state), groups)], OPTIONS).unwrap();
+        assert_eq!(plan.keyspaces[0].outcome.contains("keys of any age may be missing"), warns, "{state:?} {groups}");
+        assert!(plan.warnings[0].contains("under app/ belong to keyspace app, which is damaged"));
+    }
+}
+
+#[test]
+fn a_dropped_keyspace_stays_dropped_if_the_catalog_is_intact() {
+    let freed = FreedPrefix::new(Timestamp::ZERO, "app/".into(), Some(KeyspaceId(1)), Timestamp::ZERO);
+    let map = Keyspaces::new(CatalogVersion(9), Some(marker().as_bytes().to_vec().into()), true, []);
+    for (groups, state) in [("iDD", "dropping"), ("dDD", "complete")] {
+        let plan = plan(&[survivor(map.clone().with_freed(vec![freed.clone()]), groups)], OPTIONS).unwrap();
+        assert_eq!(plan.keyspaces[0].state, state);
+        assert_eq!(plan.warnings[0], "Keys of dropped keyspaces may return under app/.");
+    }
+}
+
+#[test]
+fn a_switch_that_may_not_have_committed_leaves_the_keys_in_doubt_with_their_prefix() {
+    let mut node = survivor(map(8, 1, Paused), "dli");
+    node.replicas[0].catalog = Some(CatalogSummary { keyspaces: map(9, 1, Complete), ..Default::default() });
+    assert_eq!(plan(&[node], OPTIONS).unwrap().keyspaces[0].condition, Condition::Damaged);
+}
+
+#[test]
+fn a_lock_in_a_stale_fallback_is_purged_like_a_row() {
+    let mut node = survivor(map(9, 1, Complete), "idI");
+    node.replicas[1].locks[0].keys = vec![Key("app/k".into())];
+    assert!(plan(&[node], OPTIONS).unwrap().keyspaces[0].purges);
 }

@@ -2,6 +2,7 @@
 
 mod histories;
 mod keyspaces;
+mod lifecycle;
 
 use drover_keys::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
 
