@@ -30,6 +30,7 @@ pub mod merge;
 pub mod migrator;
 pub mod network;
 pub mod properties;
+pub mod recovery;
 pub mod rows;
 pub mod scenario;
 pub mod scope;

@@ -5,4 +5,5 @@
 mod adoption;
 mod guards;
 mod move_model;
+mod recovery;
 mod rows;
