@@ -9,8 +9,9 @@ pub fn data_file(bytes: &[u8]) -> bool {
     let Some((&flags, text)) = bytes.split_first() else { return false };
     let [header, raw, hex, spreadsheet, etcd, small] = [4, 8, 16, 32, 64, 128].map(|bit| flags & bit != 0);
     let format = [Format::Tsv, Format::Csv, Format::Json, Format::Json][usize::from(flags & 3)];
+    let entries = flags & 3 == 3;
     let max_row_bytes = if small { 16 } else { 1 << 20 };
-    let layout = Layout { header, raw, hex, spreadsheet, etcd, max_row_bytes, ..Layout::new(format) };
+    let layout = Layout { header, raw, hex, spreadsheet, etcd, entries, max_row_bytes, ..Layout::new(format) };
     let items = Reader::new(Cursor::new(text.to_vec()), &layout).map_or_else(|error| vec![Err(error)], Vec::from_iter);
     let (mut valid, mut line) = (true, 1);
     for item in items {
@@ -31,12 +32,18 @@ pub fn data_file(bytes: &[u8]) -> bool {
 
 /// Seeds for [`data_file`].
 pub fn data_files() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 5] = [
+    let seeds: [&[u8]; 11] = [
         b"\x00a\\x00\t1\r\nb\t2",
         b"\x00\xff\xfea\0\t\0b\0",
         b"\x05sep=;\nT\nValue;Key\n\"1\n\"\"\";a\n",
         b"\x02[{\"key\":1,\"value\":[]}]\n{\"key_hex\":\"00\",\"value\":\"\"}",
         b"\x42{\"kvs\":[{\"key\":\"YQ==\"}],\"more\":true}",
+        b"\x02[{\"key\":\"a\",\"flags\":0,\"value\":\"Yg==\"},{\"key\":\"c\",\"flags\":1,\"value\":\"/w==\"}]",
+        b"\x02{\"Key\":\"a\",\"Flags\":0,\"Value\":null,\"ModifyIndex\":1}",
+        b"\x02{\"id\":\"\\u0041\",\n\"name\":1.0}",
+        b"\x82{\"a\":1,\"b\":2,\"c\":3,\"d\":null}",
+        b"\x03{\"key\":[1]}{\"b\":{}}",
+        b"\x01Ort,Zahl\na,1\nb,2\n",
     ];
     seeds.map(<[u8]>::to_vec).into()
 }

@@ -10,7 +10,7 @@ pub enum Format {
     Tsv,
     /// Columns quoted as in RFC 4180.
     Csv,
-    /// JSON lines, an array of objects, or etcdctl's output.
+    /// JSON lines, an array of objects, one object of rows, or an export of etcd or Consul.
     Json,
 }
 
@@ -54,7 +54,7 @@ pub struct Layout {
     pub delimiter: Option<u8>,
     /// The encoding, unless the file has a byte-order mark.
     pub encoding: Option<&'static Encoding>,
-    /// Whether cells are literal bytes.
+    /// Whether cells are literal bytes, and Consul's base64 is kept.
     pub raw: bool,
     /// Whether cells hold hexadecimal digits.
     pub hex: bool,
@@ -62,6 +62,8 @@ pub struct Layout {
     pub spreadsheet: bool,
     /// Whether the file is known to be etcdctl's output, with values.
     pub etcd: bool,
+    /// Whether each member of a JSON object is known to be a row.
+    pub entries: bool,
     /// Maximum size of one row's text.
     pub max_row_bytes: usize,
 }
@@ -81,6 +83,7 @@ impl Layout {
             hex: false,
             spreadsheet: false,
             etcd: false,
+            entries: false,
             max_row_bytes: 64 << 20,
         }
     }
@@ -88,6 +91,11 @@ impl Layout {
     /// Whether the user has declared the file binary, so that nothing in it is a byte-order mark.
     pub(crate) fn is_binary(&self) -> bool {
         self.raw && self.encoding == Some(encoding_rs::UTF_8)
+    }
+
+    /// Whether the user has chosen a column or a field.
+    pub(crate) fn has_columns(&self) -> bool {
+        self.key.is_some() || self.value.is_some()
     }
 
     /// The names under which to look for the key and the value.

@@ -1,4 +1,4 @@
-//! Reads the data files of `drover load`: TSV, CSV, JSON lines, JSON arrays and etcdctl's JSON.
+//! Reads the data files of `drover load`: TSV, CSV, JSON lines, arrays and objects, and exports of etcd and Consul.
 //!
 //! # Model
 //!
@@ -26,6 +26,7 @@ mod input;
 mod item;
 mod json;
 mod layout;
+mod names;
 pub mod spreadsheet;
 mod table;
 

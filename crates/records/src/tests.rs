@@ -67,6 +67,7 @@ fn every_format_reads_the_same_in_every_encoding_and_line_break() {
         (csv(), "a\té\n\nbad\nb\t2"),
         (json(), "{\"key\":\"a\",\"value\":\"é\"}\n \n{bad\n{\"Value\":2,\"KEY\":\"b\"}\n"),
         (json(), "[{\"key\":\"a\",\"value\":\"é\"},\n\n7,\n{\"key\":\"b\",\n\"value\":2}]\n"),
+        (json(), "{\"a\":\"é\",\n\n\"\":7,\n\"b\":\n2}\n"),
     ];
     let expected = r"1 a=\xc3\xa9 | skip line 3* | 4 b=2";
     for (layout, text) in files {
@@ -297,7 +298,7 @@ fn json_of_another_shape_is_reported() {
     for (text, expected) in [
         (r#"{"key":[1],"value":[2]}"#, "warn line 1*orient | 1 [1]=[2]"),
         (r#"{"key":{},"value":{}}"#, "warn line 1*orient | 1 {}={}"),
-        (r#"{"a":1}"#, "skip line 1*to_entries"),
+        (r#"{"rows":[{"key":1,"value":2}]}"#, "skip line 1*jq .FIELD"),
         (r#"{"header":{"cluster_id":1,"member_id":2},"count":9}"#, "stop line 1*--count-only"),
         ("[\n{\"key\":1,\"value\":2}\n]", "2 1=2"),
     ] {
@@ -305,6 +306,81 @@ fn json_of_another_shape_is_reported() {
     }
     for line in ["[INFO] start", "[2026-01-01] start", "[{broken", "[1"] {
         check(format!("{line}\n{{\"key\":1,\"value\":2}}\n"), &json(), "skip line 1* | 2 1=2");
+    }
+}
+
+#[test]
+fn consuls_values_are_all_decoded_or_all_kept() {
+    let row = |value: &str| format!(r#"{{"key":"k","flags":0,"value":"{value}"}}"#);
+    for (values, expected) in [
+        (["", "YQ=="], "1 k= | 2 k=a"),
+        (["YQ==", "/w=="], r"1 k=a | warn line 2*--raw | 2 k=\xff"),
+        (["YQ==", "plain"], "1 k=a | stop line 2*--raw"),
+        (["plain", "YQ=="], "warn line 1*no value | 1 k=plain | 2 k=YQ=="),
+        (["", "plain"], "1 k= | warn line 2*no value | 2 k=plain"),
+    ] {
+        check(values.map(row).join("\n"), &json(), expected);
+        check(format!("[{}]", values.map(row).join(",\n")), &json(), expected);
+    }
+    check(row("YQ=="), &Layout { raw: true, ..json() }, "1 k=YQ==");
+    check(row("YQ=="), &Layout { value: "value".parse().ok(), ..json() }, "1 k=YQ==");
+    for (text, expected) in [
+        (r#"{"flags":7,"key":"k","value":"YQ==","namespace":"n"}"#, "warn line 1*flags | 1 k=a"),
+        (r#"[{"LockIndex":0,"Key":"k","Flags":0,"Value":null,"CreateIndex":1,"ModifyIndex":1}]"#, "1 k="),
+        (r#"{"key":"k","flags":0,"value":null}"#, "1 k=null"),
+        (r#"{"key":"k","flags":0,"value":"YQ==","ttl":1}"#, "1 k=YQ=="),
+    ] {
+        check(text, &json(), expected);
+    }
+}
+
+#[test]
+fn only_a_lone_flat_object_is_detected_as_rows() {
+    for (text, expected) in [
+        (r#"{"a:,":"[\u0041","b":1.50,"c":null,"b":"key"}"#, "1 a:,=[A | 1 b=1.50 | 1 c=null | 1 b=key"),
+        ("{}", ""),
+        (r#"{"id":1,"name":"x"}"#, "warn line 1*--key-field | 1 id=1 | 1 name=x"),
+        ("{\"a\":1}\n{\"a\":2}", "skip line 1*--key-field | skip line 2*--key-field"),
+        ("{\n\"a\":1}\n{\n\"a\":2}", "skip line 1*--key-field | skip line 3*--key-field"),
+        (r#"{"a":1,"Key":2}"#, "skip line 1*--entries"),
+        (r#"{"a":1,"b":{}}"#, "skip line 1*--entries"),
+        (r#"{"a":1,"b":2"#, "skip line 1*invalid JSON"),
+        (r#"{"a":1,}"#, "1 a=1 | stop line 1*double quotes"),
+        (r#"{"a":NaN}"#, "stop line 1*invalid JSON"),
+    ] {
+        check(text, &json(), expected);
+    }
+    check(r#"{"a":1}"#, &Layout { key: "id".parse().ok(), ..json() }, "skip line 1*no field");
+    check(r#"{"key":[1, 2]} {"value":3}"#, &Layout { entries: true, ..json() }, "1 key=[1, 2] | 1 value=3");
+}
+
+#[test]
+fn a_flat_object_may_exceed_the_row_limit() {
+    let (members, rows) = (r#""a":1,"#.repeat(100), "1 a=1 | ".repeat(100));
+    for (end, last) in [
+        (r#""b":2}"#, "1 b=2"),
+        (r#""b":2"#, "stop line 1*truncated"),
+        (r#""b":[]}"#, "stop line 1*--entries"),
+        (r#""b":2}{}"#, "1 b=2 | stop line 1*--entries"),
+    ] {
+        check(format!("{{{members}{end}"), &Layout { max_row_bytes: 20, ..json() }, &format!("{rows}{last}"));
+    }
+    check(format!(r#"{{{members}"key":1,"value":2}}"#), &json(), "warn line 1*--entries | 1 1=2");
+}
+
+#[test]
+fn an_undeclared_header_is_reported_and_loaded() {
+    for (text, expected) in [
+        ("id,value\na,b", "warn line 1*--header | 1 id=value | 2 a=b"),
+        ("userId,Town", "warn line 1*--header | 1 userId=Town"),
+        ("Stock,\nFruit,UNIT PRICE", "1 Stock= | warn line 2*--header | 2 Fruit=UNIT PRICE"),
+        ("Ort,Zahl\na,1\nb,2", "1 Ort=Zahl | 2 a=1 | 3 b=2 | warn line 1*--header"),
+        ("name,Ada\nage,36\nid,value", "1 name=Ada | 2 age=36 | 3 id=value"),
+        ("Madrid,Spain", "1 Madrid=Spain"),
+        ("key1,value1", "1 key1=value1"),
+    ] {
+        check(text, &csv(), expected);
+        check(text.replace(',', "\t"), &tsv(), expected);
     }
 }
 

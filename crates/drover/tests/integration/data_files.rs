@@ -56,3 +56,18 @@ fn a_csv_dump_warns_of_formulas_unless_they_are_neutralized() {
     assert_eq!(sh(server, "drover dump --spreadsheet | drover load - --spreadsheet --verify").0, 0);
     assert_eq!(sh(server, "drover dump --spreadsheet --format jsonl").0, 2);
 }
+
+#[test]
+fn repeated_keys_are_reported_in_every_format() {
+    for (format, text) in [
+        ("csv", r"a,1\nb,2\na,3"),
+        ("tsv", r"a\t1\nb\t2\na\t3"),
+        ("json", r#"{"a":1,\n"b":2,\n"a":3}"#),
+        ("jsonl", r#"{"key":"a","value":1}\n{"key":"b","value":2}\n{"key_hex":"61","value":3}"#),
+    ] {
+        let server = Memory::start();
+        let (code, _, err) = sh(server, &format!("printf '{text}' | drover load - --format {format}"));
+        assert!(code == 0 && err.contains("line 3: the key a is repeated; 1 key(s)"), "{err}");
+        assert_eq!(sh(server, "drover scan").1, "a\t3\nb\t2\n");
+    }
+}

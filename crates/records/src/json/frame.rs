@@ -10,14 +10,14 @@ use crate::item::refused;
 const MAX_DEPTH: usize = 128;
 
 #[derive(Default)]
-struct Nesting {
-    depth: usize,
-    in_string: bool,
+pub struct Nesting {
+    pub depth: usize,
+    pub in_string: bool,
     escaped: bool,
 }
 
 impl Nesting {
-    fn push(&mut self, byte: u8) -> Result<(), String> {
+    pub fn push(&mut self, byte: u8) -> Result<(), String> {
         match (self.in_string, byte) {
             _ if self.escaped => self.escaped = false,
             (true, b'\\') => self.escaped = true,
@@ -32,7 +32,7 @@ impl Nesting {
         Ok(())
     }
 
-    fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.in_string || self.depth > 0
     }
 }
@@ -70,7 +70,7 @@ pub fn expect(input: &mut Input, token: u8) -> Result<(), Error> {
     if accept(input, token)? { Ok(()) } else { Err(unexpected(input, &format!("`{}`", char::from(token)))) }
 }
 
-fn unexpected(input: &Input, expected: &str) -> Error {
+pub fn unexpected(input: &Input, expected: &str) -> Error {
     let why = match input.text().first() {
         Some(found) => format!("invalid JSON: expected {expected}, found `{}`", found.escape_ascii()),
         None => "the file ends before its closing bracket; it may be truncated".to_owned(),

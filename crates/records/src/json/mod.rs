@@ -1,17 +1,23 @@
-//! Rows of JSON: one object a line, or a sequence of arrays, indented objects and etcdctl responses.
+//! Rows of JSON: one object a line, one object of rows, or a sequence of arrays, indented objects and etcdctl responses.
 //!
 //! A syntax error spoils only its line in JSON lines. Elsewhere it hides where the next row starts, so reading stops.
 
+mod consul;
+mod entries;
 mod etcd;
 mod frame;
 mod object;
 
+use bytes::Bytes;
 use object::{Object, describe};
 use serde::de::IgnoredAny;
 
 use crate::input::Input;
 use crate::item::{Items, refused};
 use crate::{Error, Layout};
+
+/// An object with more members may be a dictionary that has the words `key` and `value`.
+const MAX_USUAL_FIELDS: usize = 100;
 
 #[derive(Clone, Copy)]
 enum State {
@@ -23,18 +29,30 @@ enum State {
     Array { first: bool, etcd: bool },
     /// Between the members of an etcdctl response.
     Response { first: bool },
+    /// In an object whose members are rows.
+    Entries { first: bool },
 }
 
 pub struct Json {
     input: Input,
     layout: Layout,
     state: State,
-    export: etcd::Export,
+    /// Whether an object or array has begun.
+    has_begun: bool,
+    etcd: etcd::Export,
+    consul: consul::Export,
 }
 
 impl Json {
     pub fn new(input: Input, layout: &Layout) -> Self {
-        Self { input, layout: layout.clone(), state: State::Start, export: etcd::Export::default() }
+        Self {
+            input,
+            layout: layout.clone(),
+            state: State::Start,
+            has_begun: false,
+            etcd: etcd::Export::default(),
+            consul: consul::Export::default(),
+        }
     }
 
     /// Reads at most one row. Returns false at the end of the file.
@@ -42,7 +60,7 @@ impl Json {
         let next = frame::skip_space(&mut self.input)?;
         self.state = match self.state {
             State::Start | State::Lines if next.is_none() => {
-                return if self.layout.etcd { Ok(false) } else { self.export.check_has_values().map(|()| false) };
+                return if self.layout.etcd { Ok(false) } else { self.etcd.check_has_values().map(|()| false) };
             }
             State::Start => self.start(items)?,
             State::Lines => self.line(items).map(|()| State::Lines)?,
@@ -61,12 +79,33 @@ impl Json {
                 true => State::Array { first: true, etcd: true },
                 false => State::Start,
             },
+            State::Entries { .. } if next == Some(b'}') => {
+                self.input.consume(1);
+                if !self.layout.entries && frame::skip_space(&mut self.input)?.is_some() {
+                    let why = "text follows the object; pass --entries if the members of several objects are rows";
+                    return Err(refused(self.input.line(), why));
+                }
+                State::Start
+            }
+            State::Entries { first } => {
+                if !first {
+                    frame::expect(&mut self.input, b',')?;
+                }
+                entries::read(&mut self.input, &self.layout, items)?;
+                State::Entries { first: false }
+            }
         };
         Ok(true)
     }
 
     fn start(&mut self, items: &mut Items) -> Result<State, Error> {
         let input = &mut self.input;
+        let may_be_flat =
+            !self.has_begun && !self.layout.etcd && !self.layout.has_columns() && input.text().starts_with(b"{");
+        self.has_begun |= matches!(input.text(), [b'{' | b'[', ..]);
+        if self.layout.entries || (may_be_flat && entries::starts_here(input, &self.layout, items)?) {
+            return frame::expect(input, b'{').map(|()| State::Entries { first: true });
+        }
         if self.layout.etcd || (self.layout.key.is_none() && etcd::starts_here(input)?) {
             return frame::expect(input, b'{').map(|()| State::Response { first: true });
         }
@@ -84,7 +123,10 @@ impl Json {
 
     fn line(&mut self, items: &mut Items) -> Result<(), Error> {
         let end = self.input.line_end(0)?;
-        let row = frame::check_depth(&self.input.text()[..end]).and_then(|()| self.row(end, items));
+        let row = match frame::check_depth(&self.input.text()[..end]) {
+            Ok(()) => self.row(end, items)?,
+            Err(why) => Err(why),
+        };
         items.row(self.input.line(), row);
         self.input.consume(end);
         Ok(())
@@ -93,9 +135,10 @@ impl Json {
     /// Reads a row that may span lines.
     fn element(&mut self, etcd: bool, items: &mut Items) -> Result<(), Error> {
         let end = frame::value(&mut self.input)?;
-        let (line, text) = (self.input.line(), &self.input.text()[..end]);
-        let row = if etcd { self.export.row(text, line, items) } else { self.row(end, items) };
+        let line = self.input.line();
+        let row = if etcd { self.etcd.row(&self.input.text()[..end], line, items) } else { self.row(end, items)? };
         if row.is_err() {
+            let text = &self.input.text()[..end];
             serde_json::from_slice::<IgnoredAny>(text).map_err(|error| refused(line, describe(&error)))?;
         }
         items.row(line, row);
@@ -103,8 +146,24 @@ impl Json {
         Ok(())
     }
 
-    fn row(&self, end: usize, items: &mut Items) -> Result<(bytes::Bytes, bytes::Bytes), String> {
-        let object = Object::parse(&self.input.text()[..end], self.layout.names())?;
+    /// The inner error spoils only this row.
+    fn row(&mut self, end: usize, items: &mut Items) -> Result<Result<(Bytes, Bytes), String>, Error> {
+        let text = &self.input.text()[..end];
+        let object = Object::parse(text, self.layout.names());
+        let has_flags = object.as_ref().is_ok_and(|object| object.has_flags);
+        match object.and_then(|object| self.fields(&object, items)) {
+            Ok((key, value)) if !self.layout.raw && !self.layout.has_columns() => {
+                let entry = if has_flags { consul::Entry::parse(text) } else { None };
+                Ok(Ok((key, self.consul.value(entry, self.input.line(), items)?.unwrap_or(value))))
+            }
+            row => Ok(row),
+        }
+    }
+
+    fn fields(&self, object: &Object<'_>, items: &mut Items) -> Result<(Bytes, Bytes), String> {
+        if object.members > MAX_USUAL_FIELDS && !self.layout.has_columns() {
+            items.warn(self.input.line(), "this large object is read as one row; pass --entries if each member is one");
+        }
         if object.has_revision && self.layout.key.is_none() {
             let why = "this looks like a key from etcd, but base64 is decoded only in etcdctl's whole output";
             items.warn(self.input.line(), why);

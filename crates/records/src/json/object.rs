@@ -9,6 +9,8 @@ use serde_json::value::RawValue;
 use crate::layout::same_name;
 use crate::parse_hex;
 
+pub const NOT_UTF8: &str = "is not UTF-8; pass --encoding (such as windows-1252)";
+
 /// The members that match one wanted name.
 #[derive(Default, Clone, Copy)]
 struct Matches<'a> {
@@ -27,11 +29,15 @@ pub struct Object<'a> {
     pub has_revision: bool,
     /// Whether the object has the keys of an etcd response.
     pub has_kvs: bool,
+    /// Whether the object has the flags of a key in Consul.
+    pub has_flags: bool,
+    /// The number of all members.
+    pub members: usize,
 }
 
 impl<'a> Object<'a> {
     pub fn parse(text: &'a [u8], names: [&'a str; 2]) -> Result<Self, String> {
-        let text = std::str::from_utf8(text).map_err(|_| "is not UTF-8; pass --encoding (such as windows-1252)")?;
+        let text = std::str::from_utf8(text).map_err(|_| NOT_UTF8)?;
         if !text.starts_with('{') {
             return Err(format!("is not a JSON object with the fields {:?} and {:?}", names[0], names[1]));
         }
@@ -57,11 +63,13 @@ impl<'a> Object<'a> {
         let found = self.found(at);
         if found.count == 0 && self.found(1 - at).count == 0 {
             return Err(format!(
-                "has no field {name:?}; if the object holds many rows, unpack it with `jq to_entries` or `jq .FIELD`; \
-                 if it is one row, --key-field and --value-field choose its fields"
+                "has no field {name:?}; if the object is one row, --key-field and --value-field choose its fields; if \
+                 each member is a row, pass --entries; if one member holds the rows, unpack it with `jq .FIELD`"
             ));
         }
-        let text = found.last.ok_or_else(|| format!("has no field {name:?}; --{role}-field chooses another"))?.get();
+        let missing =
+            || format!("has no field {name:?}; --{role}-field chooses another, and --entries makes each member a row");
+        let text = found.last.ok_or_else(missing)?.get();
         if found.count > 1 {
             return Err(format!("has more than one field {name} or {name}_hex"));
         }
@@ -87,6 +95,8 @@ impl<'a> Visitor<'a> for Object<'a> {
         while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
             self.has_revision |= name == "mod_revision";
             self.has_kvs |= name == "kvs";
+            self.has_flags |= name.eq_ignore_ascii_case("flags");
+            self.members += 1;
             for (at, wanted) in self.names.into_iter().enumerate() {
                 let is_hex = name.strip_suffix("_hex") == Some(wanted);
                 let matches = match is_hex || name == wanted {

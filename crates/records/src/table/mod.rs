@@ -10,10 +10,12 @@ mod delimiter;
 mod doubt;
 mod header;
 mod split;
+mod undeclared;
 
 use bytes::Bytes;
 use drover_keys::unescape;
 use split::{Record, Splitter};
+use undeclared::UndeclaredHeader;
 
 use crate::input::{Input, LOOKAHEAD_BYTES};
 use crate::item::{Items, refused};
@@ -33,6 +35,7 @@ pub struct Table {
     columns: [usize; 2],
     /// The header, or else the first row. Other rows should have as many columns.
     model: Option<Record>,
+    undeclared: UndeclaredHeader,
 }
 
 impl Table {
@@ -57,13 +60,17 @@ impl Table {
         if let Some(header) = &model {
             header::warn_of_columns(header, columns, layout, items);
         }
-        Ok(Self { splitter, layout: layout.clone(), is_marked, ahead, columns, model })
+        let undeclared = UndeclaredHeader::new(layout);
+        Ok(Self { splitter, layout: layout.clone(), is_marked, ahead, columns, model, undeclared })
     }
 
     /// Reads one record. Returns false at the end of the file.
     pub fn advance(&mut self, items: &mut Items) -> Result<bool, Error> {
         let record = self.ahead.next().map_or_else(|| self.splitter.read(), |record| Ok(Some(record)))?;
-        let Some(record) = record else { return Ok(false) };
+        let Some(record) = record else {
+            self.undeclared.decide(items);
+            return Ok(false);
+        };
         if record.is_blank() {
             return Ok(true);
         }
@@ -75,6 +82,7 @@ impl Table {
             return Ok(true);
         }
         self.check_first_row(&record)?;
+        self.undeclared.observe(&record, self.columns, items);
         self.warn(&record, items);
         let [key, value] = self.columns.map(|at| self.decode(&record.cells[at]));
         if self.layout.format == Format::Tsv
@@ -161,7 +169,7 @@ impl Table {
                 && (self.model.is_none() || record.line <= LOOKAHEAD_ROWS as u64)
                 && header::has_names(record, &self.layout) =>
             {
-                warn("this looks like a header but is read as a row; pass --header to skip it");
+                warn(undeclared::WARNING);
             }
             Some(header) if self.layout.header && header.cells == record.cells => {
                 warn("this repeats the header but is read as a row; load concatenated files one at a time");

@@ -12,7 +12,7 @@ use crate::cli::records::Format;
 pub struct Args {
     /// The file; `-` for standard input
     pub(super) file: PathBuf,
-    /// Input format; jsonl also reads JSON arrays and etcdctl's JSON [default: inferred from the file extension]
+    /// Input format; jsonl also reads other JSON, such as etcd's and Consul's [default: inferred from the file extension]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
     /// Column of the key, counted from 1, or its name with --header [default: 1]
@@ -39,7 +39,7 @@ pub struct Args {
     /// Encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
-    /// Take cells as literal bytes, including backslashes in TSV
+    /// Take cells as literal bytes, including backslashes in TSV and base64 in Consul's export
     #[arg(long)]
     raw: bool,
     /// Remove the apostrophes that `dump --spreadsheet` put before formulas
@@ -48,6 +48,9 @@ pub struct Args {
     /// The input is from `etcdctl get -w json` [default: detected in JSON]
     #[arg(long, conflicts_with_all = ["key_field", "value_field"])]
     etcd: bool,
+    /// Each member of a JSON object is a row [default: detected if the file is one flat object]
+    #[arg(long, conflicts_with_all = ["key_field", "value_field", "etcd"])]
+    entries: bool,
     /// Maximum size of one row's text [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     max_row_bytes: Option<ByteSize>,
@@ -66,7 +69,7 @@ impl Args {
     pub(super) fn layout(&self, hex: bool) -> Result<Layout, UsageError> {
         let format = match (self.format, Format::of(&self.file)) {
             (Some(format), _) => format,
-            (None, _) if self.etcd => Format::Jsonl,
+            (None, _) if self.etcd || self.entries => Format::Jsonl,
             (None, Err(_)) if self.spreadsheet || self.delimiter.is_some() => Format::Csv,
             // Only CSV has the quotes that come with other delimiters.
             (None, Ok(Format::Tsv)) if self.delimiter.is_some_and(|delimiter| delimiter != b'\t') => Format::Csv,
@@ -81,6 +84,7 @@ impl Args {
             (json && self.spreadsheet, "--spreadsheet applies only to TSV and CSV"),
             (!json && fields, "TSV and CSV have columns: use --key-column and --value-column"),
             (!json && self.etcd, "--etcd applies only to JSON"),
+            (!json && self.entries, "--entries applies only to JSON"),
             (hex && self.raw, "--raw cannot be combined with --hex"),
             (hex && self.spreadsheet, "--spreadsheet cannot be combined with --hex"),
         ];
@@ -93,6 +97,7 @@ impl Args {
         (layout.header, layout.skip_lines) = (self.header, self.skip_lines);
         (layout.delimiter, layout.encoding) = (self.delimiter, self.encoding);
         (layout.raw, layout.hex, layout.spreadsheet, layout.etcd) = (self.raw, hex, self.spreadsheet, self.etcd);
+        layout.entries = self.entries;
         if let Some(size) = self.max_row_bytes {
             layout.max_row_bytes = usize::try_from(size.0).unwrap_or(usize::MAX);
         }
@@ -152,6 +157,7 @@ mod tests {
             "a.csv --encoding klingon",
             "a.csv --dry-run --verify",
             "- --format csv --etcd",
+            "- --format csv --entries",
         ] {
             assert_eq!(layout(line, false), None, "{line}");
         }

@@ -10,6 +10,7 @@
 
 mod args;
 mod batch;
+mod repeats;
 mod source;
 mod verify;
 mod write;

@@ -11,6 +11,7 @@ use drover_records::{Error, Item, Layout, Reader, Row};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::MAX_REPORTED;
+use super::repeats::{EXACT_KEYS, Repeats};
 use crate::cli::exit::UsageError;
 use crate::cli::notice;
 
@@ -65,7 +66,7 @@ impl Source {
 
     /// Passes each valid row to `each`. Blocks.
     pub fn read(&self, bar: &ProgressBar, mut each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
-        let mut counts = Counts::default();
+        let (mut counts, mut repeats) = (Counts::default(), Repeats::new(EXACT_KEYS));
         let report = |text: &str| bar.suspend(|| notice(text));
         for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
             match item? {
@@ -82,13 +83,17 @@ impl Source {
                     counts.malformed += 1;
                 }
                 Item::Row(row) => {
-                    let ControlFlow::Continue(()) = each(row) else { break };
+                    repeats.add(row.line, &row.key);
+                    let ControlFlow::Continue(()) = each(row) else { return Ok(counts) };
                 }
             }
             counts.rows += 1;
             if counts.rows.is_multiple_of(1_000) {
                 bar.set_message(format!("{} rows", counts.rows));
             }
+        }
+        if let Some(warning) = repeats.warning() {
+            report(&format!("warning: {warning}"));
         }
         Ok(counts)
     }
