@@ -15,11 +15,11 @@ use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
-use super::interrupt::{change, unless_interrupted};
+use super::interrupt::change;
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
-use super::{Global, notice, update, watch};
+use super::{Global, delete_range, notice, update, watch, wildcard};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -43,7 +43,12 @@ pub enum Command {
         raw: bool,
     },
     /// Delete a key; succeeds even if the key is absent
-    Delete { key: String },
+    Delete {
+        key: String,
+        /// Count the keys, and delete nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Write or delete a key if its value is as expected
     ///
     /// The exit code is 1 if it is not.
@@ -79,14 +84,8 @@ pub enum Command {
     },
     /// Delete the keys in a range
     ///
-    /// Keys are deleted in batches, and only each batch is atomic.
-    DeleteRange {
-        #[command(flatten)]
-        range: RangeArgs,
-        /// Delete all keys
-        #[arg(long)]
-        all: bool,
-    },
+    /// Keys are deleted in batches, and only each batch is atomic. The command prints how to restore them.
+    DeleteRange(delete_range::Args),
     /// Print the changes to a key or a range as they commit
     Watch(watch::Args),
     /// Settle a write with an unknown outcome
@@ -229,13 +228,16 @@ pub fn ttl_ms(ttl: Option<Duration>) -> Option<u64> {
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
     match command {
-        Command::Get { key, at } => {
-            let key = notation.parse_key(&key)?;
+        Command::Get { key: text, at } => {
+            let key = notation.parse_key(&text)?;
             let client = global.connect().await?;
             let found = match at {
                 Some(at) => client.get_at(key.clone(), at).await?,
                 None => client.get(key.clone()).await?,
             };
+            if found.is_none() {
+                wildcard::check_key(&text);
+            }
             print_found(global, output, &key, found)
         }
         Command::Put { key, value, ttl, raw } => {
@@ -244,7 +246,14 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 WriteKind::Put { key: notation.parse_key(&key)?, value: value.read(notation)?, ttl_ms: ttl_ms(ttl) };
             write(global, kind, output).await
         }
-        Command::Delete { key } => write(global, WriteKind::Delete { key: notation.parse_key(&key)? }, output).await,
+        Command::Delete { key: text, dry_run } => {
+            wildcard::check_key(&text);
+            let key = notation.parse_key(&text)?;
+            match dry_run {
+                true => delete_range::dry_run(global, Interval::point(key), &format!("at {text}"), output).await,
+                false => write(global, WriteKind::Delete { key }, output).await,
+            }
+        }
         Command::Cas(args) => {
             let expect = args.expect.expectation(notation)?;
             let update = match args.delete {
@@ -265,7 +274,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             spinner.finish_and_clear();
             print_count(global, output, rows)
         }
-        Command::DeleteRange { range, all } => delete_range(global, &range, all, output).await,
+        Command::DeleteRange(args) => delete_range::run(global, args, output).await,
         Command::Watch(args) => watch::run(global, args, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;
@@ -323,8 +332,8 @@ pub fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Opti
 
 /// Fetches the cluster's time, which sets the expiry of idempotency keys. Falls back to the local clock if the cluster
 /// does not respond within a second.
-pub async fn learn_time(client: &Client) {
-    let _ = client.with_deadline(client.deadline().min(Duration::from_secs(1))).learn_time().await;
+pub async fn learn_time(client: &Client) -> Option<Timestamp> {
+    client.with_deadline(client.deadline().min(Duration::from_secs(1))).now().await.ok()
 }
 
 /// Sends one write with a fresh idempotency key, so that a later command can settle an unknown outcome.
@@ -411,38 +420,6 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
         output.flush()?;
     }
     spinner.finish_and_clear();
-    Ok(Exit::Done)
-}
-
-async fn delete_range(global: &Global, range: &RangeArgs, all: bool, output: &mut Output) -> anyhow::Result<Exit> {
-    if all && !range.is_unbounded() {
-        return Err(UsageError("--all cannot be combined with a range; nothing was deleted".to_owned()).into());
-    }
-    let interval = range.interval(global.notation())?;
-    // An empty bound does not limit the range, and may come from an unset variable in a script.
-    let why = match () {
-        () if all => None,
-        () if interval == Interval::all() => {
-            Some("that would delete everything: pass a key to --start, --end or --prefix, or confirm with --all")
-        }
-        () if range.start.as_deref() == Some("") => {
-            Some("--start is empty: pass a key or omit the flag; --all deletes everything")
-        }
-        () => None,
-    };
-    if let Some(why) = why {
-        return Err(UsageError(why.to_owned()).into());
-    }
-    let client: Client = global.connect().await?;
-    let spinner = ProgressBar::new_spinner();
-    let deleted =
-        client.delete_range(interval, |progress| spinner.set_message(format!("{} keys deleted", progress.deleted)));
-    let done = unless_interrupted(deleted).await?.map_err(|error| Settle::for_bulk(&client).add_to(error))?;
-    spinner.finish_and_clear();
-    match global.json {
-        true => output.json(&json!({ "deleted": done.deleted, "batches": done.batches }))?,
-        false => output.line(&format!("{} keys deleted in {} batches", done.deleted, done.batches))?,
-    }
     Ok(Exit::Done)
 }
 

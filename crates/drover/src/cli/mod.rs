@@ -24,6 +24,7 @@ mod bench;
 pub mod cert;
 mod compat;
 mod credentials;
+mod delete_range;
 mod dump;
 mod exit;
 mod failure;
@@ -54,10 +55,12 @@ mod settle;
 mod shell;
 mod short;
 mod status;
+mod suggest;
 mod terminal;
 mod txn;
 mod update;
 mod watch;
+mod wildcard;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -284,9 +287,10 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
 
 /// Prints a parse error, or the help or version text, and returns the exit code.
 pub fn report_parse_error(error: clap::Error) -> ExitCode {
-    let error = escape_arguments(error);
+    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let error = escape_arguments(suggest::add_to(error, &crate::command(), &words));
     // Ignore write errors: the reader may have closed the stream.
-    if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
+    if error.use_stderr() && words.iter().any(|word| word == "--json") {
         let _ =
             print_failure(Syntax::Cli(&[], "", ""), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
     }

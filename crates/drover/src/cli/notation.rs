@@ -7,6 +7,7 @@ pub use drover_records::parse_hex;
 use serde_json::{Map, Value};
 
 use super::exit::UsageError;
+use super::wildcard;
 
 /// How bytes are written as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +34,11 @@ impl Notation {
             true => Err(UsageError("the key is empty; keys have at least 1 byte".to_owned())),
             false => Ok(key),
         }
+    }
+
+    /// Parses a prefix, and warns if it looks like a pattern.
+    pub fn parse_prefix(self, text: &str) -> Result<Bytes, UsageError> {
+        self.parse(text).inspect(|_| wildcard::check_prefix(text))
     }
 
     /// Formats bytes; the inverse of [`parse`](Self::parse).
@@ -84,7 +90,7 @@ impl RangeArgs {
     /// Parses the bounds into an interval.
     pub fn interval(&self, notation: Notation) -> Result<Interval, UsageError> {
         if let Some(prefix) = &self.prefix {
-            return Ok(Interval::prefix(notation.parse(prefix)?));
+            return Ok(Interval::prefix(notation.parse_prefix(prefix)?));
         }
         let start = self.start.as_deref().map(|key| notation.parse(key)).transpose()?.unwrap_or_default();
         let end = self.end.as_deref().map(|key| notation.parse(key)).transpose()?.map_or(End::Unbounded, End::Key);

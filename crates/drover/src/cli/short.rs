@@ -10,7 +10,7 @@ use drover_client::Timestamp;
 
 use super::exit::UsageError;
 use super::notation::{RangeArgs, parse_duration};
-use super::{Global, kv, update, watch};
+use super::{Global, delete_range, kv, update, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -32,8 +32,15 @@ pub enum Command {
     Get(GetArgs),
     /// Delete a key or a range
     ///
-    /// A range is deleted in batches, and only each batch is atomic.
-    Del(Keys),
+    /// Two keys are the bounds of a range. A range is deleted in batches, and only each batch is atomic. The command
+    /// prints how to restore it.
+    Del {
+        #[command(flatten)]
+        keys: Keys,
+        /// Count the keys, and delete nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Add to a counter and print the sum
     ///
     /// A counter is a decimal 64-bit integer, and an absent key counts as 0. The key keeps its expiry.
@@ -219,9 +226,9 @@ impl Command {
                 Read::Count(range, at) => kv::Command::Count { range, at },
                 Read::Scan(range, options) => kv::Command::Scan { range, options },
             },
-            Command::Del(keys) => match keys.select_to_delete(quoting)? {
-                Selection::Key(key) => kv::Command::Delete { key },
-                Selection::Range(range) => kv::Command::DeleteRange { range, all: false },
+            Command::Del { keys, dry_run } => match keys.select_to_delete(quoting)? {
+                Selection::Key(key) => kv::Command::Delete { key, dry_run },
+                Selection::Range(range) => kv::Command::DeleteRange(delete_range::Args { range, all: false, dry_run }),
             },
             Command::Increment { key, args } => kv::Command::Increment { key: quoting.text(key), args },
             Command::Touch { key, args } => kv::Command::Touch { key: quoting.text(key), args },

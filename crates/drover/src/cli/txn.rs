@@ -26,7 +26,7 @@ pub enum Command {
     /// Run the operations in a file or on standard input as one transaction
     ///
     /// Write one operation per line. Spaces separate words; quote a word that contains spaces.
-    /// Lines that begin with # are skipped.
+    /// A JSON object or array needs no quotes. Lines that begin with # are skipped.
     ///   get KEY                    prints key, tab, value
     ///   scan START [END] [LIMIT]   prints rows from START up to END (- for no bound)
     ///   put KEY VALUE              writes
@@ -95,13 +95,19 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 
 fn parse(text: &str, notation: Notation) -> Result<Vec<Operation>, UsageError> {
     let mut operations = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         // Skip comments before splitting, because they may contain unclosed quotes.
         if line.trim_start().starts_with('#') {
             continue;
         }
         let at_line = |error: UsageError| UsageError(format!("line {number}: {error}"));
-        let words = words::split(line).map_err(at_line)?;
+        let mut words = words::split(line).map_err(at_line)?;
+        if let Some(warning) = words::warning(line) {
+            notice(&format!("warning: line {number}: {warning}"));
+        }
+        if let Some(name) = words.first_mut() {
+            name.make_ascii_lowercase();
+        }
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         if !words.is_empty() {
             operations.push(parse_line(&words, notation).map_err(at_line)?);
@@ -116,7 +122,7 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
         ["get", key] => Operation::Get(bytes(key)?),
         ["put", key, value] => Operation::Put(bytes(key)?, bytes(value)?),
         ["put", key] => Operation::Put(bytes(key)?, Bytes::new()),
-        ["delete", key] => Operation::Delete(bytes(key)?),
+        ["delete" | "del", key] => Operation::Delete(bytes(key)?),
         ["expect", key, value] => Operation::Expect(bytes(key)?, Expectation::Value(bytes(value)?)),
         ["expect-absent", key] => Operation::Expect(bytes(key)?, Expectation::Absent),
         ["scan", start, rest @ ..] if rest.len() <= 2 => {
@@ -131,6 +137,10 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
             };
             let interval = Interval::new(start, end).map_err(|error| UsageError(error.to_string()))?;
             Operation::Scan(interval, limit)
+        }
+        ["begin" | "commit" | "abort" | "rollback"] => {
+            let why = "the whole script is one transaction, which commits at its end; nothing was changed";
+            return Err(UsageError(format!("{why}; use `drover shell` for {}", words[0])));
         }
         [] => return Err(UsageError("nothing to do".to_owned())),
         [name, ..] => {
@@ -430,6 +440,7 @@ mod tests {
             ("put", "line 1: \"put\" with 0 words"),
             ("get a b", "line 1: \"get\" with 2 words"),
             ("scan z a", "line 1:"),
+            ("BEGIN", "one transaction"),
             ("scan a z many", "\"many\" is not a number of rows"),
             ("get \\xZZ", "line 1:"),
         ] {

@@ -12,7 +12,7 @@ use super::exit::{Exit, UsageError};
 use super::kv::{no_value_json, row_json};
 use super::notation::{Notation, RangeArgs, parse_time};
 use super::output::Output;
-use super::{Global, notice};
+use super::{Global, notice, wildcard};
 
 /// The interval of `--progress`, and the precision with which `--until` ends.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Options {
 
 pub async fn run(global: &Global, Args { key, range, options }: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
-    let query = options.query(match key {
+    let query = options.query(match key.inspect(|key| wildcard::check_key(key)) {
         Some(key) => Interval::point(notation.parse_key(&key)?),
         None => range.interval(notation)?,
     })?;

@@ -66,8 +66,69 @@ fn ranges_are_selected_as_in_etcdctl() {
 fn the_shell_runs_other_commands_and_applies_flags_to_one_line() {
     let script = "kv put a 1\nget 61 --hex\nget a\ndel a --prefix --json\ncount\nnode list\nput a 2\n";
     let result = run_with_input(Memory::start(), &["shell"], script.as_bytes());
-    assert_eq!(out(&result).lines().skip(1).collect::<Vec<_>>(), ["31", "1", r#"{"batches":1,"deleted":1}"#, "0"]);
+    assert_eq!(
+        out(&result).lines().skip(1).collect::<Vec<_>>(),
+        ["31", "1", r#"{"batches":1,"deleted":1,"restore_at":"0.65535"}"#, "0"]
+    );
     assert_eq!(code(&result), 4, "this server has no nodes to list: {}", err(&result));
+}
+
+#[test]
+fn scripts_keep_json_exactly_and_warn_if_it_is_invalid() {
+    let (server, json) = (Memory::start(), r#"{"a": "it's \"\u00e9\"\n"}"#);
+    let script = format!("\u{feff}PUT k {json}\r\nBEGIN\r\nput k other\r\nrollback\r\n");
+    let put = run_with_input(server, &["shell"], script.as_bytes());
+    assert_eq!((code(&put), err(&put), &*ok(server, "get k")), (0, "", json));
+    let expected = run_with_input(server, &["txn", "run"], format!("\u{feff}EXPECT k {json}\r\n").as_bytes());
+    assert_eq!((code(&expected), err(&expected)), (0, ""));
+    for command in [&["shell"][..], &["txn", "run"]] {
+        assert!(err(&run_with_input(server, command, b"get {'a':1}")).contains("not valid JSON"));
+    }
+}
+
+#[test]
+fn a_dry_run_deletes_nothing() {
+    let server = Memory::start();
+    ok(server, "put a 1");
+    ok(server, "put ab 2");
+    for (line, keys) in [("del a", 1), ("kv delete b", 0), ("del a z", 2), ("kv delete-range --all", 2)] {
+        let line = format!("{line} --dry-run");
+        let text = ok(server, &line);
+        assert!(text.starts_with(&format!("{keys} keys would be deleted")), "{line}: {text}");
+        assert_eq!(out(&run_with_input(server, &["shell"], line.as_bytes())), text);
+    }
+    assert_eq!(ok(server, "kv count"), "2\n");
+}
+
+#[test]
+fn a_range_delete_that_stops_says_how_to_restore_its_earlier_batches() {
+    let server = Memory::start_losing("more");
+    (1..=6).for_each(|key| drop(ok(server, &format!("put k{key} v"))));
+    let stopped = run(server, &["del", "a", "z", "--timeout", "5s"]);
+    let text = err(&stopped);
+    assert!(code(&stopped) == 3 && text.contains("5 keys were deleted") && text.contains("--at 5.65535"), "{text}");
+}
+
+#[test]
+fn habits_from_other_tools_get_advice() {
+    let server = Memory::start();
+    for (line, advice) in [
+        ("set a b", "use 'put'"),
+        ("--timeout 1s kv set a b", "use 'put'"),
+        ("GET a", "use 'get'"),
+        ("rm a b", "use 'del'; with two keys"),
+        ("user add ada", "use 'create'"),
+        ("count", "use 'kv count'"),
+        ("role create app --read orders/*", "the prefix 'orders/'"),
+        ("role grant app --write *", "the prefix ''"),
+        ("scan --prefix orders/*", "the prefix 'orders/'"),
+        ("get orders/*", "--prefix"),
+        ("del orders/*", "--prefix"),
+    ] {
+        let result = run(server, &line.split(' ').collect::<Vec<_>>());
+        assert!(err(&result).contains(advice), "{line}: {}", err(&result));
+    }
+    assert_eq!(err(&run(server, &["kv", "scan", "--prefix", r"orders/\x2a"])), "");
 }
 
 #[test]

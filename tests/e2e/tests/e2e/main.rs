@@ -45,6 +45,7 @@ mod move_shapes;
 mod moves;
 mod moves_serializable;
 mod raised_limits;
+mod range_delete;
 mod readiness;
 mod recovery;
 mod registered;

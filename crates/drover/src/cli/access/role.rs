@@ -6,9 +6,9 @@ use futures::TryFutureExt;
 use serde_json::json;
 
 use super::{apply, changed, format_grants, grants_json};
-use crate::cli::Global;
 use crate::cli::exit::{Exit, UsageError};
 use crate::cli::output::Output;
+use crate::cli::{Global, wildcard};
 
 const BUILT_IN: [[&str; 2]; 3] = [
     ["admin", "everything (built in)"],
@@ -73,6 +73,9 @@ impl Grants {
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    if let Command::Create(grants) | Command::Grant(grants) = &command {
+        grants.read.iter().chain(&grants.write).for_each(|prefix| wildcard::check_prefix(prefix));
+    }
     match &command {
         Command::List => list(global, output).await,
         Command::Create(args @ Grants { name, .. }) => {

@@ -105,7 +105,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match command {
         Command::Create { name, from_prefix, adopt } => {
             let mut options = KeyspaceOptions::default();
-            options.prefix = from_prefix.map(|prefix| global.notation().parse(&prefix)).transpose()?;
+            options.prefix = from_prefix.map(|prefix| global.notation().parse_prefix(&prefix)).transpose()?;
             options.adopt = adopt.map(|choice| choice == Choice::Yes);
             let created = change(Settle::Again, connect.await?.create_keyspace(&name, options, actor)).await?;
             report::one(global, output, &created)?;

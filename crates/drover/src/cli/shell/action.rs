@@ -12,6 +12,7 @@ use super::super::failure::format_error;
 use super::super::kv::{ScanOptions, ValueArgs, literally, ttl_ms};
 use super::super::notation::{Notation, RangeArgs};
 use super::super::short::{Bounds, Quoting, Read, Selection};
+use super::super::{suggest, wildcard};
 use super::external;
 use super::grammar::{CasArgs, Command, Line, Txn, Watch};
 use super::state::Verb;
@@ -93,7 +94,8 @@ impl Action {
     /// # Errors
     /// If they are not a valid command.
     pub fn from_words(words: &[String], notation: Notation) -> Result<Option<Action>, UsageError> {
-        let words = external::without_prefix(words);
+        let words = with_lowercase_command(words)?;
+        let words = external::without_prefix(&words);
         match words.first() {
             None => return Ok(None),
             // clap treats the first word as a program path, and would accept `any/get.thing` as `get`.
@@ -102,7 +104,9 @@ impl Action {
         }
         let parsed = if external::is_external(words) {
             let matches = crate::command().no_binary_name(true).try_get_matches_from(words);
-            matches.map(|matches| external::check_input(&matches).map(|()| Action::External(words.to_vec())))
+            matches.map(|matches| {
+                external::check_input(&matches).map(|()| Action::External(external::with_escapes(words)))
+            })
         } else if words.iter().take_while(|word| *word != "--").any(|word| word.split('=').next() == Some("--keyspace"))
         {
             return Err(UsageError("a shell stays in one keyspace; pass --keyspace to `drover shell`".to_owned()));
@@ -112,7 +116,14 @@ impl Action {
         match parsed {
             Ok(action) => action.map(Some),
             Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(Some(Action::Help(help.to_string()))),
-            Err(error) => Err(usage_error(&escape_arguments(error))),
+            Err(error) => {
+                let root = if external::is_external(words) {
+                    crate::command()
+                } else {
+                    Line::command().subcommands(external::COMMANDS.map(clap::Command::new))
+                };
+                Err(usage_error(&escape_arguments(suggest::add_to(error, &root, words))))
+            }
         }
     }
 
@@ -123,9 +134,9 @@ impl Action {
                 Read::Count(range, at) => Action::Count { interval: range.interval(notation)?, at },
                 Read::Scan(range, options) => scan(range.interval(notation)?, options),
             },
-            Command::Del(keys) => match keys.select_to_delete(Quoting::Notation)? {
-                Selection::Key(key) => Action::Update { key: notation.parse_key(&key)?, update: Update::Delete },
-                Selection::Range(range) => delete_range(range),
+            Command::Del { keys, dry_run } => match keys.select_to_delete(Quoting::Notation)? {
+                Selection::Key(key) => delete(&key, dry_run, notation)?,
+                Selection::Range(range) => delete_range(range, dry_run),
             },
             Command::Put { key, value, file, raw, ttl } => {
                 let value = ValueArgs { value, file, needs_input: false };
@@ -133,7 +144,7 @@ impl Action {
                 let update = Update::Put { value: read(&value, notation)?, ttl_ms: ttl_ms(ttl) };
                 Action::Update { key: notation.parse_key(&key)?, update }
             }
-            Command::Delete { key } => Action::Update { key: notation.parse_key(&key)?, update: Update::Delete },
+            Command::Delete { key, dry_run } => delete(&key, dry_run, notation)?,
             Command::Cas(args) => cas(args, notation)?,
             Command::Scan { range, options } => scan(interval(range, notation)?, options),
             Command::Count { range, at } => Action::Count { interval: interval(range, notation)?, at },
@@ -188,6 +199,17 @@ impl Action {
     }
 }
 
+/// Accepts a command in any case, except where Redis gives it a less destructive meaning.
+fn with_lowercase_command(words: &[String]) -> Result<Vec<String>, UsageError> {
+    let Some((typed, rest)) = words.split_first() else { return Ok(Vec::new()) };
+    let name = typed.to_ascii_lowercase();
+    if name == "del" && *typed != name && rest.iter().filter(|word| !word.starts_with("--")).count() > 1 {
+        let why = "nothing was deleted; use `delete KEY` for each key, or `del START END` for the range between two";
+        return Err(UsageError(format!("{typed} takes one key; {why}")));
+    }
+    Ok([&[name], rest].concat())
+}
+
 fn read(value: &ValueArgs, notation: Notation) -> Result<Bytes, UsageError> {
     value.read(notation).map_err(|error| UsageError(format_error(&error)))
 }
@@ -196,9 +218,18 @@ fn scan(interval: Interval, ScanOptions { reverse, limit, keys_only, print_value
     Action::Scan(Scan { interval, reverse, limit, keys_only, values_only: print_value_only, at })
 }
 
-fn delete_range(RangeArgs { start, end, prefix }: RangeArgs) -> Action {
+fn delete(key: &str, dry_run: bool, notation: Notation) -> Result<Action, UsageError> {
+    if dry_run {
+        return Ok(Action::External(["kv", "delete", "--dry-run", "--", key].map(String::from).into()));
+    }
+    wildcard::check_key(key);
+    Ok(Action::Update { key: notation.parse_key(key)?, update: Update::Delete })
+}
+
+fn delete_range(RangeArgs { start, end, prefix }: RangeArgs, dry_run: bool) -> Action {
     let bounds = [("start", start), ("end", end), ("prefix", prefix)];
     let flags = bounds.into_iter().filter_map(|(name, key)| Some(format!("--{name}={}", key?)));
+    let flags = flags.chain(dry_run.then(|| "--dry-run".to_owned()));
     Action::External(["kv", "delete-range"].map(String::from).into_iter().chain(flags).collect())
 }
 
@@ -336,6 +367,10 @@ mod tests {
         for (line, same) in [
             ("drover --json kv get a --timeout 1s", "get a"),
             ("del a", "delete a"),
+            ("GET A", "get A"),
+            ("DEL a", "delete a"),
+            ("Rollback", "abort"),
+            (r"increment a\x00", r"kv increment a\x00"),
             ("del a --prefix", "kv delete-range --prefix=a"),
             ("get a --prefix", "scan a b"),
             ("get a c --count-only", "count a c"),
@@ -364,6 +399,10 @@ mod tests {
         let table = [
             ("frobnicate", "unrecognized subcommand 'frobnicate'"),
             ("gett a", "'get'"),
+            ("SET a b", "use 'put'"),
+            ("incr a", "use 'increment'"),
+            ("node ls", "use 'list'"),
+            ("DEL a b", "nothing was deleted"),
             ("bin/get a", "no command \"bin/get\""),
             ("get.exe a", "no command"),
             ("get", "<KEY>"),

@@ -66,6 +66,14 @@ pub fn is_external(words: &[String]) -> bool {
     }
 }
 
+/// Replaces a command that takes its key literally with its `kv` form, which decodes the shell's escapes.
+pub fn with_escapes(words: &[String]) -> Vec<String> {
+    match words {
+        [name, ..] if name == "increment" || name == "touch" => [&["kv".to_owned()], words].concat(),
+        _ => words.to_vec(),
+    }
+}
+
 /// Refuses a command that would read standard input, which holds the shell's own lines.
 pub fn check_input(matches: &clap::ArgMatches) -> Result<(), UsageError> {
     match matches.subcommand() {

@@ -14,7 +14,7 @@ use super::super::short::{Bounds, GetArgs, Keys};
 const NOTES: &str = "\
 Keys and values are written as for `drover kv`: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to \
 quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped. In scan and \
-count, - means no bound.
+count, - means no bound. A JSON object or array needs no quotes, and is kept exactly.
 Other `drover` commands work too, such as `health`, `kv delete-range` and `route list --json`.
 get, scan, count, put, delete and cas run in the open transaction, if any. See `help COMMAND` for details.";
 
@@ -48,9 +48,20 @@ pub enum Command {
         ttl: Option<Duration>,
     },
     /// Delete a key; succeeds even if the key is absent
-    Delete { key: String },
+    Delete {
+        key: String,
+        /// Count the keys, and delete nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Delete a key, or a range outside a transaction
-    Del(Keys),
+    Del {
+        #[command(flatten)]
+        keys: Keys,
+        /// Count the keys, and delete nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Write or delete a key if its value is as expected
     Cas(CasArgs),
     /// Print the keys and values in a range, one row per line
@@ -84,6 +95,7 @@ pub enum Command {
     /// Commit the open transaction
     Commit,
     /// Abort the open transaction and discard its writes
+    #[command(visible_alias = "rollback")]
     Abort,
     /// Show the cluster's health, problems, nodes and replicas
     Status,

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 
-use super::super::Global;
 use super::super::exit::{UsageError, usage_error};
 use super::super::notation::parse_duration;
+use super::super::{Global, notice};
 use super::words;
 
 /// The common flags, which apply to one line.
@@ -47,6 +47,9 @@ pub fn split(line: &str) -> Result<(Flags, Vec<String>), UsageError> {
         Ok(_) => words::split_literally(line)?,
         Err(error) => words::split_literally(line).ok().filter(is_raw).ok_or(error)?,
     };
+    if let Some(warning) = words::warning(line) {
+        notice(&format!("warning: {warning}"));
+    }
     let (common, mut words, mut flags, mut rest) = (Flags::command(), words.into_iter(), Vec::new(), Vec::new());
     while let Some(word) = words.next() {
         let name = word.strip_prefix("--").and_then(|flag| flag.split('=').next());

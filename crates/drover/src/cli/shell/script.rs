@@ -38,7 +38,8 @@ impl Script {
         let Some(line) = self.lines.recv().await else { return Ok(None) };
         self.number += 1;
         let line = String::from_utf8(line.context("cannot read standard input")?);
-        line.context("it is not UTF-8; write other bytes as \\xNN").map(Some)
+        let line = line.context("it is not UTF-8; write other bytes as \\xNN")?;
+        Ok(Some(line.trim_start_matches('\u{feff}').to_owned()))
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! Whitespace separates words, except inside `"` or `'` quotes. `\"`, `\'` and `\ ` yield their second character. Every
 //! other backslash is left for [`Notation`] to decode, even inside quotes.
+//!
+//! A valid JSON object or array outside quotes is one word, and keeps its quotes, spaces and backslashes.
+
+use serde::de::IgnoredAny;
 
 use super::super::exit::UsageError;
 use super::super::notation::Notation;
@@ -44,6 +48,13 @@ fn finish(Lexed { words, quote, .. }: Lexed) -> Result<Vec<String>, UsageError> 
     }
 }
 
+/// A warning if a word looks like JSON but is not, so that splitting removes its quotes.
+pub fn warning(line: &str) -> Option<&'static str> {
+    lex(line, true).has_broken_json.then_some(
+        "a word that starts with { or [ is not valid JSON, so its quotes are removed; correct it, or quote all of it",
+    )
+}
+
 /// Splits a partial line.
 pub fn typed(line: &str) -> Typed {
     let Lexed { mut words, open, .. } = lex(line, true);
@@ -60,7 +71,7 @@ pub fn word(notation: Notation, raw: &[u8]) -> String {
         Some(rest) => format!("\\x2d{rest}"),
         None => text,
     };
-    if !text.is_empty() && !text.contains([' ', '"', '\'']) && !text.starts_with('#') {
+    if !text.is_empty() && !text.contains([' ', '"', '\'']) && !text.starts_with(['#', '{', '[']) {
         return text;
     }
     format!("\"{}\"", text.replace('"', "\\\""))
@@ -72,14 +83,36 @@ struct Lexed {
     open: bool,
     /// The unclosed quote, if any.
     quote: Option<char>,
+    /// Whether a word that starts with a bracket lost a quote.
+    has_broken_json: bool,
+}
+
+/// The JSON object or array at the start of `text`, if a word ends with it.
+fn json_at(text: &str) -> Option<&str> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    let (json, rest) = text.split_at(values.byte_offset());
+    // The brackets of `scan [ ]` are two keys.
+    let is_two_keys = json.len() > 2 && json[1..json.len() - 1].trim().is_empty();
+    (!is_two_keys && rest.chars().next().is_none_or(char::is_whitespace)).then_some(json)
 }
 
 fn lex(line: &str, escapes: bool) -> Lexed {
-    let (mut words, mut quote) = (Vec::new(), None);
+    let (mut words, mut quote, mut has_broken_json) = (Vec::new(), None, false);
     let mut word: Option<Word> = None;
     let mut chars = line.char_indices().peekable();
     while let Some((start, c)) = chars.next() {
         let begun = || Word { start, text: String::new() };
+        if matches!((quote, c), (None, '{' | '['))
+            && word.as_ref().is_none_or(|flag| flag.text.starts_with("--") && flag.text.ends_with('='))
+            && let Some(json) = json_at(&line[start..])
+        {
+            // Doubled backslashes survive the decoding of escapes.
+            let text = if escapes { json.replace('\\', r"\\") } else { json.to_owned() };
+            word.get_or_insert_with(begun).text.push_str(&text);
+            while chars.next_if(|(at, _)| *at < start + json.len()).is_some() {}
+            continue;
+        }
         match (quote, c) {
             (_, '\\') if escapes => {
                 let text = &mut word.get_or_insert_with(begun).text;
@@ -91,7 +124,7 @@ fn lex(line: &str, escapes: bool) -> Lexed {
             }
             (Some(open), c) if c == open => quote = None,
             (None, '"' | '\'') => {
-                word.get_or_insert_with(begun);
+                has_broken_json |= line[word.get_or_insert_with(begun).start..].starts_with(['{', '[']);
                 quote = Some(c);
             }
             (None, c) if c.is_whitespace() => words.extend(word.take()),
@@ -100,7 +133,7 @@ fn lex(line: &str, escapes: bool) -> Lexed {
     }
     let open = word.is_some();
     words.extend(word);
-    Lexed { words, open, quote }
+    Lexed { words, open, quote, has_broken_json }
 }
 
 #[cfg(test)]
@@ -123,6 +156,10 @@ mod tests {
             (r"\x00\n \\", &[r"\x00\n", r"\\"]),
             (r#""\\" "\"""#, &[r"\\", "\""]),
             (r"ends\", &[r"ends\"]),
+            (r#"{"a": "it's"} [1, "é"] x"#, &[r#"{"a": "it's"}"#, r#"[1, "é"]"#, "x"]),
+            (r#"--flag=["\n"]"#, &[r#"--flag=["\\n"]"#]),
+            (r#"{\"a\":1} '["a"]' ["a"]b a["b"]"#, &[r#"{"a":1}"#, r#"["a"]"#, "[a]b", "a[b]"]),
+            ("[ ] {} {user}:1", &["[", "]", "{}", "{user}:1"]),
             ("grüße 世界", &["grüße", "世界"]),
         ];
         for (line, words) in table {
@@ -163,6 +200,13 @@ mod tests {
             prop_assert!(words.iter().all(|word| !word.starts_with('-')));
             let back: Vec<_> = words.iter().map(|word| Notation::Escaped.parse(word).unwrap()).collect();
             prop_assert_eq!(back, raws);
+        }
+
+        #[test]
+        fn json_is_kept_exactly(members: std::collections::BTreeMap<String, String>) {
+            let json = serde_json::to_string(&members).unwrap();
+            prop_assert_eq!(Notation::Escaped.parse(&split(&json).unwrap()[0]).unwrap(), json.as_bytes());
+            prop_assert_eq!(&split_literally(&json).unwrap()[0], &json);
         }
 
         #[test]

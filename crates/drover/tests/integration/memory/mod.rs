@@ -32,7 +32,7 @@ struct Rows {
 #[derive(Clone, Default)]
 pub struct Memory {
     rows: Arc<Mutex<Rows>>,
-    /// A write to this key aborts the stream without a response.
+    /// A write to this key, or a range delete with this cursor, aborts the stream without a response.
     losing: Option<&'static str>,
     /// Notified of each request for [`SILENT`].
     received: Option<Sender<()>>,
@@ -105,9 +105,12 @@ impl Memory {
         let answers = request.calls.into_iter().map(|call| {
             let id = call.id;
             let received = WireRequest::try_from(call).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            if let (WireRequest::Write { kind, .. }, Some(losing)) = (&received, self.losing)
-                && kind.record_key() == losing
-            {
+            let position = match &received {
+                WireRequest::Write { kind, .. } => Some(kind.record_key()),
+                WireRequest::DeleteRange { cursor, .. } => cursor.as_ref(),
+                _ => None,
+            };
+            if position.zip(self.losing).is_some_and(|(position, losing)| position == losing) {
                 return Err(Status::aborted("lost"));
             }
             let answer =
