@@ -272,7 +272,8 @@ impl Coordinator {
     /// # Errors
     /// All errors are definite.
     pub async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        let at = self.timestamps.timestamps(1, deadline).await?;
+        let at = self.timestamps.timestamps(1, deadline).await;
+        let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
         self.note_issued(at);
         Ok(at)
     }

@@ -195,7 +195,7 @@ impl Dispatcher {
             }
             let now = Instant::now();
             if now >= deadline {
-                return Err(CallError::Failed(attempts.at_deadline()));
+                return Err(CallError::Failed(self.explain(group, attempts.at_deadline())));
             }
             let believed = self.believed_leader(group);
             let (target, pass_on) = match hint {

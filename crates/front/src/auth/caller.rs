@@ -185,6 +185,7 @@ impl Caller {
     /// request name only keys in its footprint.
     pub(crate) fn redact(&self, error: Error) -> Error {
         let cause = match error.reason {
+            _ if error.message.starts_with(drover_coordinator::NO_MAJORITY) => return error,
             Reason::Unavailable | Reason::NotLeader => "a group or its leader is unavailable",
             Reason::Timeout | Reason::TimeoutIndefinite => "the request did not finish in time",
             Reason::ReplicaStopped => "a replica has stopped",

@@ -126,7 +126,7 @@ pub(super) fn decide<'a>(
 }
 
 pub(super) fn unproven() -> Error {
-    let message = "this node cannot confirm the caller's rights with the catalog; nothing was changed; retry, use \
-                   another node, or use root's certificate";
+    let message = "this node cannot confirm the caller's rights with the catalog, whose majority may be lost; nothing \
+                   was changed; retry, use another node, or run `drover status` with root's certificate";
     Error::definite(Reason::Unavailable, message)
 }
