@@ -15,7 +15,7 @@ spec:
     - {name: grpc, port: 7400}
     - {name: admin, port: 7401}
 ---
-# The endpoint for clients: ready nodes only.
+# The endpoint for clients: the nodes that pass /readyz/traffic.
 apiVersion: v1
 kind: Service
 metadata:
@@ -94,15 +94,20 @@ spec:
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: admin, containerPort: 7401}
-          # Passes during a long recovery too, so no startup probe is needed.
+          # A new pod is not ready until all its replicas have caught up, so updates wait for that. It gets a day.
+          startupProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 28800
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Updates and evictions wait for this probe. It must pass for longer than a restarted node withholds its vote.
+          # Selects the pods of drover-client. It must pass for longer than a restarted node withholds its vote.
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /readyz/traffic, port: admin}
             periodSeconds: 3
             timeoutSeconds: 3
             successThreshold: 3

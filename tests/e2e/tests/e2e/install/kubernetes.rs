@@ -98,6 +98,8 @@ fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
     assert_eq!(peers["publishNotReadyAddresses"], true);
     let [node, init] = [&set, &job].map(|workload| &workload["template"]["spec"]["containers"][0]);
     assert_eq!([text(&node["image"]), text(&init["image"])], [image::NAME; 2]);
+    let paths = ["startupProbe", "readinessProbe"].map(|kind| text(&node[kind]["httpGet"]["path"]));
+    assert_eq!(paths, ["/readyz", "/readyz/traffic"]);
     assert_eq!(node["volumeMounts"][0]["name"], set["volumeClaimTemplates"][0]["metadata"]["name"]);
     for port in items(&peers["ports"]).chain(items(&clients["ports"])) {
         assert!(items(&node["ports"]).any(|own| own["name"] == port["name"] && own["containerPort"] == port["port"]));
@@ -131,6 +133,7 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
         pods.remove(ordinal).stop();
         pods[0].drover(&format!("kv put without-{ordinal} written"));
         pods.insert(ordinal, start(ordinal));
+        wait_success(probe(&pods[ordinal], &set, "startupProbe")).await;
         wait_success(probe(&pods[ordinal], &set, "readinessProbe")).await;
     }
     for (ordinal, pod) in pods.iter().enumerate() {
