@@ -127,7 +127,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects and fetches the routes.
+    /// Connects and fetches the routes. Waits for a node that is founding a cluster or starting.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed endpoint or unusable credentials, `FAILED_PRECONDITION` if TLS fails with

@@ -116,10 +116,7 @@ impl Client {
 
     pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
         let (nodes, caller) = settings.seeds()?;
-        let learned = refresh::initial_topology(&nodes, &settings, &caller);
-        let (topology, complete) = tokio::time::timeout(settings.connect_timeout, learned).await.map_err(|_| {
-            Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed")
-        })??;
+        let (topology, complete) = refresh::connect(&nodes, &settings, &caller).await?;
         let client = Self::with_topology(settings, topology, caller);
         if !complete {
             client.inner.refresh.notify_one();

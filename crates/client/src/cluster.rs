@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use crate::Client;
+use crate::connection::Epoch;
+use crate::diagnosis::{LostMajority, is_unavailable};
+use crate::drive::server_timeout_ms;
 use crate::node::Node;
 use crate::retry::sticky;
 use crate::session::describe;
@@ -144,7 +148,8 @@ impl Client {
     }
 
     /// Tries each node in turn. `split_deadline` divides the time among the nodes, `combine` merges an error with the
-    /// previous one, and `is_retryable` decides whether to try the next node.
+    /// previous one, and `is_retryable` decides whether to try the next node. An address gets a second attempt if
+    /// the token was renewed, or if it now leads to another node.
     async fn try_nodes<T, F>(
         &self,
         split_deadline: bool,
@@ -157,34 +162,52 @@ impl Client {
     {
         let due = self.due();
         let mut last = Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed");
-        let nodes = self.nodes_in_order();
-        for (node, left) in nodes.iter().zip((1..=nodes.len()).rev()) {
+        let mut majority = LostMajority::default();
+        let mut queue: VecDeque<_> = self.nodes_in_order().into_iter().map(|node| (node, true)).collect();
+        while let Some((node, is_first)) = queue.pop_front() {
             let remaining = due.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
                 break;
             }
-            let remaining =
-                if split_deadline && left > 1 { remaining.min(MIN_NODE_TIMEOUT.max(remaining / 2)) } else { remaining };
-            let timeout_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
-            let error = match tokio::time::timeout(remaining, call(node, timeout_ms)).await {
-                Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => node_error(node, &status),
-                Err(_) => {
-                    node.back_off();
-                    timeout_error(node, remaining)
+            let remaining = if split_deadline && !queue.is_empty() {
+                remaining.min(MIN_NODE_TIMEOUT.max(remaining / 2))
+            } else {
+                remaining
+            };
+            let epoch = node.epoch();
+            let response = tokio::select! {
+                biased;
+                response = tokio::time::timeout(remaining, call(&node, server_timeout_ms(remaining))) => response,
+                () = redial_while_slow(&node, epoch, due), if split_deadline && is_first => {
+                    last = combine(&last, timeout_error(&node, MIN_NODE_TIMEOUT));
+                    queue.push_front((node, false));
+                    continue;
                 }
             };
-            let retryable = is_retryable(&error);
-            last = combine(&last, error);
-            if !retryable {
-                return Err(last);
+            let error = match response {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                // A node that is down must not hide that the others are full.
+                Ok(Err(status)) if last.reason == Reason::DiskFull && was_not_sent(&status) => continue,
+                Ok(Err(status)) => node_error(&node, &status),
+                Err(_) => timeout_error(&node, remaining),
+            };
+            majority.observe(&error);
+            let (retryable, renewed) = (is_retryable(&error), self.inner.caller.has_newer_token(&error, epoch));
+            if retryable || is_unavailable(&error) {
+                node.back_off();
+                node.start_redial(epoch);
             }
-            node.back_off();
+            last = combine(&last, error);
+            if is_first && (renewed || (retryable && queue.is_empty() && node.redial(epoch, due).await)) {
+                queue.push_front((node, false));
+            } else if !retryable {
+                break;
+            }
         }
-        Err(last)
+        Err(majority.explain(last))
     }
 
-    pub(crate) fn nodes_in_order(&self) -> Vec<Arc<Node>> {
+    fn nodes_in_order(&self) -> Vec<Arc<Node>> {
         let topology = self.inner.topology.load();
         let mut nodes = topology.nodes().to_vec();
         nodes.sort_by_key(|node| node.is_in_backoff());
@@ -192,9 +215,19 @@ impl Client {
     }
 }
 
+/// Completes once the address of a slow node leads to another one.
+async fn redial_while_slow(node: &Arc<Node>, sent: Epoch, due: Instant) {
+    loop {
+        tokio::time::sleep(MIN_NODE_TIMEOUT).await;
+        if node.redial(sent, due).await {
+            return;
+        }
+    }
+}
+
 /// Whether another node may respond differently. `WRONG_CLUSTER` means another cluster's node took over the address.
 fn is_node_specific(error: &Error) -> bool {
-    error.is_transient() || error.reason == Reason::WrongCluster
+    error.is_transient() || matches!(error.reason, Reason::WrongCluster | Reason::DiskFull)
 }
 
 pub(crate) fn node_error(node: &Node, status: &Status) -> Error {
@@ -217,7 +250,7 @@ pub(crate) fn address_error(at: &str, status: &Status) -> Error {
 }
 
 /// Whether connecting failed, which proves that the request was never sent.
-fn was_not_sent(status: &Status) -> bool {
+pub(crate) fn was_not_sent(status: &Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.any(|cause| cause.is::<tonic::ConnectError>())
 }

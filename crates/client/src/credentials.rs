@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use drover_kv::{Error, Reason};
 use drover_tls::{Certificates, Dialer, Files};
-use tonic::metadata::AsciiMetadataValue;
 
 use crate::ClientBuilder;
+use crate::token::Bearer;
 
 /// The credentials of a [`ClientBuilder`], which are read and checked when it connects.
 #[derive(Debug, Clone, Default)]
@@ -18,7 +19,10 @@ pub(crate) struct Credentials {
 }
 
 #[derive(Clone)]
-struct Token(String);
+enum Token {
+    Text(String),
+    File(PathBuf),
+}
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,7 +59,15 @@ impl ClientBuilder {
     /// addresses.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.credentials.token = Some(Token(token.into()));
+        self.credentials.token = Some(Token::Text(token.into()));
+        self
+    }
+
+    /// Like [`token`](Self::token), with the token in a file. The client reads it again every second, and when a node
+    /// refuses the token. It keeps the last token unless the file holds another one of the same user.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials.token = Some(Token::File(path.into()));
         self
     }
 }
@@ -69,15 +81,14 @@ impl Credentials {
         }
     }
 
-    /// The `authorization` metadata.
-    pub(crate) fn authorization(&self) -> Result<Option<AsciiMetadataValue>, Error> {
-        let Some(token) = self.token.as_ref().map(|token| token.0.trim()) else { return Ok(None) };
-        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(invalid("the token must be one word of printable ASCII"));
-        }
-        let mut value: AsciiMetadataValue = format!("Bearer {token}").parse().map_err(invalid)?;
-        value.set_sensitive(true);
-        Ok(Some(value))
+    pub(crate) fn bearer(&self) -> Result<Option<Arc<Bearer>>, Error> {
+        let bearer = self.token.as_ref().map(|token| match token {
+            Token::Text(token) => Bearer::fixed(token).map_err(invalid),
+            Token::File(path) => {
+                Bearer::from_file(path).map_err(|why| invalid(format!("cannot use the token file: {why}")))
+            }
+        });
+        bearer.transpose()
     }
 }
 

@@ -19,6 +19,8 @@ use futures::future::{BoxFuture, Either, select};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::connection::Epoch;
+use crate::diagnosis::{LostMajority, is_unavailable};
 use crate::node::{Caller, LARGE_CALL_BYTES, Node};
 use crate::request::{set_attempt, set_timeout};
 use crate::retry::final_error;
@@ -157,8 +159,10 @@ impl Inner {
             let _permit = self.admit(deadline).await.map_err(|error| final_error(error, unknown))?;
             let mut history = History { foreign_key, unknown, ..History::default() };
             let mut failed: Option<Arc<Node>> = None;
+            let (mut majority, mut full_disks) = (LostMajority::default(), 0);
             loop {
                 let node = self.topology.load().pick(&key, failed.as_ref()).ok_or_else(no_nodes)?;
+                let epoch = node.epoch();
                 set_timeout(&mut call, server_timeout_ms(deadline.saturating_duration_since(Instant::now())));
                 if let Some(sent) = &sent {
                     let attempt = earlier + history.attempts + 1;
@@ -187,6 +191,12 @@ impl Inner {
                 };
                 history.attempts += 1 + hedges;
                 history.unknown |= unknown;
+                majority.observe(&error);
+                full_disks += usize::from(error.reason == Reason::DiskFull);
+                if hedges < max_hedges && self.can_avoid(&error, &node, epoch, full_disks, deadline).await {
+                    failed = Some(node);
+                    continue;
+                }
                 history.fresh_target = self.is_fresh(&error, &node, history.attempts);
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let was_unknown = error.is_unknown();
@@ -197,7 +207,7 @@ impl Inner {
                             tokio::time::sleep(after).await;
                         }
                     }
-                    Decision::Fail(error) => return Err(error),
+                    Decision::Fail(error) => return Err(majority.explain(error)),
                 }
                 history.unknown |= was_unknown;
                 // A node that hints at another leader is healthy. Follow the hint, but do not exclude the node.
@@ -205,6 +215,38 @@ impl Inner {
             }
         }
         .boxed()
+    }
+
+    /// Whether a newer token or another node may avoid a refusal that waiting would not.
+    async fn can_avoid(
+        &self,
+        error: &Error,
+        node: &Arc<Node>,
+        sent: Epoch,
+        full_disks: usize,
+        deadline: Instant,
+    ) -> bool {
+        let has_alternative = match error.reason {
+            _ if error.is_unknown() => false,
+            Reason::DiskFull => {
+                node.back_off();
+                let nodes = self.topology.load().nodes().len();
+                full_disks < nodes || (full_disks == nodes && node.redial(sent, deadline).await)
+            }
+            _ => self.caller.has_newer_token(error, sent),
+        };
+        has_alternative && Instant::now() + RESPONSE_MARGIN < deadline
+    }
+
+    /// Picks the node for a hedge. That is `slow` itself if its address now leads to another node than in `sent`.
+    async fn hedge_target(&self, slow: &Arc<Node>, sent: Epoch, key: &[u8], deadline: Instant) -> Option<Arc<Node>> {
+        let other = self.topology.load().pick(key, Some(slow)).filter(|other| !Arc::ptr_eq(other, slow));
+        if other.is_some() && slow.epoch().redials == sent.redials {
+            // The advertised addresses may be unreachable from here.
+            slow.start_redial(sent);
+            return other;
+        }
+        slow.redial(sent, deadline).await.then(|| Arc::clone(slow))
     }
 
     /// Waits for an in-flight permit. Fails if no time is left, since a call sent too late can only end unknown.
@@ -239,7 +281,7 @@ impl Inner {
         max_hedges: u32,
         deadline: Instant,
     ) -> AttemptResult {
-        let first_node = Arc::clone(&node);
+        let (first_node, epoch) = (Arc::clone(&node), node.epoch());
         let mut first = Box::pin(self.attempt(&first_node, call.clone(), key, class, deadline));
         let (began, mut hedges, mut unknown) = (Instant::now(), 0, false);
         loop {
@@ -248,20 +290,19 @@ impl Inner {
             }
             let hedge_ready = async {
                 tokio::time::sleep(HEDGE_DELAY).await;
-                self.hedge_permits.acquire().await
+                (
+                    self.hedge_permits.acquire().await,
+                    Box::pin(self.hedge_target(&first_node, epoch, key, deadline)).await,
+                )
             };
-            let permit = tokio::select! {
+            let (_permit, other) = tokio::select! {
                 biased;
                 result = &mut first => return AttemptResult { node, result, hedges, unknown },
-                permit = hedge_ready => permit,
+                ready = hedge_ready => ready,
             };
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let other = self.topology.load().pick(key, Some(&node)).filter(|other| !Arc::ptr_eq(other, &node));
             // A hedge sent too close to the deadline can only end unknown.
-            let Some(other) = other.filter(|_| remaining > HEDGE_DELAY / 4) else {
-                drop(permit);
-                return AttemptResult { result: first.await, node, hedges, unknown };
-            };
+            let Some(other) = other.filter(|_| remaining > HEDGE_DELAY / 4) else { continue };
             hedges += 1;
             let mut hedge_call = call.clone();
             set_timeout(&mut hedge_call, server_timeout_ms(remaining));
@@ -307,6 +348,7 @@ impl Inner {
     ) -> Result<Answer, Error> {
         // Leave time to try another node.
         let connected_by = Instant::now() + HEDGE_DELAY.min(deadline.saturating_duration_since(Instant::now()) / 2);
+        let epoch = node.epoch();
         let answer = match node.call(call, connected_by, deadline).await {
             Ok(answer) => answer,
             Err(cause) => {
@@ -314,6 +356,7 @@ impl Inner {
                 if let NoResponse::TimedOutSent = cause {
                     self.invalidate_leader(node, key);
                 }
+                node.start_redial(epoch);
                 return Err(no_response_error(node.address(), class, cause));
             }
         };
@@ -322,6 +365,9 @@ impl Inner {
             Some(Answer::Error(bytes)) => {
                 let error = status_bytes_to_error(&bytes);
                 self.learn_from_error(&error, node, key);
+                if is_unavailable(&error) || error.reason == Reason::ShuttingDown {
+                    node.start_redial(epoch);
+                }
                 Err(error)
             }
             Some(answer) => {

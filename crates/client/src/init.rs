@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use crate::ClientBuilder;
 use crate::cluster::{node_error, timeout_error};
+use crate::diagnosis::port_advice;
 use crate::node::Node;
 use crate::retry::sticky;
 
@@ -48,7 +49,10 @@ impl ClientBuilder {
                 Ok(Err(status)) if HandshakeError::is_refusal(&status) => {
                     Error { reason: Reason::FailedPrecondition, ..node_error(node, &status) }
                 }
-                Ok(Err(status)) => node_error(node, &status),
+                Ok(Err(status)) => {
+                    let error = node_error(node, &status);
+                    Error { message: error.message + port_advice(&status), ..error }
+                }
                 Err(_) => timeout_error(node, remaining),
             };
             // A later attempt could be cut off, which would turn a definite error into an unknown outcome.

@@ -211,21 +211,15 @@ impl Client {
     /// # Errors
     /// Fails with `UNKNOWN_JOB`, or if no node responds. Definite.
     pub async fn watch_job(&self, job: JobId) -> Result<JobWatch, Error> {
-        let mut last = Error::definite(Reason::Unavailable, "no node is known");
-        for node in self.nodes_in_order() {
+        self.read_any_node(|node, _| {
+            let node = Arc::clone(node);
             let request = WatchSplitJobRequest { job_id: job.0 };
-            match tokio::time::timeout(self.deadline(), node.distribution().watch_split_job(request)).await {
-                Ok(Ok(events)) => return Ok(JobWatch { node, events: events.into_inner() }),
-                Ok(Err(status)) => {
-                    last = node_error(&node, &status).for_read();
-                    if !last.is_transient() {
-                        return Err(last);
-                    }
-                }
-                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not respond", node.address())),
+            async move {
+                let response = node.distribution().watch_split_job(request).await?;
+                Ok(response.map(|events| JobWatch { node, events }))
             }
-        }
-        Err(last)
+        })
+        .await
     }
 
     /// Applies an action to a job and returns the updated job.

@@ -53,7 +53,9 @@ mod builder;
 mod changes;
 mod client;
 mod cluster;
+mod connection;
 mod credentials;
+mod diagnosis;
 mod drive;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -75,6 +77,7 @@ mod routes;
 mod scan;
 mod session;
 mod statistics;
+mod token;
 mod topology;
 mod txn;
 mod update;
@@ -124,6 +127,7 @@ pub use retry::{Class, Decision, History, RetryPolicy, decide};
 pub use routes::{RouteWatch, Routes};
 pub use scan::{Page, Scan, ScanQuery};
 pub use statistics::HotRoute;
+pub use token::read_token_file;
 pub use txn::{
     PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
     TransactionStatus,

@@ -22,6 +22,7 @@ use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -29,9 +30,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
+use crate::connection::{Connection, Epoch};
 use crate::credentials::Credentials;
 use crate::request::payload_bytes;
 use crate::session::{NoResponse, Session};
+use crate::token::Bearer;
 use crate::watch::Multiplexer;
 
 /// How long to avoid a failed node while others are available.
@@ -56,13 +59,32 @@ pub(crate) struct Caller {
     /// The id of the client's cluster, once known. Every request carries it. If another cluster takes over an address,
     /// that cluster must neither apply the client's writes nor serve its reads.
     cluster: Arc<OnceLock<AsciiMetadataValue>>,
-    authorization: Option<AsciiMetadataValue>,
+    bearer: Option<Arc<Bearer>>,
     dialer: Dialer,
 }
 
 impl Caller {
     pub(crate) fn new(credentials: &Credentials) -> Result<Self, Error> {
-        Ok(Self { cluster: Arc::default(), authorization: credentials.authorization()?, dialer: credentials.dialer()? })
+        Ok(Self { cluster: Arc::default(), bearer: credentials.bearer()?, dialer: credentials.dialer()? })
+    }
+
+    /// A new channel, which connects on first use.
+    pub(crate) fn link(&self, endpoint: Endpoint) -> Link {
+        InterceptedService::new(self.dialer.connect_lazy(endpoint), self.clone())
+    }
+
+    /// How often the token has changed.
+    pub(crate) fn renewals(&self) -> u64 {
+        self.bearer.as_ref().map_or(0, |bearer| bearer.renewals())
+    }
+
+    /// Whether `error` refuses the token of `sent`, and the token file now holds another.
+    pub(crate) fn has_newer_token(&self, error: &Error, sent: Epoch) -> bool {
+        let Some(bearer) = self.bearer.as_ref().filter(|_| error.is_unauthenticated()) else { return false };
+        if bearer.renewals() == sent.renewals {
+            bearer.reload();
+        }
+        bearer.renewals() != sent.renewals
     }
 
     /// Whether the cluster id is known.
@@ -83,8 +105,8 @@ impl Interceptor for Caller {
         if let Some(cluster) = self.cluster.get() {
             request.metadata_mut().insert(drover_wire::CLUSTER_HEADER, cluster.clone());
         }
-        if let Some(authorization) = &self.authorization {
-            request.metadata_mut().insert("authorization", authorization.clone());
+        if let Some(bearer) = &self.bearer {
+            request.metadata_mut().insert("authorization", bearer.header());
         }
         Ok(request)
     }
@@ -102,10 +124,10 @@ pub(crate) struct Node {
     cluster_id: OnceLock<String>,
     /// Whether the user configured this address. An endpoint is kept even if the cluster does not advertise it.
     is_endpoint: bool,
-    link: Link,
-    session: ArcSwapOption<Session>,
+    connection: Connection,
+    session: ArcSwapOption<(Epoch, Session)>,
     opening: Mutex<()>,
-    watches: Mutex<Option<Multiplexer>>,
+    watches: Mutex<(Epoch, Option<Multiplexer>)>,
     started: Instant,
     /// End of the current backoff, in milliseconds after `started`.
     backoff_until_ms: AtomicU64,
@@ -136,8 +158,7 @@ impl Node {
         if endpoint.uri().port().is_none() {
             return Err(invalid(&"no port"));
         }
-        if caller.authorization.is_some() && !caller.dialer.is_tls() && !endpoint.uri().host().is_some_and(is_loopback)
-        {
+        if caller.bearer.is_some() && !caller.dialer.is_tls() && !endpoint.uri().host().is_some_and(is_loopback) {
             let message = format!(
                 "the token would reach {address} in plaintext; nothing was sent. Set a CA file or a certificate directory"
             );
@@ -155,10 +176,10 @@ impl Node {
             id: AtomicU64::new(id.map_or(0, |id| id.0)),
             cluster_id: OnceLock::new(),
             is_endpoint: id.is_none(),
-            link: InterceptedService::new(caller.dialer.connect_lazy(endpoint), caller.clone()),
+            connection: Connection::new(endpoint, caller, id.is_some()),
             session: ArcSwapOption::empty(),
             opening: Mutex::new(()),
-            watches: Mutex::new(None),
+            watches: Mutex::default(),
             started: Instant::now(),
             backoff_until_ms: AtomicU64::new(0),
             last_response_ms: AtomicU64::new(0),
@@ -192,47 +213,47 @@ impl Node {
     }
 
     pub(crate) fn init(&self) -> InitClient<Link> {
-        InitClient::new(self.link.clone())
+        InitClient::new(self.connection.link())
     }
 
     pub(crate) fn auth(&self) -> AuthClient<Link> {
-        AuthClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        AuthClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn balance(&self) -> BalanceClient<Link> {
-        BalanceClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        BalanceClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Link> {
-        ClusterClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        ClusterClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn distribution(&self) -> DistributionClient<Link> {
-        DistributionClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        DistributionClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn keyspaces(&self) -> KeyspacesClient<Link> {
-        KeyspacesClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        KeyspacesClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn merge(&self) -> MergeClient<Link> {
-        MergeClient::new(self.link.clone())
+        MergeClient::new(self.connection.link())
     }
 
     pub(crate) fn compat(&self) -> CompatClient<Link> {
-        CompatClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        CompatClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn txn(&self) -> TxnClient<Link> {
-        TxnClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        TxnClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn history(&self) -> HistoryClient<Link> {
-        HistoryClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        HistoryClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn reservations(&self) -> ReservationsClient<Link> {
-        ReservationsClient::new(self.link.clone())
+        ReservationsClient::new(self.connection.link())
     }
 
     /// Sends a call and waits for the response until `deadline`. Gives up at `connected_by` if there is no connection.
@@ -244,10 +265,10 @@ impl Node {
     ) -> Result<SessionAnswer, NoResponse> {
         let began = Instant::now();
         let session = match payload_bytes(&call) > LARGE_CALL_BYTES {
-            true => Arc::new(Session::open(self.link.clone())),
+            true => self.open_session(),
             false => self.session(),
         };
-        let reply = session.call(call, connected_by, deadline).await;
+        let reply = session.1.call(call, connected_by, deadline).await;
         match &reply {
             Ok(_) => self.last_response_ms.store(whole_ms(self.started.elapsed()), Ordering::Relaxed),
             // The node may be a leader that only this client cannot reach, so hints would keep pointing to it.
@@ -258,14 +279,18 @@ impl Node {
         reply
     }
 
-    fn session(&self) -> Arc<Session> {
-        let open = || self.session.load_full().filter(|session| session.is_open());
+    fn open_session(&self) -> Arc<(Epoch, Session)> {
+        Arc::new((self.epoch(), Session::open(self.connection.link())))
+    }
+
+    fn session(&self) -> Arc<(Epoch, Session)> {
+        let open = || self.session.load_full().filter(|session| session.0 == self.epoch() && session.1.is_open());
         if let Some(session) = open() {
             return session;
         }
         let _one_at_a_time = self.opening.lock();
         open().unwrap_or_else(|| {
-            let session = Arc::new(Session::open(self.link.clone()));
+            let session = self.open_session();
             self.session.store(Some(session.clone()));
             session
         })
@@ -273,7 +298,37 @@ impl Node {
 
     /// The stream that carries the watches on this node.
     pub(crate) fn watches(&self) -> Multiplexer {
-        Multiplexer::get_or_open(&mut self.watches.lock(), &self.link, &self.address)
+        let (mut watches, epoch) = (self.watches.lock(), self.epoch());
+        if watches.0 != epoch {
+            *watches = (epoch, None);
+        }
+        Multiplexer::get_or_open(&mut watches.1, &self.connection.link(), &self.address)
+    }
+
+    /// Read it before a request, to find out later whether a retry would be sent differently.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.connection.epoch()
+    }
+
+    /// Records that the node advertises this address.
+    pub(crate) fn set_direct(&self) {
+        self.connection.set_direct();
+    }
+
+    /// Starts to look for another node behind this address, if it may be a load balancer's.
+    pub(crate) fn start_redial(self: &Arc<Self>, failed: Epoch) -> Option<JoinHandle<()>> {
+        let node = (!self.connection.is_direct()).then(|| Arc::clone(self))?;
+        Some(tokio::spawn(async move {
+            if let Some(found) = node.connection.search(failed).await {
+                node.set_id(NodeId(found.node_id));
+            }
+        }))
+    }
+
+    /// Redials, and returns whether the address now leads to another node than in `failed`.
+    pub(crate) async fn redial(self: &Arc<Self>, failed: Epoch, deadline: Instant) -> bool {
+        let Some(search) = self.start_redial(failed) else { return false };
+        tokio::time::timeout_at(deadline, search).await.is_ok() && self.epoch().redials != failed.redials
     }
 
     /// Avoids the node briefly after a failure.

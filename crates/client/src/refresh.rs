@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_tls::HandshakeError;
 use drover_wire::proto::v1::{GetNodeStatusRequest, Route, Topology as NodeMap, WatchTopologyRequest};
-use drover_wire::status_to_error;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -16,11 +14,11 @@ use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 
 use crate::ClientBuilder;
+use crate::diagnosis::connect_error;
 use crate::drive::Inner;
 use crate::keyspace::Locations;
 use crate::node::{Caller, Node, normalize};
 use crate::routes::all_routes;
-use crate::session::describe;
 use crate::topology::Topology;
 
 /// Interval between refreshes when nothing triggers one earlier.
@@ -38,12 +36,35 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// nodes. A hung node responds to neither, and also slows down the cluster's node listing.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Runs [`initial_topology`] within the connect timeout. Repeats it once a node has said that it is about to serve.
+pub(crate) async fn connect(
+    known: &[Arc<Node>],
+    settings: &ClientBuilder,
+    caller: &Caller,
+) -> Result<(Topology, bool), Error> {
+    let mut last = Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed");
+    let attempts = async {
+        let mut pause_ms = None;
+        loop {
+            last = match initial_topology(known, settings, caller).await {
+                Err(error) if error.reason == Reason::Unavailable => error,
+                result => return Some(result),
+            };
+            // A node closes its connections between founding and serving.
+            pause_ms = last.retry_after_ms.or(pause_ms);
+            tokio::time::sleep(Duration::from_millis(pause_ms?)).await;
+        }
+    };
+    let result = tokio::time::timeout(settings.connect_timeout, attempts).await;
+    result.ok().flatten().unwrap_or(Err(last))
+}
+
 /// Builds the initial topology from the first node to return routes, plus any node information that arrives quickly.
 /// Pins the client to that node's cluster. Also returns whether discovery was complete.
 ///
 /// # Errors
 /// `UNAVAILABLE` (definite) if no node responds, `WRONG_CLUSTER` if the endpoints belong to different clusters.
-pub(crate) async fn initial_topology(
+async fn initial_topology(
     known: &[Arc<Node>],
     settings: &ClientBuilder,
     caller: &Caller,
@@ -176,34 +197,16 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Loc
         })
     });
     let mut calls: Vec<_> = calls.collect();
-    let (mut failures, mut all_foreign) = (Vec::new(), true);
-    let mut all_refused = true;
-    let mut denial = None;
+    let mut failures = Vec::new();
     while !calls.is_empty() {
         let (result, _, rest) = futures::future::select_all(calls).await;
         match result {
             Ok(first) => return Ok(first),
-            Err((address, status)) => {
-                let error = status_to_error(&status);
-                all_foreign &= error.reason == Reason::WrongCluster;
-                denial = denial.or(error.is_denial().then_some(error));
-                all_refused &= HandshakeError::is_refusal(&status) || status.code() == Code::FailedPrecondition;
-                failures.push(format!("{address}: {}", describe(&status)));
-            }
+            Err(failure) => failures.push(failure),
         }
         calls = rest;
     }
-    if let Some(denial) = denial {
-        return Err(denial);
-    }
-    if all_foreign {
-        return Err(Error::definite(Reason::WrongCluster, failures.join("; ")));
-    }
-    if all_refused {
-        return Err(Error::definite(Reason::FailedPrecondition, failures.join("; ")));
-    }
-    let message = format!("no endpoint responded ({}); nothing was sent or changed", failures.join("; "));
-    Err(Error::definite(Reason::Unavailable, message))
+    Err(connect_error(&failures))
 }
 
 /// Requests the identity of every node whose id is unknown.
@@ -220,6 +223,9 @@ async fn fetch_identity(node: &Node) {
     }
     if let Some(status) = response.node {
         node.set_id(NodeId(status.node_id));
+        if normalize(&status.grpc_address) == node.address() {
+            node.set_direct();
+        }
     }
 }
 
@@ -244,6 +250,7 @@ async fn with_advertised(
             if let Some(node) = nodes.iter().find(|node| node.address() == address) {
                 // A different node may have taken over this address.
                 node.set_id(id);
+                node.set_direct();
             } else if !is_reachable_elsewhere(&nodes, id).await {
                 match Node::new(&address, Some(id), connect_timeout, caller) {
                     Ok(node) => nodes.push(node),

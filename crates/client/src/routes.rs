@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_keys::{CatalogVersion, RouteId};
-use drover_kv::{Error, Reason};
+use drover_kv::Error;
 use drover_wire::proto::v1::{
     GetRouteOwnershipRequest, GetRouteOwnershipResponse, ListRoutesRequest, ListRoutesResponse, Route, RouteEvent,
     SplitRangeRequest, SplitRangeResponse, WatchRoutesRequest, route_event::Event,
@@ -150,17 +150,16 @@ impl Client {
     /// # Errors
     /// Fails if no node responds.
     pub async fn watch_routes(&self, known: Option<CatalogVersion>) -> Result<RouteWatch, Error> {
-        let mut last = Error::definite(Reason::Unavailable, "no node is known");
-        for node in self.nodes_in_order() {
+        self.read_any_node(|node, _| {
+            let node = Arc::clone(node);
             let request =
                 WatchRoutesRequest { known_version: known.map_or(0, |version| version.0), cluster_id: String::new() };
-            match tokio::time::timeout(self.deadline(), node.distribution().watch_routes(request)).await {
-                Ok(Ok(events)) => return Ok(RouteWatch { node, events: events.into_inner() }),
-                Ok(Err(status)) => last = node_error(&node, &status),
-                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not respond", node.address())),
+            async move {
+                let response = node.distribution().watch_routes(request).await?;
+                Ok(response.map(|events| RouteWatch { node, events }))
             }
-        }
-        Err(last.for_read())
+        })
+        .await
     }
 
     /// Splits a route at `key`, which becomes the first key of the right half. Both halves stay in the same group. The

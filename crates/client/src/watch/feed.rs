@@ -7,11 +7,13 @@ use drover_kv::{Error, Reason};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::WatchCreate;
 use drover_wire::proto::v1::watch_create::Keys;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::cursor::Cursor;
 use super::multiplexer::{Delivery, Subscription};
 use super::{WatchBatch, WatchEvent, WatchQuery};
+use crate::connection::Epoch;
 use crate::drive::no_nodes;
 use crate::node::Node;
 use crate::retry::is_temporary;
@@ -32,6 +34,10 @@ pub(super) struct Feed {
     cursor: Cursor,
     /// The node of the current or the failed subscription.
     node: Option<Arc<Node>>,
+    /// The epoch of `node` at that subscription.
+    epoch: Epoch,
+    /// The search for another node behind the only address, which the next subscription waits for.
+    redial: Option<JoinHandle<()>>,
     subscription: Option<Subscription>,
     /// When to abandon the subscription or, without one, to subscribe.
     due: Instant,
@@ -44,7 +50,19 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn new(client: Client, query: WatchQuery) -> Self {
         let (cursor, due) = (Cursor::new(query.after), Instant::now());
-        Self { client, query, cursor, node: None, subscription: None, due, failures: 0, stalls: 0, interruption: None }
+        Self {
+            client,
+            query,
+            cursor,
+            node: None,
+            epoch: Epoch::default(),
+            redial: None,
+            subscription: None,
+            due,
+            failures: 0,
+            stalls: 0,
+            interruption: None,
+        }
     }
 
     pub(super) fn interruption(&self) -> Option<&Error> {
@@ -69,6 +87,11 @@ impl Feed {
                 if self.failures > 0 {
                     sleep_until(self.due).await;
                 }
+                if let Some(redial) = &mut self.redial {
+                    // This fails only when the runtime shuts down.
+                    let _ = redial.await;
+                    self.redial = None;
+                }
                 self.subscribe()?;
                 continue;
             };
@@ -89,6 +112,7 @@ impl Feed {
         let node = topology
             .pick(&self.client.route_key(self.query.interval.start()), self.node.as_ref())
             .ok_or_else(no_nodes)?;
+        self.epoch = node.epoch();
         self.subscription = Some(node.watches().subscribe(WatchCreate {
             keys: Some(Keys::Range(encode_key_range(&self.query.interval))),
             after_ts: self.cursor.rewind().raw(),
@@ -120,13 +144,19 @@ impl Feed {
     /// Schedules the next subscription, or returns the error if no node would accept one.
     fn retry(&mut self, error: Error) -> Result<(), Error> {
         self.unsubscribe();
+        if self.client.inner.caller.has_newer_token(&error, self.epoch) {
+            self.due = Instant::now();
+            return Ok(());
+        }
+        let nodes = self.client.inner.topology.load().nodes().len();
         self.failures = self.failures.saturating_add(1);
         // Another cluster may have taken over only this address.
-        let others_left = (self.failures as usize) < self.client.inner.topology.load().nodes().len();
+        let others_left = (self.failures as usize) < nodes;
         if !(is_temporary(&error) || (error.reason == Reason::WrongCluster && others_left)) {
             return Err(error.for_read());
         }
         tracing::debug!(%error, node = ?self.node, "a watch was interrupted; resuming");
+        self.redial = self.node.as_ref().and_then(|node| node.start_redial(self.epoch)).filter(|_| nodes == 1);
         self.client.inner.refresh.notify_one();
         self.due = Instant::now() + RECONNECT.backoff(self.failures, rand::random());
         self.interruption = Some(error.for_read());

@@ -1,13 +1,11 @@
 //! The options that say who runs a command. Flags override variables, and a token replaces the client certificate.
 
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::Args;
-use drover_client::ClientBuilder;
+use drover_client::{ClientBuilder, read_token_file};
 use drover_tls::Files;
 
 use super::exit::UsageError;
@@ -15,7 +13,8 @@ use super::exit::UsageError;
 const USER: &str = "DROVER_USER";
 const TOKEN: &str = "DROVER_TOKEN";
 const TOKEN_FILE: &str = "DROVER_TOKEN_FILE";
-const MAX_TOKEN_FILE_BYTES: u64 = 4_096;
+/// Paths that name another file in each process.
+const DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc/self"];
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Credentials {
@@ -30,6 +29,9 @@ pub struct Credentials {
     token_file: Option<PathBuf>,
     #[arg(skip)]
     token: Option<Token>,
+    /// The file that `token` came from.
+    #[arg(skip)]
+    source: Option<PathBuf>,
 }
 
 #[derive(Clone)]
@@ -52,8 +54,9 @@ impl Credentials {
             (None, ..) => {}
         }
         let variable = |name| std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
-        self.token = match self.token_file.clone().or_else(|| std::env::var_os(TOKEN_FILE).map(PathBuf::from)) {
-            Some(path) => Some(read_token(&path).context("cannot read the token file")?),
+        self.source = self.token_file.clone().or_else(|| std::env::var_os(TOKEN_FILE).map(PathBuf::from));
+        self.token = match &self.source {
+            Some(path) => Some(Token(read_token_file(path).context("cannot read the token file")?)),
             None => variable(TOKEN).map(Token),
         };
         // Ignoring an empty token would run the command as root.
@@ -70,18 +73,29 @@ impl Credentials {
     }
 
     pub fn apply(&self, builder: ClientBuilder) -> ClientBuilder {
-        match (&self.certs_dir, &self.token) {
-            (Some(dir), Some(Token(token))) => builder.ca_file(Files::in_dir(dir, None).ca).token(token),
+        let builder = match (&self.certs_dir, &self.token) {
+            (Some(dir), Some(_)) => builder.ca_file(Files::in_dir(dir, None).ca),
             (Some(dir), None) => builder.certs_dir(dir, self.certificate_user.as_deref().unwrap_or("root")),
+            (None, _) => builder,
+        };
+        match (self.renewable_file(), &self.token) {
+            (Some(path), _) => builder.token_file(path),
             (None, Some(Token(token))) => builder.token(token),
             (None, None) => builder,
         }
     }
 
-    /// The user that the credentials name, if there are any. A token ends with it, after its id and secret.
+    /// The token file, if it can be read again and still belongs to the same user.
+    fn renewable_file(&self) -> Option<&Path> {
+        let path = self.source.as_deref()?;
+        let is_regular = path.is_file() && !DESCRIPTORS.iter().any(|prefix| path.starts_with(prefix));
+        (is_regular && read_token_file(path).is_ok_and(|token| user_of(&token) == self.user())).then_some(path)
+    }
+
+    /// The user that the credentials name, if there are any.
     pub fn user(&self) -> Option<&str> {
         match &self.token {
-            Some(Token(token)) => token.trim().splitn(4, '_').nth(3),
+            Some(Token(token)) => user_of(token),
             None => self.certs_dir.as_ref().map(|_| self.certificate_user.as_deref().unwrap_or("root")),
         }
     }
@@ -94,20 +108,17 @@ impl Credentials {
         given.map(|(name, value)| format!(" --{name}='{}'", value.replace('\'', r"'\''"))).collect()
     }
 
-    /// Passes the credentials to another `drover`. The token file may have been a pipe, so it is not read again.
+    /// Passes the credentials to another `drover`.
     pub fn pass_to(&self, command: &mut tokio::process::Command) {
         command.env_remove(TOKEN_FILE).env_remove(TOKEN).env_remove(USER);
         command.envs(self.certs_dir.iter().map(|dir| ("DROVER_CERTS_DIR", dir)));
         command.envs(self.certificate_user.iter().map(|user| (USER, user)));
+        command.envs(self.renewable_file().map(|path| (TOKEN_FILE, path)));
         command.envs(self.token.iter().map(|Token(token)| (TOKEN, token)));
     }
 }
 
-/// Errors omit the path, which may be a token that was passed by mistake.
-fn read_token(path: &Path) -> anyhow::Result<Token> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_TOKEN_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= MAX_TOKEN_FILE_BYTES, "it is too long for a token");
-    // A token is ASCII, so this removes a byte-order mark and decodes UTF-16.
-    Ok(Token(bytes.into_iter().filter(|byte| (1..128).contains(byte)).map(char::from).collect()))
+/// A token ends with its user, after its id and secret.
+fn user_of(token: &str) -> Option<&str> {
+    token.trim().splitn(4, '_').nth(3)
 }

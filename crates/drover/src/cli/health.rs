@@ -6,9 +6,9 @@ use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobP
 use drover_report::health::{Health, Observation, Verdict, assess};
 use futures::future::join_all;
 
-use super::Global;
 use super::exit::Exit;
 use super::output::Output;
+use super::{ENDPOINTS_ADVICE, Global};
 
 /// How long to wait for everything but the nodes' status, which needs no catalog and matters most when that is down.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,7 +72,8 @@ pub fn unreachable(error: &anyhow::Error) -> Option<Health> {
     let error = error
         .downcast_ref::<Error>()
         .filter(|error| !matches!(error.reason, Reason::WrongCluster | Reason::FailedPrecondition))?;
-    Some(Health::unreachable(&error.message))
+    // The problem's fix gives the same advice.
+    Some(Health::unreachable(error.message.trim_end_matches(ENDPOINTS_ADVICE)))
 }
 
 /// Prints the verdict, each problem with its fix, and the warnings.

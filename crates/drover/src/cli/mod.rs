@@ -76,6 +76,8 @@ pub use lock::watchdog;
 use notation::Notation;
 use output::Output;
 
+const ENDPOINTS_ADVICE: &str = "; name a running node in --endpoints or DROVER_ENDPOINTS";
+
 /// Options common to all commands.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
@@ -151,6 +153,9 @@ impl Global {
 fn endpoint_error(error: Error) -> anyhow::Error {
     match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
+        Reason::Unavailable if error.message.starts_with("no endpoint responded") => {
+            Error { message: error.message + ENDPOINTS_ADVICE, ..error }.into()
+        }
         _ => error.into(),
     }
 }

@@ -29,6 +29,11 @@ const QUIET: Duration = Duration::from_millis(1_500);
 /// Timeout for the founder's response to a forwarded request.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
+const STARTING: &str = "starting";
+const FOUNDING: &str = "about to found a new cluster, because its data directory is empty";
+/// When a client should ask again during those two activities, which end without an operator.
+const RETRY_AFTER_MS: u64 = 100;
+
 /// How the wait ended.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Outcome {
@@ -56,7 +61,7 @@ impl Waiting {
         let mut join = config.cluster.join.0.clone();
         join.sort_unstable();
         join.dedup();
-        let activity = if join.is_empty() { "starting" } else { "waiting to join" };
+        let activity = if join.is_empty() { STARTING } else { "waiting to join" };
         Arc::new(Self {
             me: Candidate { store, address: config.advertised_grpc(), join },
             expected,
@@ -98,7 +103,7 @@ impl Waiting {
             ));
             return std::future::pending().await;
         }
-        self.report("about to found a new cluster, because its data directory is empty".to_owned());
+        self.report(FOUNDING.to_owned());
         tokio::time::sleep_until(self.since + QUIET).await;
         match *self.called.lock() {
             Some(_) => Err(StartError::AddressInCluster),
@@ -108,7 +113,7 @@ impl Waiting {
 
     /// Responds to the requests that wait for the identity.
     pub fn finish(&self, cluster: ClusterId, outcome: Outcome) {
-        "starting".clone_into(&mut self.activity.lock());
+        STARTING.clone_into(&mut self.activity.lock());
         self.finished.send_replace(Some((cluster, outcome)));
     }
 
@@ -119,7 +124,9 @@ impl Waiting {
 
     /// The error for every request that needs a cluster.
     pub fn unavailable(&self) -> Error {
-        Error::definite(Reason::Unavailable, format!("this node is {}", self.activity.lock()))
+        let activity = self.activity.lock();
+        let retry_after_ms = [STARTING, FOUNDING].contains(&activity.as_str()).then_some(RETRY_AFTER_MS);
+        Error { retry_after_ms, ..Error::definite(Reason::Unavailable, format!("this node is {activity}")) }
     }
 
     fn report(&self, now: String) {

@@ -121,6 +121,23 @@ async fn place_replicas(client: &Client, nodes: &[u64]) {
 }
 
 #[tokio::test]
+async fn a_first_put_waits_for_the_founding_or_names_its_mistake() {
+    let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
+    let node = &cluster.nodes()[0];
+    assert_refused(node, "put k v", "name a running node in --endpoints").await;
+    node.start().unwrap();
+    node.wait_log("about to found", TIMEOUT).await.unwrap();
+    let (code, output) = drover(node, "put k v --timeout 90s").await;
+    assert_eq!(code, 0, "{output}");
+
+    let names_the_port = async || match Client::connect([node.admin_address()]).await.unwrap_err() {
+        error if error.message.contains("HTTP port, use its gRPC port") => Ok(()),
+        error => Err(error),
+    };
+    wait_until("advice on the port", TIMEOUT, names_the_port).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_cluster_grows_from_one_node_and_restarts_from_its_directories() {
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
     client(cluster.node(FIRST)).await.put("k", "v").await.unwrap();

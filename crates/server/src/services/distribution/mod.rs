@@ -70,7 +70,7 @@ impl DistributionService {
             return Ok(cache.current());
         }
         let message = "this node does not know the routes yet; nothing happened, retry or use another node";
-        Err(Error::definite(Reason::Unavailable, message))
+        Err(Error::definite(Reason::Unavailable, message).retry_after_ms(100))
     }
 
     pub(crate) async fn list(

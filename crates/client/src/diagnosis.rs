@@ -1,0 +1,69 @@
+//! Chooses the message that best explains a failure.
+
+use drover_kv::{Error, Reason};
+use drover_tls::HandshakeError;
+use drover_wire::status_to_error;
+use tonic::Status;
+
+use crate::cluster::was_not_sent;
+use crate::session::describe;
+
+/// Starts the clause in which a node reports that it reaches no majority of a group.
+const NO_MAJORITY: &str = "no majority: ";
+
+/// A lost majority that a node has reported during a call. It explains more than the attempts on nodes that are down.
+#[derive(Debug, Default)]
+pub(crate) struct LostMajority(Option<String>);
+
+impl LostMajority {
+    /// Records the error of an attempt.
+    pub(crate) fn observe(&mut self, error: &Error) {
+        let clause = error.message.find(NO_MAJORITY).and_then(|start| error.message[start..].split(';').next());
+        self.0 = clause.map(str::to_owned).or(self.0.take()).filter(|_| is_unavailable(error));
+    }
+
+    /// Rewrites the message of the call's error.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        let Some(clause) = self.0.as_ref().filter(|_| is_unavailable(&error)) else { return error };
+        let effect = if error.is_unknown() { "the request may have been applied" } else { "nothing was changed" };
+        Error { message: format!("{clause}; {effect}; run `drover status`"), ..error }
+    }
+}
+
+pub(crate) fn is_unavailable(error: &Error) -> bool {
+    matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite | Reason::Unavailable)
+}
+
+/// Whether a node sent the status, rather than the transport.
+pub(crate) fn is_from_node(status: &Status) -> bool {
+    !status.details().is_empty()
+}
+
+/// Advice for an address that accepted a first connection and then broke it, or else nothing.
+pub(crate) fn port_advice(status: &Status) -> &'static str {
+    match std::error::Error::source(status).is_some() && !was_not_sent(status) {
+        true => "; if this is a node's HTTP port, use its gRPC port, which by default is one lower",
+        false => "",
+    }
+}
+
+/// The error of a client whose endpoints have all failed. It has `retry_after_ms` if a node is about to serve.
+pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
+    let statuses = || failures.iter().map(|(_, status)| status);
+    let errors = || statuses().map(status_to_error);
+    if let Some(denial) = errors().find(Error::is_denial) {
+        return denial;
+    }
+    let causes = failures.iter().map(|(at, status)| format!("{at}: {}{}", describe(status), port_advice(status)));
+    let causes = causes.collect::<Vec<_>>().join("; ");
+    if errors().all(|error| error.reason == Reason::WrongCluster) {
+        return Error::definite(Reason::WrongCluster, causes);
+    }
+    if statuses().all(|status| HandshakeError::is_refusal(status) || status.code() == tonic::Code::FailedPrecondition) {
+        return Error::definite(Reason::FailedPrecondition, causes);
+    }
+    let summary = if statuses().any(is_from_node) { "no endpoint is ready" } else { "no endpoint responded" };
+    let message = format!("{summary} ({causes}); nothing was sent or changed");
+    let retry_after_ms = errors().filter(is_unavailable).find_map(|error| error.retry_after_ms);
+    Error { retry_after_ms, ..Error::definite(Reason::Unavailable, message) }
+}
