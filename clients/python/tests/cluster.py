@@ -28,9 +28,10 @@ class Cluster:
         # With its own loopback address, a node never loses its port to another test.
         self.host = "127." + ".".join(str(1 + secrets.randbelow(254)) for _ in range(3))
         self.endpoints = [f"{self.host}:{9400 + node}" for node in range(size)]
+        self.advertised = self.endpoints
         self.certs = directory / "certs" if tls else None
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("DROVER_")}
-        settings = {"limits_scan_rows": 5, "disk_reserve_bytes": 0} | settings
+        settings = {"limits_scan_rows": 5} | settings
         self.flags = [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
         if tls:
             self.environment["DROVER_CERTS_DIR"] = str(self.certs)
@@ -92,13 +93,14 @@ class Cluster:
     def _config(self, node):
         admins = [f"{self.host}:{9500 + index}" for index in range(len(self.endpoints))]
         ids = list(range(1, len(admins) + 1))
-        nodes = [f'{{id = {i}, grpc = "{self.endpoints[i - 1]}", admin = "{admins[i - 1]}"}}' for i in ids]
+        nodes = [f'{{id = {i}, grpc = "{self.advertised[i - 1]}", admin = "{admins[i - 1]}"}}' for i in ids]
         groups = [f"{{id = {group}, replicas = {ids}}}" for group in (1, 2, 3)]
         return f"""
             node.id = {node + 1}
             node.data_dir = "{self.directory / str(node)}"
             node.grpc_listen = "{self.endpoints[node]}"
             node.admin_listen = "{admins[node]}"
+            disk.reserve_bytes = 0
             cluster.id = "{self.id}"
             bootstrap.nodes = [{", ".join(nodes)}]
             bootstrap.groups = [{", ".join(groups)}]

@@ -7,6 +7,8 @@ import grpc
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
+from drover.v1.cluster_pb2 import GetNodeStatusResponse
+
 
 def deliver(forward, context):
     yield from forward()
@@ -45,6 +47,12 @@ class Proxy(grpc.GenericRpcHandler):
         self.server.stop(None).wait()
         self.channel.close()
 
+    def _advertise(self, response):
+        """Poses as the node, so that the client makes no attempts in search of another."""
+        status = GetNodeStatusResponse.FromString(response)
+        status.node.grpc_address = self.address
+        return status.SerializeToString()
+
     def service(self, details):
         method = details.method.rpartition("/")[2]
 
@@ -52,7 +60,7 @@ class Proxy(grpc.GenericRpcHandler):
             def forward():
                 call = self.channel.unary_stream(details.method)(request)
                 context.add_callback(call.cancel)
-                return call
+                return map(self._advertise, call) if method == "GetNodeStatus" else call
 
             self.requests[method].append(request)
             fault = self.faults[method].pop(0) if self.faults[method] else deliver

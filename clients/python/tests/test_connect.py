@@ -1,8 +1,10 @@
+import socket
+
 import pytest
 
 import drover
-from cluster import TIMEOUT, Cluster
-from drover import AccessDeniedError, DefiniteError, _dial
+from cluster import TIMEOUT, Cluster, wait_for
+from drover import AccessDeniedError, DefiniteError, _dial, _node
 
 
 @pytest.fixture(scope="module")
@@ -52,6 +54,7 @@ def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
         ({"certs_dir": other, "ca_file": certs / "ca.crt"}, DefiniteError, "^FAILED_PRECONDITION: TLS with"),
         ({"expect_cluster": "prod"}, ValueError, "expect_cluster='prod'"),
         ({"token": ""}, ValueError, "one word"),
+        ({"token_file": tmp_path / "secret"}, FileNotFoundError, "token_file: No such file or directory$"),
         ({"token": "t", "user": "shop"}, ValueError, "only one of"),
         ({"user": "nobody"}, FileNotFoundError, "client.nobody.crt"),
         ({"ca_file": certs / "ca.key"}, ValueError, "ca.key is not"),
@@ -59,6 +62,37 @@ def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
     ]:
         with pytest.raises(kind, match=text):
             secure.connect(**options)
+
+
+def test_unusable_files_leave_the_last_credentials_in_use(secure, tmp_path, caplog):
+    token, ca = tmp_path / "token", tmp_path / "ca.crt"
+    token.write_text(secure.cli("token", "create", "shop"))
+    ca.write_bytes((secure.certs / "ca.crt").read_bytes())
+    with secure.connect(token_file=token, ca_file=ca) as db:
+        token.write_text(token.read_text()[:-1])
+        ca.unlink()
+        wait_for(lambda: db.put("orders/1", "") and "same user" in caplog.text and "ca.crt" in caplog.text)
+
+
+def test_a_name_may_have_dead_and_silent_addresses(cluster, monkeypatch):
+    with socket.socket() as dead, socket.create_server((cluster.host, 0)) as silent:
+        dead.bind((cluster.host, 0))
+        resolved = [f"{cluster.host}:{one.getsockname()[1]}" for one in (dead, silent)] + cluster.endpoints
+        monkeypatch.setattr(_node, "_target", lambda _: f"ipv4:{','.join(resolved)}")
+        monkeypatch.setattr(_node, "_OPTIONS", (*_node._OPTIONS, ("grpc.default_authority", "nodes")))
+        # Each dial has its own order.
+        for _ in range(4):
+            with drover.connect(resolved[0], timeout=TIMEOUT) as db, db.watch("k") as watch:
+                assert db.put("k", "v") == next(watch).commit_ts
+
+
+def test_the_http_port_is_named_as_a_cause(cluster):
+    def message():
+        with pytest.raises(DefiniteError) as caught:
+            drover.connect(f"{cluster.host}:9500", timeout=0.3)
+        return caught.value.message
+
+    wait_for(lambda: "HTTP port" in message())
 
 
 def test_a_client_never_fails_over_to_another_cluster(db, cluster, tmp_path):

@@ -19,7 +19,7 @@ EXPIRED = Failure("IDEMPOTENCY_EXPIRED", "", unknown=True)
         (True, BUSY, BUSY, DefiniteError, "OVERLOADED"),
         (False, Failure("UNAVAILABLE", ""), Failure("TIMEOUT", ""), DefiniteError, "UNAVAILABLE"),
         (True, LOST, BUSY, UnknownOutcomeError, "TIMEOUT_INDEFINITE"),
-        (True, LOST, Failure("DISK_FULL", ""), UnknownOutcomeError, "DISK_FULL"),
+        (True, LOST, Failure("INTERNAL", ""), UnknownOutcomeError, "INTERNAL"),
         (True, LOST, Failure("TXN_TOO_OLD", ""), UnknownOutcomeError, "TXN_TOO_OLD"),
         (True, LOST, Failure("TXN_CONFLICT", ""), ConflictError, "TXN_CONFLICT"),
         (True, BUSY, Failure("TXN_CONFLICT", "", unknown=True), UnknownOutcomeError, "TIMEOUT_INDEFINITE"),
@@ -33,6 +33,14 @@ def test_an_error_is_definite_only_if_no_attempt_can_apply(is_write, first, last
     with pytest.raises(kind) as caught:
         retry.backoff(last, remaining=0, jitter=0)
     assert caught.value.reason == reason
+
+
+def test_full_disks_end_a_write_although_another_node_is_down():
+    retry, full = Retry(is_write=True, endpoints=2), Failure("DISK_FULL", "")
+    for failure in (full, Failure("UNAVAILABLE", "")):
+        retry.backoff(failure, remaining=10, jitter=0)
+    with pytest.raises(DefiniteError, match="DISK_FULL"):
+        retry.backoff(full, remaining=10, jitter=0)
 
 
 def test_attempts_get_more_time_after_a_timeout_and_wait_as_the_node_requests():

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from . import _dial, _holder, _lock, _transaction, _update
+from ._credentials import Credentials
 from ._dial import File
 from ._errors import DroverError, UnknownOutcomeError
 from ._holder import Holder
@@ -50,6 +51,7 @@ def connect(
     ca_file: File | None = None,
     certificate: tuple[File, File] | None = None,
     token: str | None = None,
+    token_file: File | None = None,
     expect_cluster: str | None = None,
 ) -> "Client":
     """Connects to the first of `endpoints` that responds, and fails over among them.
@@ -63,21 +65,21 @@ def connect(
         ca_file: Uses TLS, and trusts only the CAs in this PEM file.
         certificate: The PEM files of a client certificate and of its key.
         token: A bearer token. Without TLS, it is sent only to loopback addresses.
+        token_file: A file with a bearer token. Like the certificates, it is read again when it changes.
         expect_cluster: The cluster id. The default is that of the first node that responds.
     """
     seconds = to_seconds("timeout", timeout, 0.001, DAY)
-    if sum(identity is not None for identity in (user, certificate, token)) > 1:
-        raise ValueError("pass only one of user, certificate and token")
+    if sum(identity is not None for identity in (user, certificate, token, token_file)) > 1:
+        raise ValueError("pass only one of user, certificate, token and token_file")
+    has_token = token is not None or token_file is not None
     if certs_dir is not None:
         ca_file = ca_file or Path(certs_dir, "ca.crt")
-        if token is None and certificate is None:
+        if not has_token and certificate is None:
             stem = f"client.{'root' if user is None else user}"
             certificate = (Path(certs_dir, f"{stem}.crt"), Path(certs_dir, f"{stem}.key"))
     elif user is not None:
         raise ValueError("user needs certs_dir")
     headers = {}
-    if token is not None:
-        headers["authorization"] = _dial.authorization(token)
     if expect_cluster is not None:
         try:
             headers["drover-cluster"] = uuid.UUID(str(expect_cluster)).hex
@@ -86,8 +88,8 @@ def connect(
                 f"expect_cluster={expect_cluster!r} is not a cluster id; nothing was sent; "
                 "pass the 32 hexadecimal digits of the nodes' cluster.id"
             ) from None
-    tls = _dial.credentials(ca_file, certificate)
-    pool = Pool(_dial.addresses(endpoints, tls=tls is not None, token=token is not None), tls, headers)
+    credentials = Credentials(ca_file, certificate, token, token_file)
+    pool = Pool(_dial.addresses(endpoints, tls=ca_file is not None, token=has_token), credentials, headers)
     try:
         pool.run(lambda *_: None, seconds, is_write=False, slow=False)
         return Client(Session(pool, seconds)).keyspace(keyspace)

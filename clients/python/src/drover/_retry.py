@@ -3,6 +3,7 @@
 Once one attempt of a write has an unknown outcome, so has the write, until a result comes from the group's log.
 """
 
+import re
 from dataclasses import dataclass
 
 from ._errors import DroverError, UnknownOutcomeError, definite
@@ -23,6 +24,8 @@ _TRANSIENT = _TIMEOUTS | {
 }
 # If definite, these hold for all earlier attempts too.
 _FINAL = {"IDEMPOTENCY_REUSED", "IDEMPOTENCY_SETTLED", "TXN_ABORTED", "TXN_CONFLICT"}
+# The clause in which a node reports that it reaches no majority of a group.
+_NO_MAJORITY = re.compile("no majority: [^;]*")
 # An attempt with fewer seconds than this would probably end with an unknown outcome.
 _SHORTEST_ATTEMPT = 0.05
 
@@ -42,6 +45,15 @@ class Failure:
     def is_transient(self) -> bool:
         return self.unknown or self.reason in _TRANSIENT
 
+    @property
+    def is_outage(self) -> bool:
+        """Whether the node may be down or cut off from its peers."""
+        return self.reason in _TIMEOUTS or self.reason in ("SHUTTING_DOWN", "UNAVAILABLE")
+
+    @property
+    def is_disk_full(self) -> bool:
+        return self.reason == "DISK_FULL"
+
 
 @dataclass
 class Retry:
@@ -52,6 +64,8 @@ class Retry:
     attempts: int = 0
     timeouts: int = 0
     bad_endpoints: int = 0
+    full_disks: int = 0
+    lost_majority: str | None = None
     unknown: bool = False
     refusal: Failure | None = None
     """The last definite failure other than a timeout. It explains more than an attempt that the deadline cut short."""
@@ -72,19 +86,31 @@ class Retry:
             # The node cannot rule out earlier attempts, but the client knows them all.
             raise self._error(failure.reason, failure.message)
         self.unknown |= self.is_write and failure.unknown
-        if not (failure.is_transient or 0 < self.bad_endpoints < self.endpoints):
+        self.full_disks += failure.is_disk_full
+        if clause := _NO_MAJORITY.search(failure.message):
+            self.lost_majority = clause[0]
+        elif not failure.is_outage:
+            self.lost_majority = None
+        may_have_space = failure.is_disk_full and self.full_disks < self.endpoints
+        if not (failure.is_transient or may_have_space or 0 < self.bad_endpoints < self.endpoints):
             raise self._error(failure.reason, failure.message)
 
         pause = max(failure.retry_after, min(0.005 * 2.0 ** min(self.attempts - 1, 20), 0.5) * (1 + jitter) / 2)
         if not failure.unknown and failure.reason not in _TIMEOUTS:
             self.refusal = failure
         if pause + _SHORTEST_ATTEMPT >= remaining:
-            summary = f"ran out of time after {self.attempts} attempt(s)"
-            if self.refusal and not self.unknown:
-                raise definite(self.refusal.reason, f"{self.refusal.message}; {summary}, of which none applied")
-            message = f"{summary}, last with {failure.reason}: {failure.message}"
-            raise self._error("TIMEOUT_INDEFINITE" if self.unknown else "TIMEOUT", message)
+            raise self._out_of_time(failure)
         return pause
+
+    def _out_of_time(self, last: Failure) -> DroverError:
+        reason = "TIMEOUT_INDEFINITE" if self.unknown else self.refusal.reason if self.refusal else "TIMEOUT"
+        if self.lost_majority:
+            effect = "" if self.unknown else "; nothing was changed"
+            return self._error(reason, f"{self.lost_majority}{effect}; run `drover status`")
+        summary = f"ran out of time after {self.attempts} attempt(s)"
+        if self.refusal and not self.unknown:
+            return definite(reason, f"{self.refusal.message}; {summary}, of which none applied")
+        return self._error(reason, f"{summary}, last with {last.reason}: {last.message}")
 
     def _error(self, reason: str, message: str) -> DroverError:
         if self.unknown:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from ._errors import DefiniteError, DroverError, UnknownOutcomeError
-from ._pool import M, Node, Pool
+from ._node import Node
+from ._pool import M, Pool
 from ._retry import Failure
 from ._types import TICKS_PER_SECOND, Entry, Span, to_entry
 from .v1 import keyspaces_pb2 as keyspaces

@@ -11,6 +11,7 @@ from ._retry import Failure
 
 # gRPC reports these only as text. If the text changes, the failure counts as unknown, which is safe.
 _NOT_CONNECTED = "failed to connect to all addresses"
+_NOT_GRPC = ("Socket closed", "Connection reset", "Broken pipe", "http1.x server", "NO_APPLICATION_PROTOCOL")
 _BAD_TLS = (
     "CERTIFICATE_VERIFY_FAILED",
     "NO_COMMON_SIGNATURE_ALGORITHMS",
@@ -40,6 +41,8 @@ def to_failure(address: str, error: grpc.RpcError) -> Failure:
         if any(text in message for text in _BAD_TLS):
             message = f"TLS with {address} failed; check both certificates, the CA and that it uses TLS: {message}"
             return Failure("FAILED_PRECONDITION", message, bad_endpoint=True)
+        if any(text in message for text in _NOT_GRPC):
+            message += "; if this is a node's HTTP port, use its gRPC port, which by default is one lower"
         return Failure("UNAVAILABLE", f"{address}: {message}")
     reason = "TIMEOUT" if code == grpc.StatusCode.DEADLINE_EXCEEDED else "UNAVAILABLE"
     return Failure(reason, f"{address}: {message}", unknown=True)

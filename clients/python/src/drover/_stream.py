@@ -2,14 +2,15 @@
 
 import threading
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from queue import Empty, SimpleQueue
 
 import grpc
 
-from ._pool import CLOSED, Node, Pool
+from ._node import Node
+from ._pool import CLOSED, Pool
 from ._retry import Failure
-from ._status import to_failure
 from .v1.watch_pb2 import WatchCreate, WatchResponse
 
 _METHOD = "/drover.v1.Watch/WatchOne"
@@ -20,19 +21,31 @@ class Stream:
         self.node = node
         self._results: SimpleQueue[WatchResponse | Failure] = SimpleQueue()
         self._demand: SimpleQueue[bool] = SimpleQueue()
+        secrets, call = pool.credentials.current(), None
+        self._connection = connection = node.acquire(secrets.tls, for_watch=True)
         try:
-            method = node.channel.unary_stream(_METHOD, WatchCreate.SerializeToString, WatchResponse.FromString)
-            call = method(request, metadata=pool.metadata)
+            if connection:
+                method = connection.channel.unary_stream(
+                    _METHOD, WatchCreate.SerializeToString, WatchResponse.FromString
+                )
+                call = method(request, metadata=pool.metadata(secrets))
         except ValueError:
             if not pool.closed:
                 raise
-            call = None
-            self._results.put(CLOSED)
-        else:
-            arguments = (node.address, call, self._results, self._demand)
+        if connection and call:
+            explain, release = partial(pool.failure, node, sent=secrets), partial(node.release, connection)
+            arguments = (node.address, call, self._results, self._demand, explain, release)
             threading.Thread(target=_read, args=arguments, name="drover-watch", daemon=True).start()
+        else:
+            self._results.put(CLOSED)
         # The thread has no reference to the stream, so an abandoned one is closed too.
         self.close = weakref.finalize(self, _cancel, call, self._demand)
+
+    def abandon(self, failure: Failure) -> None:
+        """Closes a stream that has failed or stalled."""
+        if self._connection:
+            self.node.report(self._connection, failure)
+        self.close()
 
     def receive(self, timeout: float) -> WatchResponse | Failure | None:
         """Returns `None` after the timeout. A failure is the last result."""
@@ -49,6 +62,8 @@ def _read(
     call: Iterator[WatchResponse],
     results: SimpleQueue[WatchResponse | Failure],
     demand: SimpleQueue[bool],
+    explain: Callable[[grpc.RpcError], Failure],
+    release: Callable[[], None],
 ) -> None:
     failure = Failure("UNAVAILABLE", f"the watch on {address} ended")
     try:
@@ -57,9 +72,10 @@ def _read(
             if not demand.get():
                 break
     except grpc.RpcError as error:
-        failure = to_failure(address, error)
+        failure = explain(error)
     finally:
         results.put(failure)
+        release()
 
 
 def _cancel(call: grpc.RpcContext | None, demand: SimpleQueue[bool]) -> None:

@@ -13,7 +13,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from ._errors import DefiniteError, definite
-from ._pool import Node
+from ._node import Node
 from ._retry import Failure, Retry
 from ._session import Session
 from ._stream import Stream
@@ -93,7 +93,7 @@ class Watch:
         stream = Stream(self._pool, node, self._request)
         first = stream.receive(timeout) or Failure("TIMEOUT", f"{node.address} did not accept the watch in time")
         if isinstance(first, Failure):
-            stream.close()
+            stream.abandon(first)
             return first
         self._accept(first)
         return stream
@@ -135,7 +135,7 @@ class Watch:
 
     def _reconnect(self, failure: Failure, deadline: float) -> None:
         """Raises if the failure is final, and then does so on every call."""
-        self._stream.close()
+        self._stream.abandon(failure)
         _log.debug("the watch on %s failed: %s", self._stream.node.address, failure)
         pause = self._retry.backoff(failure, math.inf, random.random())
         if not self._pool.closed:
