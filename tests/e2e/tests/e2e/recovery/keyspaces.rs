@@ -1,11 +1,16 @@
-//! Recoveries during the copy of an adoption. Group 2 has the fallback, and group 3 the primary.
+//! Recoveries during and after an adoption. Group 2 has the fallback, and group 3 the primary.
 
 use std::time::Duration;
 
-use drover_client::{AdoptOptions, Client, Interval, Keyspace, KeyspaceOptions, KeyspaceState, NodeId, ScanQuery};
+use drover_client::{
+    AdoptOptions, Client, GroupId, Interval, Keyspace, KeyspaceOptions, KeyspaceState, NodeId, ScanQuery,
+};
+use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_recovery::Condition::{self, Damaged, Intact};
 use drover_server::datadir::keyspaces;
+use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
 
@@ -76,4 +81,78 @@ async fn an_adoption_completes_with_whichever_sides_survive() {
     recover([&[1, 2, 3], &[1], &[1]], Intact, ALL_ROWS).await;
     recover([&[1], &[2, 3], &[1]], Damaged, "a=old d=new").await;
     recover([&[1], &[1], &[2, 3]], Damaged, "a=old b=old c=old d=old").await;
+}
+
+/// Hazard H64.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_to_a_moved_range_survives_an_adoption_beside_its_unreleased_source() {
+    let cluster = layout([&[1], &[1], &[1]]).start().await.unwrap();
+    let (node, client) = (cluster.node(NodeId(1)), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    all_can_move(&client).await;
+    client.put("e/k", "old").await.unwrap();
+    let release = CrashPoint::Move(MoveEntry::Release, Moment::Unsent);
+    node.arm(None, Some(release)).unwrap();
+    let groups = [GroupId(2), GroupId(3)];
+    let shuttle = Shuttle { client: client.clone(), interval: Interval::prefix("e/"), groups };
+    shuttle.begin(Pace { max_pause: Some(TIMEOUT), ..Pace::RELAXED }).await.unwrap();
+    node.wait_held(release, 1, TIMEOUT).await.unwrap();
+    client.create_keyspace("app", KeyspaceOptions::from_prefix("app/"), "test").await.unwrap();
+    adopt(&client, "app", 0, |app| app.state() == KeyspaceState::Complete).await;
+    client.put("e/k", "new").await.unwrap();
+    cluster.kill_all().unwrap();
+
+    let plan = plan(&cluster, &[1]).await;
+    assert!(plan.ranges.iter().all(|range| range.condition == Intact), "{plan:#?}");
+    apply_and_start(&cluster, &plan).await;
+    let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    assert_eq!(rows(&client, "default").await, "e/k=new");
+}
+
+/// Completes an adoption of which node 1 sees only the first key. Node 4 has the catalog and the fallback.
+async fn adopt_without_node_1() -> (Cluster, Client) {
+    let cluster = layout([&[4], &[4], &[1, 2, 3]]).start().await.unwrap();
+    let client = cluster.client_of(NodeId(4)).await.unwrap().with_deadline(TIMEOUT);
+    all_can_move(&client).await;
+    for key in ["app/a", "app/b", "app/c"] {
+        client.put(key, "old".repeat(1_000)).await.unwrap();
+    }
+    client.create_keyspace("app", KeyspaceOptions::from_prefix("app/"), "test").await.unwrap();
+    adopt(&client, "app", 1, |app| app.rows > 0).await;
+    cluster.wait_caught_up(GroupId(3), TIMEOUT).await.unwrap();
+    cluster.node(NodeId(1)).kill().unwrap();
+    adopt(&client, "app", 0, |app| app.state() == KeyspaceState::Complete && !app.holds_gc).await;
+    (cluster, client)
+}
+
+/// Hazard H64.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_report_says_that_old_keys_may_be_missing_if_the_survivor_missed_the_end_of_the_copy() {
+    let (cluster, _) = adopt_without_node_1().await;
+    cluster.kill_all().unwrap();
+    let plan = plan(&cluster, &[1, 4]).await;
+    assert!(plan.keyspaces[0].outcome.contains("keys of any age may be missing"), "{plan:#?}");
+    apply_and_start(&cluster, &plan).await;
+    let client = cluster.client_of(NodeId(4)).await.unwrap().with_deadline(TIMEOUT);
+    assert_eq!(rows(&client, "app").await, "a=old");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_keyspace_stays_dropped_if_the_survivor_missed_the_drop() {
+    let wait_dropped = async |client: &Client| {
+        let is_dropped = async || {
+            let listed = client.keyspaces(false).await.unwrap().keyspaces;
+            listed.iter().all(|one| one.name == "default").then_some(()).ok_or(format!("{listed:?}"))
+        };
+        wait_until("the drop", TIMEOUT, is_dropped).await.unwrap();
+    };
+    let (cluster, client) = adopt_without_node_1().await;
+    client.set_keyspace_legacy("app", true, "test").await.unwrap();
+    client.drop_keyspace("app", "test").await.unwrap();
+    wait_dropped(&client).await;
+    cluster.kill_all().unwrap();
+    let plan = plan(&cluster, &[1, 4]).await;
+    assert_eq!(plan.keyspaces[0].state, "dropping");
+    apply_and_start(&cluster, &plan).await;
+    wait_dropped(&cluster.client_of(NodeId(4)).await.unwrap().with_deadline(TIMEOUT)).await;
 }

@@ -12,12 +12,13 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 
 use crate::cli::Cli;
 
-/// Three nodes with configured ids, and groups 1 to 3 on the given ones. Groups 2 and 3 split the keys at `n`.
+/// At least three nodes with configured ids, and groups 1 to 3 on the given ones. Groups 2 and 3 split the keys at `n`.
 pub fn layout(replicas: [&[i64]; 3]) -> ClusterBuilder {
     let group = |(id, nodes): (i64, &[i64])| format!("id = {id}\nreplicas = {nodes:?}").parse::<toml::Table>().unwrap();
     let groups: Vec<_> = (1..).zip(replicas).map(group).collect();
-    let builder = Cluster::builder().data_groups(2);
-    (1..=3).fold(builder, |builder, node| builder.set_on(NodeId(node), "bootstrap.groups", groups.clone()))
+    let nodes = replicas.concat().into_iter().fold(3, i64::max).cast_unsigned();
+    let builder = Cluster::builder().nodes(nodes).data_groups(2);
+    (1..=nodes).fold(builder, |builder, node| builder.set_on(NodeId(node), "bootstrap.groups", groups.clone()))
 }
 
 /// Inspects the survivors and writes the plan.
