@@ -108,7 +108,7 @@ impl Nemesis {
         let leader = self.leader_of(GroupId::DEFAULT).await?;
         let old = self.cluster.client(Some(leader), REQUEST_TIMEOUT).await?;
         let unnoticed = Held::at(self, "leadership.lost", &[leader])?;
-        let other = self.change_leader(GroupId::DEFAULT, &[]).await?;
+        let other = self.fail_over(leader).await?;
         unnoticed.reached().await?;
         let new = self.cluster.client(Some(other), REQUEST_TIMEOUT).await?;
         let issued = required(new.batch_get(Vec::new(), None).await)?.read_ts.raw();

@@ -130,9 +130,24 @@ impl Nemesis {
         voters.try_into().ok().context("the default group's leader is not an initial voter")
     }
 
+    /// Isolates the default group's leader until another node issues timestamps, and returns that node. Unlike a
+    /// transfer, this leaves the old oracle's state alone and puts time ahead of the clocks.
+    pub(super) async fn fail_over(&self, leader: u64) -> Result<u64> {
+        let others: Vec<u64> = self.cluster.nodes().into_iter().filter(|node| *node != leader).collect();
+        let survivor = self.through(self.successors(leader)?[0]).await?;
+        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[leader], &others)))?;
+        let since = Instant::now();
+        while stamp(&survivor.client).await.is_none() {
+            ensure!(since.elapsed() < WAIT_TIMEOUT, "no leader replaced node {leader}");
+        }
+        self.cluster.net.change(|faults| faults.cut(OWNER, Default::default()))?;
+        survivor.leader_of(GroupId::DEFAULT).await
+    }
+
     pub(super) async fn ceiling(&self) -> ProbeResult {
-        let leader = self.leader_of(GroupId::DEFAULT).await?;
-        let [one, other] = self.successors(leader)?;
+        let other = self.leader_of(GroupId::DEFAULT).await?;
+        let leader = self.fail_over(other).await?;
+        let one = self.successors(leader)?.into_iter().find(|node| *node != other).context("needs three voters")?;
         let first = self.cluster.client(Some(one), REQUEST_TIMEOUT).await?;
         let second = self.cluster.client(Some(other), REQUEST_TIMEOUT).await?;
         let uncovered = Held::at(self, "oracle.ceiling", &[one])?;
@@ -142,7 +157,7 @@ impl Nemesis {
         while Instant::now() < until {
             issued = issued.max(stamp(&first).await.unwrap_or(0));
         }
-        self.lead(GroupId::DEFAULT, other).await?;
+        self.fail_over(one).await?;
         drop(uncovered);
         let next = required(second.batch_get(Vec::new(), None).await)?.read_ts.raw();
         Ok((next <= issued).then(|| format!("node {other} has issued {next} after node {one} had issued {issued}")))

@@ -24,6 +24,7 @@ mod disk_full;
 mod drain;
 mod elastic;
 mod examples;
+mod handover;
 mod health;
 mod holds;
 mod http;
