@@ -5,18 +5,20 @@ from itertools import islice
 import pytest
 
 from cluster import TIMEOUT, wait_for
-from drover import ConflictError, DefiniteError, Holder, LockBusyError, LockLostError, _lock
+from drover import ConflictError, DefiniteError, Holder, LockBusyError, LockLostError, _claim, _lock
 from proxy import deliver, lose_request, lose_response, refuse
 
 TTL = 3000
+QUEUE = b"l\0drover-waiter/"
 RECORD = b"drover-lock/1 000000000000000000000000000000ab 65537 db1:80"
 
 
 @pytest.fixture
 def skip(monkeypatch):
     """Advances the clock of the leases by some seconds."""
-    skipped, now = [], _lock._now
-    monkeypatch.setattr(_lock, "_now", lambda: now() + sum(skipped))
+    skipped, now = [], _claim.now
+    for module in (_claim, _lock):
+        monkeypatch.setattr(module, "now", lambda: now() + sum(skipped))
     return skipped.append
 
 
@@ -43,7 +45,7 @@ def test_an_observer_sees_holders_and_vacancies_but_no_renewals(db, skip):
         db.put("l", RECORD, ttl=0.2)
         with db.elect("l", "py thon\n", ttl=TTL) as leader:
             skip(TTL / 2)
-            wait_for(lambda: leader._renewal_due() > _lock._now())
+            wait_for(lambda: leader._claim._renewal_due() > _claim.now())
             assert db.get_entry("l").commit_ts > leader.token
             skip(TTL / 4)
         db.put("l", RECORD, ttl=0.01)
@@ -135,3 +137,65 @@ def test_an_interrupted_waiter_warns_and_raises_if_it_cannot_read_the_lock(proxi
     with pytest.raises(DefiniteError, match="INTERNAL"):
         proxied.lock("l")
     assert "b'l' is interrupted" in caplog.text
+
+
+def take_turn(db):
+    with db.lock("l", ttl=TTL, wait=TIMEOUT) as lock:
+        return lock.token
+
+
+def test_waiters_of_both_clients_go_in_order_before_a_holder_that_locks_again(db, cluster, monkeypatch):
+    monkeypatch.setattr(_lock, "GRACE", TIMEOUT)
+    first = db.lock("l", ttl=TTL)
+    command = ("lock", "l", f"--ttl={TTL}s", "--", "printenv", "DROVER_FENCING_TOKEN")
+    with ThreadPoolExecutor() as threads:
+        with first:
+            waiters = [threads.submit(lambda: int(cluster.cli(*command)))]
+            wait_for(lambda: db.count(QUEUE) == 1)
+            for _ in range(3):
+                waiters.append(threads.submit(take_turn, db))
+                wait_for(lambda: db.count(QUEUE) == len(waiters))
+        again = take_turn(db)
+    tokens = [*(waiter.result() for waiter in waiters), again]
+    assert tokens == sorted(tokens)
+
+
+def test_dead_waiters_are_evicted_even_by_a_single_try(db):
+    for arrival in range(3):
+        db.put(QUEUE + b"%024x" % arrival, "")
+    with db.lock("l", ttl=TTL, wait=0):
+        assert db.count(QUEUE) == 0
+
+
+def test_an_evicted_waiter_returns_to_its_place_and_leaves_at_its_turn(db):
+    db.put("l", RECORD)
+    with ThreadPoolExecutor() as threads:
+        waiter = threads.submit(take_turn, db)
+        wait_for(lambda: db.count(QUEUE))
+        (ticket,) = db.scan(QUEUE)
+        db.delete(ticket.key)
+        db.put("l", RECORD)
+        wait_for(lambda: db.get_entry(ticket.key))
+        db.delete("l")
+        waiter.result()
+    wait_for(lambda: db.count("l") == 0)
+
+
+def test_a_name_without_space_for_a_ticket_is_still_a_lock(db):
+    with db.lock("l" * 4096, ttl=TTL), pytest.raises(LockBusyError):
+        db.lock("l" * 4096, wait=0.2)
+
+
+def test_an_unreferenced_lock_warns_and_is_still_renewed(db, skip):
+    with pytest.warns(ResourceWarning, match="never released"):
+        token = db.lock("l", ttl=TTL).token
+    skip(TTL / 3)
+    wait_for(lambda: db.get_entry("l").commit_ts > token)
+
+
+def test_a_ttl_that_a_failover_can_cut_short_is_logged_once(db, caplog):
+    db.put("l", RECORD)
+    for ttl, warnings in ((9, 0), (8.5, 1), (8.5, 1)):
+        with pytest.raises(LockBusyError):
+            db.lock("l", ttl=ttl, wait=0)
+        assert caplog.text.count("too short for a failover") == warnings

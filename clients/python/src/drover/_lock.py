@@ -1,27 +1,26 @@
 """Locks and elections, with the protocol of docs/using/locks.md: a key with a TTL, written only by compare-and-set."""
 
+import functools
 import logging
 import math
-import os
-import random
-import sys
-import threading
 import time
-from dataclasses import replace
+import warnings
+import weakref
 
 from . import _holder
-from ._errors import DefiniteError, DroverError, LockBusyError, LockLostError, UnknownOutcomeError
+from ._claim import Claim, now
+from ._errors import DroverError, LockBusyError
 from ._session import Session
+from ._ticket import GRACE, REFRESH, Ticket
 from ._transaction import Transaction
-from ._types import TICKS_PER_SECOND, Duration, to_seconds, to_ttl_ms
+from ._types import TICKS_PER_SECOND, Duration, to_seconds
 from ._watch import Watch
-from .v1 import kv_pb2 as kv
 from .v1.watch_pb2 import WatchCreate
 
 _log = logging.getLogger("drover")
 
-_KEY_CHANGED = "its key expired, or was deleted or replaced"
-_CLIENT_CLOSED = "its client was closed"
+# The shortest TTL whose last third covers a failover's jump of cluster time, at the default `oracle.ceiling_ahead_ms`.
+_FAILOVER_TTL = 9
 
 
 class Lock:
@@ -33,53 +32,29 @@ class Lock:
     token: int = 0
     """The fencing token. Each later holder has a higher one."""
 
-    def __init__(self, session: Session, name: bytes, value: bytes, ttl: float) -> None:
-        self._session, self._name, self._value, self._ttl = session, name, value, ttl
-        self._owner = os.urandom(16).hex()
-        self._commit_ts = 0
-        # When the last confirmed write was first sent.
-        self._sent_at = _now()
-        self._ended = threading.Event()
-        self._released = False
-        self._end_cause: str | None = None
-        self._renewal_error: DroverError | None = None
+    def __init__(self, claim: Claim) -> None:
+        self._claim, self.token = claim, claim.token
+        weakref.finalize(self, _warn_if_held, claim).atexit = False
 
     @property
     def held(self) -> bool:
         """False once the lock is released or lost. It never becomes true again."""
-        if self._lease_left() <= 0:
-            self._end("no renewal succeeded for two thirds of its TTL")
-        elif self._session.pool.closed:
-            self._end(_CLIENT_CLOSED)
-        return not self._ended.is_set()
+        return self._claim.held
 
     def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Waits until the lock is no longer held. Returns false if the timeout passes first."""
-        return not self._hold_until(math.inf if timeout is None else _now() + to_seconds("timeout", timeout))
+        return not self._claim.hold_until(math.inf if timeout is None else now() + to_seconds("timeout", timeout))
 
     def check(self, txn: Transaction) -> None:
         """Lets `txn` commit only while the cluster records this holder. Raises `LockLostError` if it does not."""
-        entry = txn.get_entry(self._name)
-        if not (entry and _holder.is_owned_by(entry, self._owner)):
-            raise self._lost() from self._renewal_error
+        self._claim.check(txn)
 
     def release(self) -> None:
         """Stops the renewals and deletes the key. A second call does nothing.
 
         Raises `LockLostError` if the lock was lost before. After any other error, the lock expires with its TTL.
         """
-        if self._released:
-            return
-        was_held, self._released = self.held, True
-        self._ended.set()
-        try:
-            deleted = self._replace(None, self._session.timeout)
-        except DroverError as error:
-            if was_held:
-                raise
-            raise self._lost() from self._renewal_error or error
-        if not (was_held and deleted):
-            raise self._lost() from self._renewal_error
+        self._claim.release()
 
     def __enter__(self) -> "Lock":
         return self
@@ -90,125 +65,68 @@ class Lock:
         except DroverError as error:
             if kind is None:
                 raise
-            _log.warning("cannot release the lock %r: %s", self._name, error)
-
-    def _end(self, cause: str) -> None:
-        if not self._ended.is_set():
-            self._end_cause = cause
-            self._ended.set()
-
-    def _release_on_close(self, timeout: float) -> None:
-        """Counts as a loss, because another thread may still be in the lock's block."""
-        self._end(_CLIENT_CLOSED)
-        try:
-            self._replace(None, timeout)
-        except DroverError as error:
-            _log.warning("cannot release the lock %r, so it expires with its TTL: %s", self._name, error)
-
-    def _lost(self) -> LockLostError:
-        cause = self._end_cause or _KEY_CHANGED
-        if self._renewal_error:
-            cause += f" (a renewal failed with {self._renewal_error})"
-        return LockLostError(
-            "FAILED_PRECONDITION",
-            f"the lock {self._name!r} with token {self.token} was lost because {cause}; "
-            "another client may have taken it; acquire it again before continuing",
-        )
-
-    def _lease_left(self) -> float:
-        return self._sent_at + self._ttl * 2 / 3 - _now()
-
-    def _renewal_due(self) -> float:
-        return self._sent_at + self._ttl / 3
-
-    def _hold_until(self, deadline: float) -> bool:
-        while self.held and _now() < deadline:
-            # Timers stop while the machine is suspended, so check the clock each second.
-            self._ended.wait(min(self._lease_left(), deadline - _now(), 1))
-        return self.held
-
-    def _record(self) -> kv.PutUpdate:
-        return kv.PutUpdate(value=_holder.encode(self._owner, self.token, self._value), ttl_ms=to_ttl_ms(self._ttl))
-
-    def _try_acquire(self) -> bool:
-        try:
-            token = self._session.compare_and_set(self._name, kv.Expectation(absent=kv.Unit()), self._record())
-        except UnknownOutcomeError as error:
-            token = self._session.settle(error.request)
-            if token is None and not self._session.get(self._name):
-                raise DefiniteError(
-                    "TIMEOUT", f"the lock {self._name!r} was not acquired in time; try again"
-                ) from error
-        if token is None:
-            return False
-        self.token = self._commit_ts = token
-        # A late response leaves too little of the lease.
-        deadline = _now() + self._session.timeout
-        while _now() >= self._renewal_due():
-            self._sent_at = _now()
-            if not self._replace(self._record(), deadline - _now()):
-                return False
-        self._session.pool.on_close.add(self._release_on_close)
-        threading.Thread(target=self._renew, name="drover-lock", daemon=True).start()
-        return True
-
-    def _renew(self) -> None:
-        while self._hold_until(self._renewal_due()):
-            sent_at = _now()
-            try:
-                if self._replace(self._record(), min(self._lease_left(), self._session.timeout)) and self.held:
-                    self._sent_at, self._renewal_error = sent_at, None
-                else:
-                    self._end(_KEY_CHANGED)
-            except DroverError as error:
-                # The end of the lease cuts the last renewal short, which must not hide why the others failed.
-                if not (self._renewal_error and error.reason.startswith("TIMEOUT")):
-                    self._renewal_error = error
-                if self.held:
-                    _log.warning("cannot renew the lock %r: %s", self._name, error)
-                self.wait_lost(self._ttl / 15)
-        self._session.pool.on_close.discard(self._release_on_close)
-
-    def _replace(self, put: kv.PutUpdate | None, timeout: float) -> bool:
-        """Rewrites or deletes the key. Returns false if it is no longer this holder's."""
-        session, expected = replace(self._session, timeout=timeout), self._commit_ts
-        while (commit_ts := session.compare_and_set(self._name, kv.Expectation(commit_ts=expected), put)) is None:
-            # A renewal that is in flight, or whose outcome was unknown, may have applied.
-            entry = session.get(self._name)
-            if not (entry and _holder.is_owned_by(entry, self._owner)):
-                return False
-            expected = entry.commit_ts
-        self._commit_ts = commit_ts
-        return True
+            _log.warning("cannot release the lock %r: %s", self._claim.name, error)
 
 
 def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
-    deadline = _now() + wait
-    while not (lock := Lock(session, name, value, ttl))._try_acquire():
-        _wait_until_vacant(session, name, deadline)
-        time.sleep(random.uniform(0, 0.05))
-    return lock
+    if ttl < _FAILOVER_TTL:
+        _warn_once_of_short_ttl(ttl)
+    deadline = now() + wait
+    (entry,), read_ts = session.get_many([name])
+    ticket = Ticket(session, name, read_ts)
+    try:
+        while True:
+            holder, is_last = _holder.decode(entry), now() >= deadline
+            if holder and is_last:
+                raise _busy(name, f"is held with token {holder.token}")
+            position = ticket.position(read_ts)
+            if position.needs_write and (holder or not position.is_first) and not is_last:
+                ticket.write()
+            if entry:
+                expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
+                _changes(session, name, read_ts, min(expires_in, REFRESH, deadline - now()))
+            # The grace may outlast the caller's wait, so that a dead waiter never makes a vacant lock look busy.
+            elif position.is_first or not _changes(session, name, read_ts, GRACE):
+                if not position.is_first:
+                    ticket.evict_earlier()
+                if (claim := Claim(session, name, value, ttl)).try_acquire():
+                    return Lock(claim)
+            if is_last:
+                raise _busy(name, "went to another client")
+            (entry,), read_ts = session.get_many([name])
+    finally:
+        ticket.leave()
 
 
-def _wait_until_vacant(session: Session, name: bytes, deadline: float) -> None:
-    while True:
-        (entry,), read_ts = session.get_many([name])
-        holder = _holder.decode(entry)
-        if not (entry and holder):
-            return
-        if _now() >= deadline:
-            raise LockBusyError("LOCKED", f"the lock {name!r} is held with token {holder.token}; nothing was changed")
-        expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
-        with Watch(session, WatchCreate(key=name, after_ts=read_ts)) as watch:
-            until = min(_now() + expires_in, deadline)
-            while not watch.poll(max(min(until - _now(), 1), 0.01)):
-                # A watch reconnects forever, whereas the next read raises if the cluster stays unavailable.
-                if watch.interruption or _now() >= until:
-                    break
+def _changes(session: Session, name: bytes, after: int, limit: float) -> bool:
+    """Waits up to `limit` seconds for a write to the key above `after`, and returns whether it saw one."""
+    with Watch(session, WatchCreate(key=name, after_ts=after)) as watch:
+        until = time.monotonic() + limit
+        while not watch.poll(max(min(until - time.monotonic(), 1), 0.01)):
+            # A watch reconnects forever, whereas the next request raises if the cluster stays unavailable.
+            if watch.interruption or time.monotonic() >= until:
+                return False
+    return True
 
 
-def _now() -> float:
-    """Monotonic seconds, which on Linux include the time that the machine was suspended."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.monotonic()
+def _busy(name: bytes, state: str) -> LockBusyError:
+    return LockBusyError("LOCKED", f"the lock {name!r} {state}; nothing was changed")
+
+
+@functools.lru_cache
+def _warn_once_of_short_ttl(ttl: float) -> None:
+    _log.warning(
+        "a lock's ttl of %g s is too short for a failover, which can expire the lock while it counts as held; "
+        "use at least %d s",
+        ttl,
+        _FAILOVER_TTL,
+    )
+
+
+def _warn_if_held(claim: Claim) -> None:
+    if claim.held:
+        message = (
+            f"the lock {claim.name!r} was never released, and stays held until its client is closed; "
+            "use a `with` block, and limit the wait with `wait=` instead of abandoning the call"
+        )
+        warnings.warn(message, ResourceWarning, stacklevel=3)

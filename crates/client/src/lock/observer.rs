@@ -40,7 +40,7 @@ impl Client {
 }
 
 impl Observer {
-    pub(super) fn new(client: Client, name: Bytes) -> Self {
+    fn new(client: Client, name: Bytes) -> Self {
         let watch = Watch::new(client.clone(), query(&name));
         Self { client, name, watch, unread: VecDeque::new(), started: false, reported: None }
     }
@@ -67,12 +67,6 @@ impl Observer {
     /// Why the observer is reconnecting, if it is.
     pub fn interruption(&self) -> Option<&Error> {
         self.watch.interruption()
-    }
-
-    /// Waits for a vacancy that is not known to be over.
-    pub(super) async fn vacancy(&mut self) -> Result<(), Error> {
-        while self.next().await?.is_some() || self.unread.iter().any(Option::is_some) {}
-        Ok(())
     }
 
     async fn receive(&mut self) -> Result<(), Error> {

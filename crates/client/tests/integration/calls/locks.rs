@@ -1,6 +1,7 @@
 //! Locks against a node that stores one key, loses responses, and never accepts a watch.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use drover_client::{Client, LockOptions, Reason, RetryPolicy};
@@ -30,6 +31,7 @@ impl Key {
             Call::BatchGet(_) => {
                 Answer::BatchGet(BatchGetResponse { versions: vec![MaybeVersion { version }], read_ts })
             }
+            Call::Scan(_) => Answer::Scan(ScanResponse { read_ts, ..ScanResponse::default() }),
             Call::Settle(_) => {
                 let verdict = settle_response::Verdict::Applied.into();
                 Answer::Settle(SettleResponse { verdict, succeeded: true, commit_ts: self.now })
@@ -116,7 +118,12 @@ async fn a_lock_without_confirmed_renewals_is_lost_but_kept_until_its_release() 
 #[tokio::test]
 async fn a_cancelled_acquisition_is_released() {
     let (_server, client, key) = start().await;
-    assert!(futures::FutureExt::now_or_never(client.lock("l")).is_none());
+    // The node writes before it responds, so the call cannot complete first.
+    tokio::select! {
+        biased;
+        () = std::future::poll_fn(|_| if key.lock().now == 0 { Poll::Pending } else { Poll::Ready(()) }) => {}
+        acquired = client.lock("l") => panic!("{acquired:?}"),
+    }
     writes(&key, 2).await;
     assert_eq!(key.lock().version, None);
 }

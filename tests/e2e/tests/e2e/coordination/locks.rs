@@ -11,11 +11,11 @@ use super::{Running, readme, soon, start};
 use crate::cli::Cli;
 
 /// Keeps a lock however slow the machine is.
-const RELAXED: &str = "--ttl 5m --timeout 1m";
+pub(super) const RELAXED: &str = "--ttl 5m --timeout 1m";
 /// Prints the token from a child, which only a signal to the whole group reaches.
 const WITH_CHILD: &str = "sh -c 'echo $DROVER_FENCING_TOKEN; exec sleep 300' & wait";
 
-fn relaxed() -> LockOptions {
+pub(super) fn relaxed() -> LockOptions {
     LockOptions::default().ttl(Duration::from_secs(300))
 }
 

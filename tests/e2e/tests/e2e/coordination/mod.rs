@@ -2,6 +2,7 @@
 
 mod keyspaces;
 mod locks;
+mod queue;
 mod readme;
 mod watches;
 
