@@ -109,3 +109,11 @@ def test_a_client_never_fails_over_to_another_cluster(db, cluster, tmp_path):
             pinned = client.get("k")
             client._session.pool.leave(client._session.pool._current)
             assert client.get("k") == pinned
+
+
+def test_a_grant_that_covers_a_lock_covers_its_queue(secure):
+    with secure.connect(user="shop") as db:
+        db.put(b"orders/\0drover-waiter/0", "")
+        with db.lock("orders/", ttl=3000), pytest.raises(drover.LockBusyError):
+            db.lock("orders/", wait=0.5)
+        assert db.get(b"orders/\0drover-waiter/0") is None

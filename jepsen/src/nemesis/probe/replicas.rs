@@ -140,7 +140,7 @@ impl Nemesis {
         while stamp(&survivor.client).await.is_none() {
             ensure!(since.elapsed() < WAIT_TIMEOUT, "no leader replaced node {leader}");
         }
-        self.cluster.net.change(|faults| faults.cut(OWNER, Default::default()))?;
+        self.cluster.net.change(|faults| faults.heal(OWNER))?;
         survivor.leader_of(GroupId::DEFAULT).await
     }
 
