@@ -1,6 +1,6 @@
 //! The backups and restores that a set of facts describes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_client::Timestamp;
 
@@ -61,6 +61,8 @@ pub struct Restore {
 pub struct Catalog {
     backups: BTreeMap<Id, Backup>,
     restores: BTreeMap<Id, Restore>,
+    /// The deleted backups, of which only the retirement is still recorded.
+    pub(crate) tombstones: BTreeSet<Id>,
 }
 
 impl Catalog {
@@ -82,6 +84,7 @@ impl Catalog {
                     catalog.restores.entry(id).and_modify(|restore| restore.rows = restore.rows.max(rows));
                 }
                 Fact::RestoreComplete(id) => catalog.advance(&id, State::Complete),
+                Fact::Retired(id) if catalog.state(&id).is_none() => drop(catalog.tombstones.insert(id)),
                 Fact::Retired(id) => catalog.advance(&id, State::Retired),
             }
         }
@@ -96,6 +99,9 @@ impl Catalog {
     }
 
     pub(crate) fn state(&self, id: &Id) -> Option<State> {
+        if self.tombstones.contains(id) {
+            return Some(State::Retired);
+        }
         self.backups.get(id).map(|backup| backup.state).or(self.restores.get(id).map(|restore| restore.state))
     }
 
@@ -125,6 +131,7 @@ impl Catalog {
     pub fn backup(&self, id: &Id) -> Result<&Backup> {
         match self.backups.get(id) {
             Some(backup) => Ok(backup),
+            None if self.tombstones.contains(id) => refuse!("backup {id} is retired and deleted; choose another"),
             None if self.restores.contains_key(id) => refuse!("{id} is a restore, not a backup"),
             None => refuse!("the repository has no backup {id}; `drover backup list` shows the ids"),
         }

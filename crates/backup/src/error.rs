@@ -1,6 +1,21 @@
 //! What can go wrong, by who has to act.
 
+use drover_client::Reason;
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Parts of the messages of [`Error::Store`] that waiting does not help with.
+const STORE_REFUSALS: [&str; 9] = [
+    "the credentials were rejected",
+    "AccessDenied",
+    "NoSuchBucket",
+    "invalid peer certificate",
+    "Permission denied",
+    "Read-only file system",
+    "refuses hard links",
+    "is damaged",
+    "a newer release",
+];
 
 /// Why an operation stopped.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +61,15 @@ impl Damage {
 }
 
 impl Error {
+    /// Whether an operator probably has to act, as opposed to an outage that may end by itself.
+    pub(crate) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Cluster(error) => !crate::cluster::is_temporary(error) && error.reason != Reason::DiskFull,
+            Self::Store(why) => STORE_REFUSALS.iter().any(|part| why.contains(part)),
+            _ => true,
+        }
+    }
+
     /// Describes a store's failure. Drops the body of an S3 response, which may repeat the request's credentials.
     pub(crate) fn store(action: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
@@ -53,12 +77,16 @@ impl Error {
             true => text,
             false => format!("{text}: {cause}"),
         });
+        if text.contains("UnknownIssuer") {
+            return Self::Store(format!("cannot {action}: {text}; name the server's CA certificate in AWS_CA_BUNDLE"));
+        }
         let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
         let Some(code) = element("Code") else { return Self::Store(format!("cannot {action}: {text}")) };
         let advice = match code {
             "NoSuchBucket" => "the bucket does not exist; create it first",
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "InvalidTokenId" | "ExpiredToken" => {
-                "the credentials were rejected; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN"
+                "the credentials were rejected; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, \
+                 or the file in AWS_SHARED_CREDENTIALS_FILE"
             }
             _ => element("Message").unwrap_or("the server gave no reason"),
         };

@@ -72,3 +72,11 @@ pub fn location(bytes: &[u8]) -> bool {
 pub fn locations() -> Vec<Vec<u8>> {
     vec![b"s3://bucket/a/b http://127.0.0.1:1".to_vec(), b"backups".to_vec()]
 }
+
+pub fn key_file(bytes: &[u8]) -> bool {
+    crate::location::keys::parse(&String::from_utf8_lossy(bytes), "default").is_ok()
+}
+
+pub fn key_files() -> Vec<Vec<u8>> {
+    vec![b"[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = token\n".to_vec()]
+}

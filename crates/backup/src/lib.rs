@@ -42,6 +42,7 @@ mod prune;
 mod repository;
 mod restore;
 mod runner;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -56,6 +57,7 @@ pub use format::id::Id;
 pub use format::keyspace::Keyspace;
 pub use format::manifest::Settings;
 pub use location::Location;
+pub use plan::failures::Failures;
 pub use plan::retention::Retention;
 pub use plan::schedule::{Due, Schedule};
 pub use progress::{Progress, Status};

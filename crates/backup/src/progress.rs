@@ -12,6 +12,8 @@ use crate::Id;
 pub struct Status {
     /// The job to resume if the operation stops now.
     pub job: Option<Id>,
+    /// Whether a backup began, but can never be completed.
+    pub(crate) is_lost: bool,
     /// Spans for a backup; otherwise stored bytes.
     pub done: u64,
     pub total: u64,

@@ -1,4 +1,4 @@
-//! Retires backups and deletes the files that nothing needs.
+//! Retires backups and deletes the files and facts that nothing needs.
 
 use std::collections::HashSet;
 
@@ -34,7 +34,7 @@ impl Repository {
             self.record(&pruned.retired.iter().cloned().map(Fact::Retired).collect::<Vec<_>>()).await?;
             catalog = self.catalog().await?;
         }
-        let noted = catalog.retired();
+        let noted = &catalog.retired() | &catalog.tombstones;
         // A listing is not atomic: it may show another prune's retirement, yet miss a job that began before that.
         if !self.is_read_only && guards::on(Guard::PruneReadsTwice) {
             catalog = self.catalog().await?;
@@ -51,6 +51,10 @@ impl Repository {
             if !self.is_read_only {
                 self.delete(id, files.into_keys().collect()).await?;
             }
+        }
+        if !self.is_read_only {
+            let deleted = noted.iter().filter(|id| !needed.contains_key(id)).collect();
+            self.forget(&catalog.obsolete(self.facts().await?, &deleted)).await?;
         }
         Ok(pruned)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_journal::{Journal, Options, Set, Snapshot, Store};
+use drover_journal::{Journal, Op, Options, Set, Snapshot, Store};
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
@@ -19,7 +19,7 @@ use crate::{Catalog, Damage, Error, Id, Location, Result};
 const NAMESPACE: &str = "catalog";
 const FACTS: Set<Fact> = Set::new("facts");
 /// Keeps a write below the journal's size limit.
-const FACTS_PER_WRITE: usize = 1_000;
+const WRITE_BYTES: usize = drover_journal::limits::MAX_BATCH_BYTES / 4;
 /// The pauses between the attempts to upload a file.
 const PUT_BACKOFF_MS: [u64; 3] = [100, 500, 2_000];
 
@@ -85,8 +85,12 @@ impl Repository {
 
     /// Reads the catalog, with every fact that any process recorded before this call.
     pub async fn catalog(&self) -> Result<Catalog> {
+        self.facts().await.map(Catalog::new)
+    }
+
+    pub(crate) async fn facts(&self) -> Result<Vec<Fact>> {
         let what = "the catalog, which a newer release may have written,";
-        FACTS.members(&self.flush().await?).map(Catalog::new).map_err(|error| self.failed("decode", what, &error))
+        FACTS.members(&self.flush().await?).map_err(|error| self.failed("decode", what, &error))
     }
 
     /// Whether a job was retired or a restore completed. Unless `fresh`, the answer may be a sync interval old.
@@ -97,10 +101,25 @@ impl Repository {
     }
 
     pub(crate) async fn record(&self, facts: &[Fact]) -> Result<()> {
-        for facts in facts.chunks(FACTS_PER_WRITE) {
-            let ops: Vec<_> = facts.iter().map(|fact| FACTS.add(fact)).collect();
+        self.write(facts, |fact| FACTS.add(fact)).await
+    }
+
+    pub(crate) async fn forget(&self, facts: &[Fact]) -> Result<()> {
+        self.write(facts, |fact| FACTS.remove(fact)).await
+    }
+
+    async fn write(&self, mut facts: &[Fact], op: fn(&Fact) -> Op) -> Result<()> {
+        while !facts.is_empty() {
+            let mut bytes = 0;
+            let fitting = facts.iter().take_while(|fact| {
+                bytes += serde_json::to_vec(fact).expect("a fact has a JSON form").len();
+                bytes <= WRITE_BYTES
+            });
+            let (batch, rest) = facts.split_at(fitting.count().max(1));
+            facts = rest;
+            let ops: Vec<_> = batch.iter().map(op).collect();
             self.journal.apply(ops).await.map_err(|error| {
-                // Recording a fact is idempotent, so the journal's caution does not apply.
+                // Adding or removing a fact is idempotent, so the journal's caution does not apply.
                 let cause = if let drover_journal::Error::OutcomeUnknown(cause) = error { *cause } else { error };
                 let advice =
                     "make the repository writable, with some free space; only `restore --read-only` needs neither";
@@ -119,7 +138,7 @@ impl Repository {
                     Ok(_) => return Ok(true),
                     Err(error) if self.is_remote => error,
                     Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
-                    Err(error) => return Err(self.failed("write", path, &error)),
+                    Err(error) => return Err(self.failed("write", path, &Store::explain_create(error))),
                 };
             // A server may refuse an upload by closing the connection, or because of a rival upload that then fails.
             // The store does not repeat a conditional upload.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::format::fact::Fact;
 use crate::format::part::Sizes;
-use crate::{Cluster, Due, Id, Progress, Repository, Result, Schedule};
+use crate::{Cluster, Id, Progress, Repository, Result};
 
 /// Runs one backup or restore. After an error, [`Runner::progress`] names the job to resume, if there is one.
 #[derive(Clone)]
@@ -54,13 +54,6 @@ impl Runner {
 
     pub fn progress(&self) -> &Progress {
         &self.progress
-    }
-
-    /// Returns the next step of a schedule.
-    pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
-        let catalog = self.repository.catalog().await?;
-        let holds = self.cluster.holds().await?;
-        schedule.due(&catalog, &self.cluster.id().await?, &holds)
     }
 
     /// This runner in a named keyspace, or else in `default`. It shares the rate and the progress.

@@ -136,9 +136,11 @@ impl Replica {
 
     /// Returns `None` if a reader finds a namespace that no writer has opened.
     async fn read_or_seed(&self, has_segments: bool) -> Result<Option<StoredRollup>> {
-        let known = self.latest().map_or(0, |seen| seen.base.rollup.generation);
+        let latest = self.latest();
+        let base = latest.as_ref().map(|seen| &seen.base);
+        let known = base.map_or(0, |base| base.rollup.generation);
         let damaged = |reason: &str| Err(Error::damaged(self.namespace.rollup_path(), reason));
-        match self.namespace.read_rollup().await? {
+        match self.namespace.read_rollup(base).await? {
             Some(stored) if stored.rollup.generation < known => {
                 damaged(&format!("its generation fell from {known} to {}", stored.rollup.generation))
             }

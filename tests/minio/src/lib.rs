@@ -3,9 +3,10 @@
 //! End the name of a test that uses it with `_on_minio`. `scripts/test` skips those where MinIO is not installed.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 #[derive(Debug)]
 pub struct Minio {
     child: Child,
-    address: SocketAddr,
+    ca: Option<PathBuf>,
     endpoint: String,
     dir: TempDir,
     _parent_thread: Sender<()>,
@@ -40,7 +41,16 @@ impl Minio {
     /// # Panics
     /// If MinIO is not installed or does not start.
     pub fn start() -> Self {
-        let launch = || Self::launch().expect("minio starts; install it with `scripts/setup --tests`");
+        Self::start_with(None)
+    }
+
+    /// Like [`Minio::start`], but serves HTTPS. `certs` has `ca.crt`, and `node.crt` and `node.key` for 127.0.0.1.
+    pub fn start_tls(certs: &Path) -> Self {
+        Self::start_with(Some(certs))
+    }
+
+    fn start_with(certs: Option<&Path>) -> Self {
+        let launch = || Self::launch(certs).expect("minio starts; install it with `scripts/setup --tests`");
         let deadline = Instant::now() + START_TIMEOUT;
         let mut server = launch();
         loop {
@@ -51,14 +61,14 @@ impl Minio {
                 // Another process can take the port before MinIO binds it.
                 assert!(log.contains("already in use"), "MinIO exited:\n{log}");
                 server = launch();
-            } else if log.contains(&format!("API: {}", server.endpoint)) && server.is_ready().unwrap_or(false) {
+            } else if log.contains(&format!("API: {}", server.endpoint)) && server.is_ready() {
                 return server;
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// `http://127.0.0.1:PORT`.
+    /// `http://127.0.0.1:PORT`, or the same with `https`.
     pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
@@ -77,7 +87,33 @@ impl Minio {
         variables.map(|(name, value)| (name, value.to_owned())).into()
     }
 
-    fn launch() -> io::Result<Self> {
+    /// Creates a bucket whose Object Lock retains every version for a day.
+    ///
+    /// # Panics
+    /// If the server refuses.
+    pub fn create_locked_bucket(&self, name: &str) {
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+                    <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+        for (query, args) in [("", ["-H", "x-amz-bucket-object-lock-enabled: true"]), ("?object-lock=", ["-d", rule])] {
+            self.signed(&format!("{name}{query}"), &[["-X", "PUT"], ["-H", "content-type: text/xml"], args].concat());
+        }
+    }
+
+    /// The headers of the object `BUCKET/KEY` in lower case, including its checksum.
+    pub fn headers(&self, path: &str) -> String {
+        self.signed(path, &["--head", "-H", "x-amz-checksum-mode: ENABLED"]).to_lowercase()
+    }
+
+    fn signed(&self, path: &str, args: &[&str]) -> String {
+        let mut curl = self.curl(path);
+        curl.args(["--aws-sigv4", &format!("aws:amz:{REGION}:s3"), "-u", &format!("{ACCESS_KEY}:{SECRET_KEY}")]);
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(args);
+        let output = curl.output().expect("curl is installed");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn launch(certs: Option<&Path>) -> io::Result<Self> {
         let dir = TempDir::with_prefix("drover-minio-")?;
         let data = dir.path().join("data");
         fs::create_dir_all(data.join(BUCKET))?;
@@ -86,6 +122,13 @@ impl Minio {
 
         let mut command = Command::new("minio");
         command.args(["server", "--address", &address.to_string()]).arg(data);
+        if let Some(certs) = certs {
+            let own = dir.path().join("certs");
+            fs::create_dir(&own)?;
+            fs::copy(certs.join("node.crt"), own.join("public.crt"))?;
+            fs::copy(certs.join("node.key"), own.join("private.key"))?;
+            command.arg("--certs-dir").arg(own);
+        }
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("HOME", dir.path());
         command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
         command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
@@ -104,16 +147,22 @@ impl Minio {
             let _ = dropped.recv();
         });
         let child = spawned.recv().map_err(io::Error::other)??;
-        Ok(Self { child, address, endpoint: format!("http://{address}"), dir, _parent_thread: parent_thread })
+        let endpoint = format!("{}://{address}", if certs.is_some() { "https" } else { "http" });
+        Ok(Self { child, ca: certs.map(|certs| certs.join("ca.crt")), endpoint, dir, _parent_thread: parent_thread })
     }
 
-    fn is_ready(&self) -> io::Result<bool> {
-        let mut stream = TcpStream::connect(self.address)?;
-        stream.set_read_timeout(Some(START_TIMEOUT))?;
-        write!(stream, "GET /minio/health/cluster HTTP/1.0\r\nHost: {}\r\n\r\n", self.address)?;
-        let mut status = [0; 12];
-        stream.read_exact(&mut status)?;
-        Ok(status.ends_with(b" 200"))
+    fn curl(&self, path: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args(["-q", "-sS", "--fail-with-body", "--noproxy", "*", "-m", &START_TIMEOUT.as_secs().to_string()]);
+        if let Some(ca) = &self.ca {
+            curl.arg("--cacert").arg(ca);
+        }
+        curl.arg(format!("{}/{path}", self.endpoint));
+        curl
+    }
+
+    fn is_ready(&self) -> bool {
+        self.curl("minio/health/cluster").output().expect("curl is installed").status.success()
     }
 }
 

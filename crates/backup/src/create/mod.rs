@@ -13,7 +13,8 @@ mod span;
 
 use std::time::Duration;
 
-use drover_client::{Interval, Timestamp};
+use bytes::Bytes;
+use drover_client::{End, Interval, Reason, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::chain::part_files;
@@ -110,7 +111,7 @@ impl Runner {
         if job.has_default() {
             // A refused prefix or a missing grant must not leave an unfinished job and its hold.
             self.cluster.probe(&job.range).await?;
-            job.splits = plan::splits(&job.range, self.cluster.route_starts().await?);
+            job.splits = self.readable_splits(&job.range).await?;
             job.legacy_changes = found.legacy_changes;
         }
         for mut keyspace in keyspaces {
@@ -124,9 +125,28 @@ impl Runner {
         self.repository.record(&[Fact::Begun(job)]).await
     }
 
+    /// Divides a range of `default`. A forwarded route may start at a key that is too long for a bound there, and a
+    /// span must not lie within a refused prefix. Such a span is joined with the next.
+    async fn readable_splits(&self, range: &Interval) -> Result<Vec<Bytes>> {
+        let mut splits: Vec<Bytes> = Vec::new();
+        for split in plan::splits(range, self.cluster.route_starts().await?) {
+            let start = splits.last().unwrap_or(range.start()).clone();
+            let span = Interval::new(start, End::Key(split.clone())).expect("the splits ascend within the range");
+            match self.cluster.probe(&span).await {
+                Ok(()) => splits.push(split),
+                Err(error) if refuses_bounds(&error) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(splits)
+    }
+
     /// Finishes a backup, which another process may still be running or may have completed.
     pub async fn resume(&self, id: &Id, hold: Duration) -> Result<Created> {
         let mut catalog = self.repository.catalog().await?;
+        if catalog.tombstones.contains(id) {
+            return self.end_retired(id).await;
+        }
         let Backup { job, state, .. } = catalog.backup(id)?;
         if job.cluster != self.cluster.id().await? {
             refuse!("backup {id} is of another cluster, {}; nothing was changed", job.cluster);
@@ -135,18 +155,32 @@ impl Runner {
             self.set_resumable(Some(id));
             match self.copy_under_hold(&catalog, job, hold.max(MIN_LEASE)).await {
                 Ok(summary) => self.repository.record(&[Fact::Complete { id: id.clone(), summary }]).await?,
-                Err(error @ (Error::Refused(_) | Error::Damaged(_))) => self.stop_for_good(id, error).await?,
-                Err(error) => return Err(error),
+                Err(error) => self.stop_for_good(id, self.final_cause(job, error).await?).await?,
             }
             catalog = self.repository.catalog().await?;
         }
+        let Ok(backup) = catalog.usable(Some(id)).cloned() else { return self.end_retired(id).await };
         self.set_resumable(None);
-        let backup = catalog.backup(id)?.clone();
-        if backup.state != State::Complete {
-            self.cluster.release_hold(&id.hold()).await?;
-            refuse!("backup {id} was abandoned or pruned; take a new backup");
-        }
         Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup })
+    }
+
+    async fn end_retired(&self, id: &Id) -> Result<Created> {
+        self.set_resumable(None);
+        self.cluster.release_hold(&id.hold()).await?;
+        refuse!("backup {id} was abandoned or pruned; take a new backup")
+    }
+
+    /// Returns why no resume of `job` can succeed, or else fails with `error`.
+    async fn final_cause(&self, job: &BackupJob, error: Error) -> Result<Error> {
+        match &error {
+            Error::Refused(_) | Error::Damaged(_) => Ok(error),
+            Error::Cluster(cause) if matches!(cause.reason, Reason::SnapshotTooOld | Reason::KeyTooLarge) => Ok(error),
+            Error::Cluster(_) if error.is_refusal() => match self.check_keyspaces(job).await {
+                Err(changed @ Error::Refused(_)) => Ok(changed),
+                _ => Err(error),
+            },
+            _ => Err(error),
+        }
     }
 
     /// Handles an error that a resume would meet again. It is moot if another process has ended the job.
@@ -158,18 +192,25 @@ impl Runner {
         // success that a second runner is about to report.
         self.set_resumable(None);
         self.cluster.release_hold(&id.hold()).await?;
-        refuse!(
-            "backup {id} cannot be completed: {error}; take a new backup, and remove this one with \
-             `drover backup prune REPO --abandon {id}`"
-        )
+        self.progress.update(|status| status.is_lost = true);
+        let explain = |why: &str| {
+            format!(
+                "backup {id} cannot be completed: {why}; take a new backup, and remove this one with \
+                 `drover backup prune REPO --abandon {id}`"
+            )
+        };
+        Err(match error {
+            Error::Cluster(cause) => drover_client::Error::definite(cause.reason, explain(&cause.message)).into(),
+            error => Error::Refused(explain(&error.to_string())),
+        })
     }
 
     async fn copy_under_hold(&self, catalog: &Catalog, job: &BackupJob, lease: Duration) -> Result<Summary> {
         // `catalog` was read after the job was recorded, so a prune either shows here or sees the job.
-        let parent = job.parent.as_ref().map(|id| catalog.backup(id)).transpose()?;
-        if let Some(parent) = parent.filter(|parent| parent.state == State::Retired) {
-            refuse!("its parent {} was pruned", parent.job.id);
+        if let Some(parent) = job.parent.as_ref().filter(|id| catalog.state(id) == Some(State::Retired)) {
+            refuse!("its parent {parent} was pruned");
         }
+        let parent = job.parent.as_ref().map(|id| catalog.backup(id)).transpose()?;
         let hold = job.id.hold();
         self.check_hold(job, lease).await?;
         self.check_keyspaces(job).await?;
@@ -186,7 +227,7 @@ impl Runner {
 
     async fn check_keyspaces(&self, job: &BackupJob) -> Result<()> {
         let found = self.cluster.keyspaces().await?;
-        plan::discontinuity(job, &found).or_else(|| plan::dropped(job, &found)).map(Error::Refused).map_or(Ok(()), Err)
+        plan::lost_snapshot(job, &found).map(Error::Refused).map_or(Ok(()), Err)
     }
 
     async fn copy(&self, job: &BackupJob, since: Option<Timestamp>, settings: Option<Settings>) -> Result<Summary> {
@@ -232,6 +273,13 @@ impl Runner {
         }
         Ok(())
     }
+}
+
+/// Whether a read with wider bounds may succeed.
+fn refuses_bounds(error: &drover_client::Error) -> bool {
+    matches!(error.reason, Reason::KeyTooLarge | Reason::FailedPrecondition)
+        && !error.is_unauthenticated()
+        && !error.is_permission_denied()
 }
 
 fn lost_hold() -> Error {

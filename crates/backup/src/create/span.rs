@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::refuses_bounds;
 use crate::error::refuse;
 use crate::format::manifest::PartEntry;
 use crate::format::part::{Part, PartWriter, Position};
@@ -58,12 +59,21 @@ impl Runner {
 
     /// Sends parts until the span ends or the receiver is gone.
     async fn build_parts(self, from: Position, read: Read, sender: mpsc::Sender<Part>) -> Result<()> {
-        let mut pages = self.cluster.read(Read { after: from.after.clone(), ..read });
+        let after = from.after.clone();
+        let mut pages = self.cluster.read(Read { after: after.clone(), ..read.clone() });
         let mut writer = PartWriter::new(from, self.sizes);
-        let mut page = pages.try_next().await?;
-        while let Some(rows) = page {
+        let mut page = match pages.try_next().await {
+            // A forwarded key can be too long for a bound in `default`, so the stored rows are read and skipped.
+            Err(error) if after.is_some() && refuses_bounds(&error) => {
+                pages = self.cluster.read(read);
+                pages.try_next().await?
+            }
+            page => page?,
+        };
+        while let Some(mut rows) = page {
             let bytes = rows.iter().map(Row::size).sum();
             self.pace(bytes).await;
+            rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
             self.progress.update(|status| {
                 status.rows += rows.len() as u64;
                 status.bytes += bytes as u64;

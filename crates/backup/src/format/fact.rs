@@ -1,4 +1,4 @@
-//! The entries of the repository's catalog. They are only added, so their order is irrelevant.
+//! The entries of the repository's catalog. Their order is irrelevant.
 
 use bytes::Bytes;
 use drover_client::{DEFAULT_KEYSPACE, End, Interval, Timestamp};

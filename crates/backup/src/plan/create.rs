@@ -5,7 +5,7 @@ use drover_client::{Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
-use crate::{Backup, BackupJob, Catalog, Holds, Keyspace, Keyspaces, Result, State};
+use crate::{Backup, BackupJob, Catalog, Holds, Id, Keyspace, Keyspaces, Result, State};
 
 /// Keeps the catalog small and the parts large, however many routes there are.
 const MAX_SPANS: usize = 64;
@@ -59,8 +59,13 @@ pub fn discontinuity(job: &BackupJob, found: &Keyspaces) -> Option<String> {
     }
 }
 
+/// Why the snapshot of `job` can no longer be read as it was, if so.
+pub fn lost_snapshot(job: &BackupJob, found: &Keyspaces) -> Option<String> {
+    discontinuity(job, found).or_else(|| dropped(job, found))
+}
+
 /// Names a keyspace with spans in `job` that no longer exists.
-pub fn dropped(job: &BackupJob, found: &Keyspaces) -> Option<String> {
+fn dropped(job: &BackupJob, found: &Keyspaces) -> Option<String> {
     let mut own = job.keyspaces.iter().filter(|one| !job.stores_in_default(one));
     let dropped = own.find(|one| found.get(&one.name).is_none_or(|now| now.id != one.id))?;
     Some(format!("keyspace {} was dropped", dropped.name))
@@ -73,7 +78,7 @@ pub fn splits(range: &Interval, mut starts: Vec<Bytes>) -> Vec<Bytes> {
     starts.into_iter().skip(routes_per_span - 1).step_by(routes_per_span).collect()
 }
 
-/// The holds of the backups in the series of `new` that can no longer become a parent.
+/// The holds of the backups in the series of `new` that can no longer become a parent, and of deleted backups.
 pub fn obsolete_holds(catalog: &Catalog, new: &Backup, holds: &Holds) -> Vec<String> {
     let series = catalog.backups().filter(|old| old.job.series() == new.job.series());
     let obsolete = series.filter(|old| match old.state {
@@ -81,7 +86,8 @@ pub fn obsolete_holds(catalog: &Catalog, new: &Backup, holds: &Holds) -> Vec<Str
         State::Complete => old.order() < new.order(),
         State::Retired => true,
     });
-    obsolete.map(|old| old.job.id.hold()).filter(|name| holds.at.contains_key(name)).collect()
+    let ids = obsolete.map(|old| &old.job.id).chain(&catalog.tombstones);
+    ids.map(Id::hold).filter(|name| holds.at.contains_key(name)).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 
 pub mod batch;
 pub mod create;
+pub mod failures;
 pub mod merge;
 pub mod pieces;
 pub mod restore;

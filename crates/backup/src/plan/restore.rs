@@ -120,7 +120,7 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
             && options.at.is_none_or(|at| at == job.at)
             && (job.settings || !options.settings)
     };
-    if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err())
+    if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err() && !catalog.tombstones.contains(id))
         && let Some(state @ (State::Complete | State::Retired)) = catalog.state(id)
     {
         refuse!("restore {id} is already {}; nothing was changed", state.name());

@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use crate::error::refuse;
+use crate::format::fact::Fact;
 use crate::{BackupJob, Catalog, Id, Result, State};
+
+/// How many deleted backups keep their retirement. It stops a suspended runner, and keeps the backup retired if the
+/// journal orders the removal of its facts before their addition. Older additions have long been compacted.
+const TOMBSTONES: usize = 1_000;
 
 /// What a prune retires. The newest complete backup of each series always stays.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +51,19 @@ impl Retention {
 }
 
 impl Catalog {
+    /// Selects the facts that nothing needs once the files of the `deleted` backups are gone.
+    pub(crate) fn obsolete(&self, mut facts: Vec<Fact>, deleted: &BTreeSet<&Id>) -> Vec<Fact> {
+        let expired: BTreeSet<_> = self.tombstones.iter().rev().skip(TOMBSTONES).collect();
+        facts.retain(|fact| match fact {
+            Fact::Begun(BackupJob { id, .. }) | Fact::Complete { id, .. } => deleted.contains(id),
+            Fact::Retired(id) => deleted.contains(id) && expired.contains(id),
+            Fact::RestoreProgress { id, .. } => self.state(id) > Some(State::Unfinished),
+            // These fence a suspended restore, however late it wakes.
+            Fact::RestoreBegun(_) | Fact::RestoreComplete(_) => false,
+        });
+        facts
+    }
+
     /// The ids of the retired backups.
     pub fn retired(&self) -> BTreeSet<Id> {
         self.backups().filter(|backup| backup.state == State::Retired).map(|backup| backup.job.id.clone()).collect()

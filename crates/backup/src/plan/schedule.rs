@@ -1,12 +1,12 @@
-//! What a schedule does next. It has no state besides the catalog and the holds.
+//! What a schedule does next. It has no state besides the catalog, the holds and the keyspaces.
 
 use std::time::Duration;
 
 use drover_client::{Interval, Timestamp};
 
-use super::create::can_extend;
+use super::create::{can_extend, lost_snapshot};
 use crate::format::fact::series;
-use crate::{Backup, Catalog, CreateOptions, Holds, Id, MAX_HOLD, Result, State};
+use crate::{Backup, Catalog, CreateOptions, Holds, Id, Keyspaces, MAX_HOLD, Result, State};
 
 /// Each resume renews the hold, so a backup that keeps failing would otherwise stop garbage collection for ever.
 const RESUME_FOR: Duration = Duration::from_secs(86_400);
@@ -39,16 +39,21 @@ impl Schedule {
         Self { keyspace, ..self }
     }
 
-    /// How long each backup's hold lasts: the chain survives two missed backups.
+    /// How long each backup's hold lasts: the chain survives two missed backups. Without chains, the hold only
+    /// has to allow a resume.
     pub fn hold(&self) -> Duration {
-        self.every.saturating_mul(3).min(MAX_HOLD)
+        let limit = if self.every < self.full_every { MAX_HOLD } else { CreateOptions::default().hold };
+        self.every.saturating_mul(3).min(limit)
     }
 
-    pub(crate) fn due(&self, catalog: &Catalog, cluster: &str, holds: &Holds) -> Result<Due> {
-        let create = |incremental, at| {
-            let (keyspace, range) = (self.keyspace.clone(), self.range.clone());
-            Due::Create(CreateOptions { keyspace, range, incremental, at, hold: self.hold() })
-        };
+    /// A full backup of the present.
+    pub(crate) fn full(&self) -> CreateOptions {
+        let (keyspace, range) = (self.keyspace.clone(), self.range.clone());
+        CreateOptions { keyspace, range, incremental: false, at: None, hold: self.hold() }
+    }
+
+    pub(crate) fn due(&self, catalog: &Catalog, cluster: &str, holds: &Holds, found: &Keyspaces) -> Result<Due> {
+        let create = |incremental, at| Due::Create(CreateOptions { incremental, at, ..self.full() });
         let counts = |backup: &&Backup| match backup.state {
             State::Unfinished => {
                 holds.at.contains_key(&backup.job.id.hold())
@@ -65,7 +70,7 @@ impl Schedule {
         let incremental = self.every < self.full_every && can_extend(newest, holds);
         // A new chain starts where the old one ends, so that every moment stays restorable.
         if incremental && elapsed(catalog.chain(&newest.id)?[0].job.at, newest.at) >= self.full_every {
-            return Ok(create(false, Some(newest.at)));
+            return Ok(create(false, lost_snapshot(newest, found).is_none().then_some(newest.at)));
         }
         Ok(match self.every.saturating_sub(elapsed(newest.at, holds.now)) {
             Duration::ZERO => create(incremental, None),

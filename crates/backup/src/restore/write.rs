@@ -137,6 +137,10 @@ impl Shared {
                 (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
                     tokio::time::sleep(Duration::from_millis(ms)).await;
                 }
+                (Err(Error::Cluster(mut error)), _) if error.reason == Reason::KeyTooLarge => {
+                    error.message += "; raise limits.key_bytes, or restore a forwarded key through its own --keyspace";
+                    return Err(error.into());
+                }
                 (Err(error), _) => return Err(error),
             }
             is_retry = true;

@@ -105,7 +105,7 @@ async fn an_impossible_backup_is_refused_before_it_changes_anything() {
 
 #[tokio::test]
 async fn a_schedule_starts_each_chain_where_the_last_one_ends() {
-    for (full_hours, expected) in [(2, "F0 I1 I2 F2 I3 I4 F4"), (1, "F0 F1 F2 F3 F4 F5 F6")] {
+    for (full_hours, hold_hours, expected) in [(2, 3, "F0 I1 I2 F2 I3 I4 F4"), (1, 1, "F0 F1 F2 F3 F4 F5 F6")] {
         let (world, schedule) = (World::default(), Schedule::new(Interval::all(), HOUR, full_hours * HOUR));
         let (runner, mut taken) = (world.runner(&world.source).await, Vec::new());
         while taken.len() < 7 {
@@ -113,7 +113,7 @@ async fn a_schedule_starts_each_chain_where_the_last_one_ends() {
                 Due::Wait(time) => world.source.data().now_ms += time.as_millis() as u64,
                 Due::Resume(id) => panic!("{id} was not interrupted"),
                 Due::Create(options) => {
-                    assert_eq!(options.hold, 3 * HOUR);
+                    assert_eq!(options.hold, hold_hours * HOUR);
                     let hour = runner.create(&options).await.unwrap().backup.job.at.physical().unix_ms() / 3_600_000;
                     taken.push(format!("{}{hour}", if options.incremental { 'I' } else { 'F' }));
                 }
@@ -138,4 +138,18 @@ async fn the_rate_limit_covers_all_spans_and_batches() {
         .await
         .unwrap();
     assert!(start.elapsed().as_millis() >= 99);
+}
+
+#[tokio::test]
+async fn a_schedule_replaces_a_backup_whose_history_is_gone_and_prunes_it_later() {
+    let ((world, first), schedule) = (World::changed().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+    let (runner, now) = (world.runner(&world.source).await, world.source.now().await.unwrap());
+    world.source.data().safe_point = now;
+    let error = runner.create(&incremental()).await.unwrap_err();
+    assert_eq!(world.source.data().holds, [(first.id.hold(), first.at)].into(), "nothing is left to resume");
+    let new = runner.start_over(&schedule, error, drop).await.unwrap().backup.job;
+    assert_eq!(runner.prune_before(&new, HOUR).await.unwrap(), Pruned::default());
+    let pruned = runner.prune_before(&new, Duration::ZERO).await.unwrap();
+    assert_eq!((pruned.retired.len(), pruned.deleted), (2, vec![first.id]));
+    world.assert_restorable(&new).await;
 }

@@ -139,3 +139,30 @@ async fn one_keyspace_restores_beside_its_original_but_over_nothing() {
     assert_fails(runner.restore(&RestoreOptions::default()).await, "the cluster has other with the prefix");
     assert_eq!(contents(&target), before);
 }
+
+#[tokio::test]
+async fn a_backup_resumes_after_a_forwarded_key_that_is_too_long_for_a_bound() {
+    let world = World::default();
+    for letter in ["a", "b", "c", "d", "e"] {
+        create(&world.source, keyspace("app", "app/"), &letter.repeat(model::MAX_BOUND_BYTES - 1)).await;
+    }
+    let (runner, steps) = world.process(&world.source, Access::Create).await;
+    let runner = runner.parallel(Some(1));
+    *steps.space.lock() = Some(2);
+    assert_fails(runner.create(&full()).await, "No space");
+    *steps.space.lock() = None;
+    let backup = runner.resume(&runner.progress().status().job.unwrap(), HOUR).await.unwrap().backup;
+    assert_eq!(backup.summary.unwrap().rows, 5);
+    world.assert_restorable(&backup.job).await;
+}
+
+#[tokio::test]
+async fn a_new_chain_does_not_start_at_a_snapshot_that_has_lost_a_keyspace() {
+    let (world, schedule) = (world().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+    world.backup(full()).await;
+    world.source.data().now_ms += 7_200_000;
+    let (at, runner) = (Some(world.backup(incremental()).await.at), world.runner(&world.source).await);
+    assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(CreateOptions { at, ..schedule.full() }));
+    world.source.drop_keyspace("plain");
+    assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(schedule.full()));
+}

@@ -18,6 +18,8 @@ use super::steps::Steps;
 use crate::format::block::between;
 use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, Settings};
 
+/// Only forwarded keys are longer.
+pub const MAX_BOUND_BYTES: usize = 32;
 const PAGE_ROWS: usize = 3;
 /// Lower than the batches of the tests, so that they are halved.
 const MAX_MUTATIONS: usize = 2;
@@ -248,6 +250,9 @@ fn page(
 ) -> Result<Vec<Row>, Error> {
     if since.unwrap_or(*at) < data.safe_point {
         return Err(Error::definite(Reason::SnapshotTooOld, "collected"));
+    }
+    if since.is_none() && after.as_ref().is_some_and(|after| after.key.len() >= MAX_BOUND_BYTES) {
+        return Err(Error::definite(Reason::KeyTooLarge, "a range bound"));
     }
     let mut rows = if since.is_some() { data.versions(prefix).collect() } else { data.scan(prefix, *at) };
     rows.retain(|row| interval.contains(&row.key) && Some(row.commit_ts) > *since && row.commit_ts <= *at);

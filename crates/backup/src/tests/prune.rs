@@ -1,4 +1,5 @@
 use super::*;
+use crate::format::fact::Fact;
 
 #[tokio::test]
 async fn retention_is_per_series_and_keeps_the_files_of_ancestors() {
@@ -104,4 +105,37 @@ async fn an_unfinished_restore_protects_its_backup_until_it_is_abandoned() {
     world.until(8, &target, async |runner| runner.restore(&of(&first)).await).await;
     let (kept, restore) = world.prune(Retention::Last(1)).await.kept.remove(0);
     assert_eq!(world.prune(Retention::Abandon(restore)).await.deleted, [kept]);
+}
+
+#[tokio::test]
+async fn a_deleted_backup_leaves_only_its_retirement_until_a_thousand_follow() {
+    let (world, first) = World::changed().await;
+    let repository = world.repository().await;
+    let of_first = repository.facts().await.unwrap();
+    world.backup(full()).await;
+    let prune = async || {
+        repository.prune(&Retention::Last(1), None).await.unwrap();
+        repository.facts().await.unwrap()
+    };
+    assert_eq!(prune().await.len(), 2 + 1);
+    // A repeated PUT can order the additions after their removal.
+    repository.record(&of_first).await.unwrap();
+    assert_fails(world.restored(of(&first)).await, "is retired");
+    assert_eq!(prune().await.len(), 2 + 1);
+
+    let later: Vec<_> = (0..1_000).map(|n| Fact::Retired(Id::new(ts(LATER_MS), n))).collect();
+    repository.record(&later).await.unwrap();
+    let facts = prune().await;
+    assert!(facts.len() == 2 + 1_000 && !facts.contains(&Fact::Retired(first.id)));
+}
+
+#[tokio::test]
+async fn the_next_backup_releases_the_hold_of_one_that_was_abandoned_and_deleted() {
+    let world = World::default();
+    let (runner, steps) = world.process(&world.source, Access::Create).await;
+    *steps.space.lock() = Some(1);
+    assert_fails(runner.create(&full()).await, "No space");
+    world.prune(Retention::Abandon(runner.progress().status().job.unwrap())).await;
+    let next = world.backup(full()).await;
+    assert_eq!(world.source.data().holds, [(next.id.hold(), next.at)].into());
 }

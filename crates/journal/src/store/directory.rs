@@ -17,6 +17,21 @@ pub(super) fn failed(verb: &str, path: &Path, error: io::Error) -> Error {
     Error::store(verb, path.display(), cause)
 }
 
+/// `LocalFileSystem` reports a failed `link` as a failed rename, in an error type that is private.
+pub(super) fn explain_link(error: object_store::Error) -> object_store::Error {
+    let object_store::Error::Generic { store, source } = &error else { return error };
+    let cause = source.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    // FAT answers EPERM, and network and FUSE mounts EOPNOTSUPP or ENOSYS.
+    let refusal =
+        cause.filter(|cause| matches!(cause.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported));
+    let Some(cause) = refusal.filter(|_| source.to_string().starts_with("Unable to rename")) else { return error };
+    let why = format!(
+        "the file system refuses hard links, which keep concurrent writers apart: {cause}; use one that has them, \
+         such as ext4, XFS or NFS, or an S3 bucket"
+    );
+    object_store::Error::Generic { store, source: why.into() }
+}
+
 /// Creates a directory and its parents durably.
 pub(super) fn create(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;

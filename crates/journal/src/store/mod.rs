@@ -62,6 +62,11 @@ impl Store {
         &self.objects
     }
 
+    /// Names the cause if a `PutMode::Create` failed because a directory has no hard links. Keeps other errors.
+    pub fn explain_create(error: object_store::Error) -> object_store::Error {
+        directory::explain_link(error)
+    }
+
     /// Wraps the underlying store, for example to count or throttle requests.
     ///
     /// In a directory, compaction replaces the rollup file directly, so the wrapper must not change paths or bytes.

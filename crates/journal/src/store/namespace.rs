@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{Error as StoreError, GetOptions, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 
 use super::{Store, directory};
 use crate::format::{Rollup, Segment, SegmentName};
@@ -20,6 +20,7 @@ use crate::{Error, Result};
 const ATTEMPTS: u32 = 4;
 
 /// A rollup, and the version that its replacement is conditional on.
+#[derive(Clone)]
 pub(crate) struct StoredRollup {
     pub rollup: Rollup,
     version: UpdateVersion,
@@ -73,7 +74,7 @@ impl Namespace {
 
     pub async fn read_segment(&self, name: SegmentName) -> Result<Option<Segment>> {
         let path = self.segment_path(name);
-        let Some((bytes, _)) = self.get(&path, MAX_SEGMENT_BYTES).await? else { return Ok(None) };
+        let Some((bytes, _)) = self.get(&path, MAX_SEGMENT_BYTES, None).await? else { return Ok(None) };
         let segment = Segment::decode(path.as_ref(), &bytes)?;
         if segment.name != name {
             return Err(Error::damaged(path, format!("it holds segment {}", segment.name)));
@@ -112,16 +113,24 @@ impl Namespace {
 
     pub async fn read_legacy(&self) -> Result<Option<State>> {
         let path = Path::from(format!("{}.json", self.name));
-        let Some((bytes, _)) = self.get(&path, MAX_ROLLUP_BYTES).await? else { return Ok(None) };
+        let Some((bytes, _)) = self.get(&path, MAX_ROLLUP_BYTES, None).await? else { return Ok(None) };
         Ok(Some(State::from_legacy(&bytes).unwrap_or_else(|error| {
             tracing::warn!(object = %path, %error, "the legacy state is not a JSON object; the journal starts empty");
             State::default()
         })))
     }
 
-    pub async fn read_rollup(&self) -> Result<Option<StoredRollup>> {
+    /// Downloads the rollup unless it is still `known`. Always reads a file, whose ETag can repeat.
+    pub async fn read_rollup(&self, known: Option<&StoredRollup>) -> Result<Option<StoredRollup>> {
         let path = self.rollup_path();
-        let Some((bytes, version)) = self.get(&path, MAX_ROLLUP_BYTES).await? else { return Ok(None) };
+        let e_tag = known.filter(|_| self.directory.is_none()).and_then(|known| known.version.e_tag.clone());
+        let found = match self.get(&path, MAX_ROLLUP_BYTES, e_tag).await {
+            Err(error) if matches!(error.store_error(), Some(StoreError::NotModified { .. })) => {
+                return known.cloned().map(Some).ok_or(error);
+            }
+            found => found?,
+        };
+        let Some((bytes, version)) = found else { return Ok(None) };
         Ok(Some(StoredRollup { rollup: Rollup::decode(path.as_ref(), &bytes)?, version }))
     }
 
@@ -129,7 +138,9 @@ impl Namespace {
     pub async fn seed(&self, state: State) -> Result<StoredRollup> {
         let bytes = self.encode_rollup(&Rollup { generation: 1, state, ..Rollup::default() })?;
         self.put_if(&self.rollup_path(), bytes, PutMode::Create).await?;
-        self.read_rollup().await?.ok_or_else(|| Error::damaged(self.rollup_path(), "it vanished after its creation"))
+        self.read_rollup(None)
+            .await?
+            .ok_or_else(|| Error::damaged(self.rollup_path(), "it vanished after its creation"))
     }
 
     /// Replaces the rollup if it is still `base`, and returns whether it did.
@@ -181,13 +192,18 @@ impl Namespace {
             Ok(_) => Ok(true),
             Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => Ok(false),
             Err(StoreError::NotImplemented { .. }) => Err(Error::NoConditionalPut),
-            Err(error) => Err(Error::store("write", path, error)),
+            Err(error) => Err(Error::store("write", path, Store::explain_create(error))),
         }
     }
 
-    async fn get(&self, path: &Path, max_bytes: usize) -> Result<Option<(Bytes, UpdateVersion)>> {
+    async fn get(
+        &self,
+        path: &Path,
+        max_bytes: usize,
+        if_none_match: Option<String>,
+    ) -> Result<Option<(Bytes, UpdateVersion)>> {
         let failed = |error| Error::store("read", path, error);
-        let object = match self.objects.get(path).await {
+        let object = match self.objects.get_opts(path, GetOptions { if_none_match, ..GetOptions::default() }).await {
             Err(StoreError::NotFound { .. }) => return Ok(None),
             result => result.map_err(failed)?,
         };

@@ -93,6 +93,7 @@ struct Script {
     faults: Vec<(Verb, &'static str, Fault)>,
     requests: Vec<(Verb, Path)>,
     segments: Vec<(Path, PutPayload)>,
+    downloads: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -120,6 +121,11 @@ impl Tap {
 
     pub fn count(&self, verb: Verb, part: &str) -> usize {
         self.script.lock().requests.iter().filter(|(sent, path)| *sent == verb && path.as_ref().contains(part)).count()
+    }
+
+    /// How many GETs have returned an object.
+    pub fn downloads(&self) -> usize {
+        self.script.lock().downloads
     }
 
     /// Every attempt to write a segment.
@@ -192,7 +198,9 @@ impl ObjectStore for Tap {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        inject(self.record(Verb::Get, path), self.inner.get_opts(path, options)).await
+        let object = inject(self.record(Verb::Get, path), self.inner.get_opts(path, options)).await?;
+        self.script.lock().downloads += 1;
+        Ok(object)
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {

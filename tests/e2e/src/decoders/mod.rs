@@ -50,6 +50,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "lock_value", run: drover_client::fuzzing::lock_value, seeds: drover_client::fuzzing::lock_values },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
     Decoder { name: "backup_catalog", run: backup::catalog, seeds: backup::catalogs },
+    Decoder { name: "backup_key_file", run: backup::key_file, seeds: backup::key_files },
     Decoder { name: "backup_location", run: backup::location, seeds: backup::locations },
     Decoder { name: "backup_manifest", run: backup::manifest, seeds: backup::manifests },
     Decoder { name: "backup_part", run: backup::part, seeds: backup::parts },

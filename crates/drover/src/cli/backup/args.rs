@@ -110,6 +110,9 @@ pub struct ScheduleArgs {
     /// Prune older backups of this cluster, keyspace and range [default: keep all]
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     pub keep_for: Option<Duration>,
+    /// Exit after failing for this long; repeated refusals end the schedule sooner
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_period)]
+    pub retry_for: Duration,
     #[command(flatten)]
     pub speed: SpeedArgs,
 }

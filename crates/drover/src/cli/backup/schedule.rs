@@ -1,10 +1,9 @@
-//! `drover backup schedule`: does what is due until a signal arrives.
+//! `drover backup schedule`: does what is due until a signal arrives, or until it cannot succeed.
 
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use drover_backup::{Access, Cluster, CreateOptions, Created, Due, Error, Repository, Retention, Runner, Schedule};
+use drover_backup::{Access, Cluster, Due, Error, Failures, Repository, Runner, Schedule};
 
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
@@ -45,37 +44,53 @@ pub async fn run(global: &Global, args: ScheduleArgs, output: &mut Output) -> an
 
 impl Scheduler<'_> {
     async fn repeat(&self, output: &mut Output) -> anyhow::Result<()> {
-        // A failure of the first step is usually a wrong setup, which no retry fixes.
-        let mut wait = self.step(output).await?;
+        let (mut failures, pause) = (Failures::default(), (self.args.every / 2).min(MAX_WAIT));
         loop {
-            tokio::time::sleep(wait.min(MAX_WAIT)).await;
-            wait = match self.step(output).await {
+            let (runner, started) = (self.args.speed.runner(&self.repository, &self.cluster), Instant::now());
+            let wait = match self.step(&runner, &mut failures, output).await.map_err(anyhow::Error::downcast::<Error>) {
                 Ok(wait) => wait,
-                Err(error) if error.is::<io::Error>() => return Err(error),
-                Err(error) => {
-                    let wait = (self.args.every / 2).min(MAX_WAIT);
-                    notice(&format!("error: {}; trying again in {wait:?}", format_error(&error)));
-                    wait
+                Err(Ok(error)) => {
+                    let (status, cost) = (runner.progress().status(), started.elapsed() + pause);
+                    if !failures.record(&error, &status, cost, self.args.retry_for) {
+                        return Err(
+                            classify(error).context("the schedule has stopped; remove the cause and start it again")
+                        );
+                    }
+                    notice(&format!("error: {}; trying again in {pause:?}", format_error(&classify(error))));
+                    pause
+                }
+                // As text, because a broken pipe would count as success.
+                Err(Err(error)) => {
+                    anyhow::bail!("the schedule has stopped, because it cannot write its output: {error}")
                 }
             };
+            tokio::time::sleep(wait.min(MAX_WAIT)).await;
         }
     }
 
-    /// Takes the backup that is due, if any, and returns how long to wait.
-    async fn step(&self, output: &mut Output) -> anyhow::Result<Duration> {
-        let runner = self.args.speed.runner(&self.repository, &self.cluster);
-        let created = match runner.due(&self.schedule).await.map_err(classify)? {
-            Due::Wait(wait) => return Ok(wait),
-            Due::Resume(id) => with_bar(runner.progress(), Unit::Spans, runner.resume(&id, self.schedule.hold())).await,
-            Due::Create(options) => with_bar(runner.progress(), Unit::Spans, create(&runner, options)).await,
+    /// Takes the backup that is due, if any, and returns how long to wait. Only the output fails with another type
+    /// than [`Error`].
+    async fn step(&self, runner: &Runner, failures: &mut Failures, output: &mut Output) -> anyhow::Result<Duration> {
+        let progress = runner.progress();
+        let attempt = match runner.due(&self.schedule).await? {
+            Due::Wait(wait) => {
+                failures.clear();
+                return Ok(wait);
+            }
+            Due::Resume(id) => with_bar(progress, Unit::Spans, runner.resume(&id, self.schedule.hold())).await,
+            Due::Create(options) => with_bar(progress, Unit::Spans, runner.create(&options)).await,
         };
-        let created = created.map_err(classify)?;
+        let warn = |why| notice(&format!("warning: {why}; taking a full backup"));
+        let created = match attempt {
+            Ok(created) => created,
+            Err(error) => with_bar(progress, Unit::Spans, runner.start_over(&self.schedule, error, warn)).await?,
+        };
+        // A prune that fails is no reason to stop taking backups.
+        failures.clear();
         report::created(self.global, &created, output)?;
         output.flush()?;
         if let Some(age) = self.args.keep_for {
-            let job = &created.backup.job;
-            let retention = Retention::For { age, now_unix_ms: job.at.physical().unix_ms() };
-            let pruned = self.repository.prune(&retention, Some(job)).await.map_err(classify)?;
+            let pruned = runner.prune_before(&created.backup.job, age).await?;
             if !pruned.retired.is_empty() || !pruned.deleted.is_empty() {
                 report::pruned(self.global, &pruned, false, output)?;
                 output.flush()?;
@@ -83,15 +98,4 @@ impl Scheduler<'_> {
         }
         Ok(Duration::ZERO)
     }
-}
-
-/// Takes a full backup if the chain cannot continue.
-async fn create(runner: &Runner, options: CreateOptions) -> Result<Created, Error> {
-    let why = match runner.create(&options).await {
-        Err(Error::BrokenChain(damage)) => damage.to_string(),
-        Err(Error::KeyspacesChanged(why)) => why,
-        created => return created,
-    };
-    notice(&format!("warning: {why}; taking a full backup"));
-    runner.create(&CreateOptions { incremental: false, ..options }).await
 }

@@ -50,6 +50,7 @@ macro_rules! suite {
                 Box::pin($module::$case(Site::new(&store, stringify!($case)))).await;
             )*
             refusals_name_their_cause(&minio).await;
+            an_unchanged_rollup_is_not_downloaded(Site::new(&store, "idle")).await;
         }
     };
 }
@@ -83,6 +84,16 @@ suite! {
     seeding::a_failed_read_seeds_nothing,
     seeding::a_write_before_the_first_tick_seeds_first,
     seeding::a_reader_follows_and_never_writes,
+}
+
+async fn an_unchanged_rollup_is_not_downloaded(site: Site) {
+    let ((writer, _), (reader, tap)) = (site.open().await, site.open().await);
+    assert_eq!((flushed(&reader).await, tap.downloads()), (0, 1));
+    add(&writer, 1).await;
+    assert_eq!(writer.compact().await.unwrap(), 1);
+    for _ in 0..2 {
+        assert_eq!((flushed(&reader).await, tap.downloads()), (1, 2));
+    }
 }
 
 async fn refusals_name_their_cause(minio: &Minio) {

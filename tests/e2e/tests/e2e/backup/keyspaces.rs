@@ -6,12 +6,6 @@ use serde_json::json;
 use super::*;
 
 impl Site {
-    pub(super) async fn run(&self, lines: &[&str]) {
-        for line in lines {
-            self.expect(line, 0, "").await;
-        }
-    }
-
     /// The prefix, forwarding and rows of every keyspace.
     pub(super) async fn keyspaces(&self) -> Vec<String> {
         let mut all = Vec::new();
@@ -81,4 +75,24 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     wait_until("the drops", TIMEOUT, is_gone).await.unwrap();
     site.run(&["keyspace create app"]).await;
     site.expect("restore REPO --keyspace app", 0, "but the cluster has app without a prefix").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routes_at_the_edges_of_a_prefix_and_its_longest_keys_are_backed_up() {
+    let (source, mut target) = tokio::join!(Site::start(one_node()), Site::start(one_node()));
+    target.repository.clone_from(&source.repository);
+    let (stem, longest) = ("p".repeat(255), "k".repeat(4_096));
+    source.run(&[&format!("put {stem}/ 1"), &format!("put {stem}0 2"), &format!("route split 1 {stem}0")]).await;
+    source.run(&[&format!("keyspace create app --from-prefix {stem}/"), "keyspace adopt app --wait"]).await;
+    let last = source.client.routes().await.unwrap().routes[1].route_id;
+    let split = format!("route split {last} {} --keyspace app", &longest[..4_000]);
+    source.run(&[&split, "backup create REPO", &format!("put {longest} 3 --keyspace app")]).await;
+    let backup = source.json("backup create REPO --incremental").await;
+    target.wait_past(text(&backup["at"]).parse().unwrap()).await;
+    assert_eq!(target.json("restore REPO").await["rows"], 3);
+    assert_eq!(target.keyspaces().await, source.keyspaces().await);
+    target.expect("restore REPO --keyspace default --to-keyspace copy", 4, "through its own --keyspace").await;
+
+    source.run(&["keyspace legacy app refuse"]).await;
+    assert_eq!(source.json(&format!("backup create REPO --start {stem}/")).await["rows"], 2);
 }

@@ -3,6 +3,7 @@
 mod commands;
 mod keyspaces;
 mod pairs;
+mod schedule;
 mod stores;
 mod workload;
 
@@ -66,6 +67,12 @@ impl Site {
         let all = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && all.contains(part), "{line}: {}: {all}", output.status);
         all
+    }
+
+    async fn run(&self, lines: &[&str]) {
+        for line in lines {
+            self.expect(line, 0, "").await;
+        }
     }
 
     async fn json(&self, line: &str) -> Value {

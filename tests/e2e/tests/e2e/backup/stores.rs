@@ -1,5 +1,6 @@
-//! Repositories on a real S3 server and on a real full disk.
+//! Repositories on a real S3 server, a real full disk and a directory without hard links.
 
+use drover_ca::{Authority, Existing, Holder, valid_for};
 use drover_minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
 use object_store::aws::AmazonS3Builder;
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -17,15 +18,21 @@ async fn put_random(site: &Site, mebibytes: usize) {
     }
 }
 
-async fn on_minio() -> (Minio, Site) {
+pub(super) async fn on_minio() -> (Minio, Site) {
     let minio = Minio::start();
     let site = Site { repository: format!("s3://{BUCKET}/a/b"), env: minio.env(), ..Site::start(one_node()).await };
     (minio, site)
 }
 
+fn hide_system_certificates(site: &mut Site) {
+    let missing = site.cluster.dir().join("no-certificates").display().to_string();
+    site.env.extend(["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| (name, missing.clone())));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_restore_and_failures_name_their_cause_but_no_key_on_minio() {
     let (minio, mut site) = on_minio().await;
+    hide_system_certificates(&mut site);
     site.client.put_ttl("k", "v", HOUR).await.unwrap();
     let before = site.rows(None).await;
     let mut seen = site.expect("backup create s3://no-such-bucket", 5, "the bucket does not exist").await;
@@ -97,4 +104,43 @@ async fn a_backup_that_fills_the_disk_says_so_and_resumes_after_its_last_part() 
     std::fs::remove_file(ballast).unwrap();
     site.expect(&format!("backup create REPO --resume {}", text(&listed["backups"][0]["id"])), 0, "18 rows").await;
     site.expect("backup verify REPO", 0, "is intact").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_with_object_lock_and_a_private_ca_works_on_minio() {
+    let certs = tempfile::tempdir().unwrap();
+    let authority = Authority::new(certs.path(), None);
+    authority.create(valid_for(HOUR)).unwrap();
+    authority.issue(&Holder::node(&["127.0.0.1"]).unwrap(), valid_for(HOUR), Existing::Refuse).unwrap();
+    let minio = Minio::start_tls(certs.path());
+    minio.create_locked_bucket("locked");
+    let mut site = Site { repository: "s3://locked".to_owned(), env: minio.env(), ..Site::start(one_node()).await };
+    site.expect("backup list REPO", 5, "CA certificate in AWS_CA_BUNDLE").await;
+    hide_system_certificates(&mut site);
+    site.expect("backup list REPO", 2, "SSL_CERT_FILE names no CA certificate").await;
+    site.env.push(("AWS_CA_BUNDLE", certs.path().join("node.key").display().to_string()));
+    site.expect("backup list REPO", 2, "must contain certificates").await;
+
+    site.env.push(("AWS_CA_BUNDLE", authority.bundle().display().to_string()));
+    site.run(&["backup create REPO", "put k v", "backup create REPO", "del k"]).await;
+    site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 1 backup").await;
+    site.expect("restore REPO", 0, "1 rows restored").await;
+    // MinIO stores the checksum that an upload carries.
+    let id = site.json("backup show REPO").await["id"].clone();
+    assert!(minio.headers(&format!("locked/data/{}/manifest", text(&id))).contains("x-amz-checksum-sha256"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_without_hard_links_is_named_as_the_cause() {
+    let site = Site::start(one_node()).await;
+    // The first fails to create the catalog, and the second a part.
+    for errno in ["EPERM", "EOPNOTSUPP"] {
+        let (backup, mut strace) = (site.command("backup create REPO").into_std(), Command::new("strace"));
+        strace.args(["-f", "-o", "/dev/null", "--trace=linkat", &format!("--inject=linkat:error={errno}")]);
+        strace.envs(backup.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let output = strace.arg(backup.get_program()).args(backup.get_args()).output().await.unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.code() == Some(5) && error.contains("refuses hard links"), "{error}");
+        site.run(&["backup create REPO"]).await;
+    }
 }

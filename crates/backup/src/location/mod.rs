@@ -1,16 +1,16 @@
 //! Where a repository is. Parsing is pure, and refuses missing keys before any client exists.
 
+pub mod keys;
+mod s3;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_journal::Store;
-use object_store::ClientOptions;
-use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use reqwest::Url;
@@ -19,8 +19,9 @@ use crate::{Error, Result};
 
 const KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-/// Long enough to upload a part over a slow link.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const KEY_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+/// These replace the system's CA certificates.
+const SYSTEM_ROOTS: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
 
 /// A directory, or a prefix in an S3 bucket with the settings to reach it. Has no `Debug`, because it holds secrets.
 pub struct Location(Kind);
@@ -57,16 +58,18 @@ impl Location {
         let Ok(prefix) = Path::parse(prefix) else {
             return invalid("the prefix has a control character, or a segment that is empty, `.` or `..`");
         };
-        let variables: BTreeMap<_, _> =
-            environment.into_iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
+        let is_used = |name: &str| name.starts_with("AWS_") || SYSTEM_ROOTS.contains(&name);
+        let mut variables: BTreeMap<_, _> =
+            environment.into_iter().filter(|(name, value)| is_used(name) && !value.is_empty()).collect();
         variables.iter().try_for_each(|(name, value)| check_variable(name, value))?;
         match KEYS.map(|name| variables.contains_key(name)) {
-            [true, true] => {}
-            [false, false] if instance_credentials => {}
+            [true, true] => drop(variables.remove(KEY_FILE)),
+            [false, false] if instance_credentials => drop(variables.remove(KEY_FILE)),
+            [false, false] if variables.contains_key(KEY_FILE) => {}
             _ => {
                 return invalid(
-                    "S3 needs credentials: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or set neither and \
-                     pass --instance-credentials to use this machine's role",
+                    "S3 needs credentials: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or set neither, and \
+                     name a file in AWS_SHARED_CREDENTIALS_FILE or pass --instance-credentials to use this machine's role",
                 );
             }
         }
@@ -91,20 +94,7 @@ impl Location {
             }
             Kind::Directory(path) => Store::directory(path).map_err(|error| failed(&error)),
             Kind::S3 { bucket, prefix, variables } => {
-                // reqwest has no provider of its own. This fails only if one is installed already.
-                #[allow(deprecated, reason = "ring is the only provider in this build")]
-                let _ = rustls::crypto::ring::default_provider().install_default();
-                let endpoint = ENDPOINTS.iter().find_map(|name| variables.get(*name));
-                let is_http = endpoint.is_some_and(|url| url.starts_with("http://"));
-                let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http);
-                let mut builder = AmazonS3Builder::new().with_client_options(options);
-                for (name, value) in variables {
-                    // Other programs have AWS_* variables too.
-                    if let Ok(key) = name.to_ascii_lowercase().parse() {
-                        builder = builder.with_config(key, value);
-                    }
-                }
-                let bucket = builder.with_bucket_name(bucket).build().map_err(|error| failed(&error))?;
+                let bucket = s3::client(bucket, variables)?;
                 Ok(Store::new(Arc::new(PrefixStore::new(bucket, prefix.clone()))))
             }
         }

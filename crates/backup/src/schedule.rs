@@ -1,0 +1,50 @@
+//! The steps of a schedule: find what is due, take that backup or one that can succeed, and prune.
+
+use std::time::Duration;
+
+use drover_client::Reason;
+
+use crate::format::fact::Fact;
+use crate::{BackupJob, Created, Due, Error, Pruned, Result, Retention, Runner, Schedule, State, Status};
+
+impl Runner {
+    /// Returns the next step of a schedule.
+    pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
+        let catalog = self.repository.catalog().await?;
+        let (holds, keyspaces) = (self.cluster.holds().await?, self.cluster.keyspaces().await?);
+        schedule.due(&catalog, &self.cluster.id().await?, &holds, &keyspaces)
+    }
+
+    /// Takes a full backup of the present if `error` shows that the chain cannot continue, after telling `warn` why.
+    /// Returns any other error.
+    pub async fn start_over(&self, schedule: &Schedule, error: Error, warn: impl FnOnce(String)) -> Result<Created> {
+        warn(match error {
+            Error::BrokenChain(damage) => damage.to_string(),
+            Error::KeyspacesChanged(why) => why,
+            Error::Cluster(error) if matches!(error.reason, Reason::SnapshotTooOld | Reason::KeyTooLarge) => {
+                error.to_string()
+            }
+            error => return Err(error),
+        });
+        self.progress.update(|status| *status = Status::default());
+        self.create(&schedule.full()).await
+    }
+
+    /// Prunes the backups in the series of `newest` that are more than `age` older. That includes unfinished ones
+    /// without a hold, which cannot be resumed and would keep the files of their chains for ever.
+    pub async fn prune_before(&self, newest: &BackupJob, age: Duration) -> Result<Pruned> {
+        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
+        let now_unix_ms = newest.at.physical().unix_ms();
+        let is_lost = |job: &&BackupJob| {
+            job.series() == newest.series()
+                && Duration::from_millis(now_unix_ms.saturating_sub(job.at.physical().unix_ms())) > age
+                && !holds.at.contains_key(&job.id.hold())
+        };
+        let unfinished = catalog.backups().filter(|backup| backup.state == State::Unfinished);
+        let lost: Vec<_> = unfinished.map(|backup| &backup.job).filter(is_lost).map(|job| job.id.clone()).collect();
+        self.repository.record(&lost.iter().cloned().map(Fact::Retired).collect::<Vec<_>>()).await?;
+        let mut pruned = self.repository.prune(&Retention::For { age, now_unix_ms }, Some(newest)).await?;
+        pruned.retired.extend(lost);
+        Ok(pruned)
+    }
+}
