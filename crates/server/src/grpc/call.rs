@@ -18,6 +18,7 @@ use super::direct::DirectCall;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
 use super::peer::is_internal;
+use super::protocol_refusal;
 use crate::access::admit;
 use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
 
@@ -30,6 +31,9 @@ pub(super) async fn serve(
     request: Request<Incoming>,
     slot: Arc<Slot>,
 ) -> Response<Outbound> {
+    if let Some(refusal) = protocol_refusal(&request) {
+        return refusal;
+    }
     within_deadline(&connection, request, &slot).await.unwrap_or_else(Status::into_http)
 }
 
@@ -69,8 +73,6 @@ async fn route(
     }
     let messages = Messages::new(Arc::clone(connection), body, &admitted);
     if let Some(session) = &admitted.session {
-        // tonic tells a client that compresses a unary call to stop.
-        let is_plain = head.headers.get("grpc-encoding").is_none_or(|encoding| encoding == "identity");
         let direct = |headers, messages| DirectCall {
             connection,
             session,
@@ -81,10 +83,10 @@ async fn route(
             "/drover.v1.Kv/Session" => return Ok(direct(head.headers, messages).multiplex()),
             "/drover.v1.Watch/Watch" => return direct(head.headers, messages).watch(),
             "/drover.v1.Watch/WatchOne" => return Box::pin(direct(head.headers, messages).watch_one()).await,
-            "/drover.v1.Kv/Get" if is_plain => {
+            "/drover.v1.Kv/Get" => {
                 return Box::pin(direct(head.headers, messages).unary::<GetRequest, _>(kv::get)).await;
             }
-            "/drover.v1.Kv/Put" if is_plain => {
+            "/drover.v1.Kv/Put" => {
                 return Box::pin(direct(head.headers, messages).unary::<PutRequest, _>(kv::put)).await;
             }
             _ => {}

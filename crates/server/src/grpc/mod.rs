@@ -18,6 +18,7 @@ mod direct;
 mod inbound;
 mod outbound;
 mod peer;
+mod protocol;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 pub use peer::is_from_peer;
+pub use protocol::protocol_refusal;
 
 use crate::connections::ConnectionLimits;
 use crate::listen::{Incoming, accept};

@@ -23,7 +23,7 @@ use tower::ServiceExt;
 use super::waiting::Waiting;
 use crate::access::admit;
 use crate::connections::ConnectionLimits;
-use crate::grpc::is_from_peer;
+use crate::grpc::{is_from_peer, protocol_refusal};
 use crate::listen::{Incoming, accept};
 use crate::node::{Ports, set_health};
 use crate::tls::ConnectionInfo;
@@ -91,6 +91,9 @@ async fn call(
 ) -> Result<Response<Body>, Infallible> {
     if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
         return Ok(error_to_status(&error).into_http());
+    }
+    if let Some(refusal) = protocol_refusal(&request) {
+        return Ok(refusal);
     }
     request.extensions_mut().insert(info);
     let (head, body) = request.into_parts();

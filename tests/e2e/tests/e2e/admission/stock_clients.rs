@@ -100,3 +100,29 @@ async fn reflection_describes_the_error_details() {
         assert!(matches!(response, Some(MessageResponse::FileDescriptorResponse(_))), "{response:?}");
     }
 }
+
+#[tokio::test]
+async fn a_wrong_method_content_type_or_compression_is_refused_on_every_path() {
+    let cluster = one_node().start().await.unwrap();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).http2_only(true).build_http();
+    let send = async |path: &str, method: &str, content_type: &str, encoding: &str| {
+        let uri = format!("http://{}/drover.v1.{path}", cluster.node(FIRST).grpc_address());
+        let request = tonic::codegen::http::Request::builder().method(method).uri(uri);
+        let request = request.header("content-type", content_type).header("grpc-encoding", encoding);
+        // One message, whose first field is the key `k`.
+        http.request(request.body("\0\0\0\0\x03\x0a\x01k".to_owned()).unwrap()).await.unwrap()
+    };
+    for path in ["Kv/Put", "Kv/Get", "Kv/Session", "Kv/Scan", "Watch/Watch", "Watch/WatchOne"] {
+        assert_eq!(send(path, "GET", "application/grpc", "identity").await.status(), 405, "{path}");
+        for content_type in ["text/plain", "application/grpc-web"] {
+            assert_eq!(send(path, "POST", content_type, "identity").await.status(), 415, "{path}");
+        }
+        let compressed = send(path, "POST", "application/grpc", "gzip").await;
+        assert_eq!(compressed.headers()["grpc-status"], "12", "{path}");
+        assert_eq!(compressed.headers()["grpc-accept-encoding"], "identity", "{path}");
+    }
+    assert!(client.get("k").await.unwrap().is_none());
+    send("Kv/Put", "POST", "application/grpc+proto", "identity").await;
+    assert!(client.get("k").await.unwrap().is_some());
+}
