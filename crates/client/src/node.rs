@@ -87,6 +87,12 @@ impl Caller {
         bearer.renewals() != sent.renewals
     }
 
+    /// A caller for each IP address of `address`, or none unless it has several.
+    pub(crate) async fn for_each_address(&self, address: &str) -> Vec<Self> {
+        let dialers = self.dialer.resolve(address).await.ok().filter(|all| all.len() > 1);
+        dialers.into_iter().flatten().map(|dialer| Self { dialer, ..self.clone() }).collect()
+    }
+
     /// Whether the cluster id is known.
     pub(crate) fn is_pinned(&self) -> bool {
         self.cluster.get().is_some()

@@ -69,6 +69,30 @@ async fn initial_topology(
     settings: &ClientBuilder,
     caller: &Caller,
 ) -> Result<(Topology, bool), Error> {
+    let error = match topology_from(known, settings, caller).await {
+        Err(error) if matches!(error.reason, Reason::Unavailable | Reason::WrongCluster) => error,
+        result => return result,
+    };
+    // A name may have led to a node that responds but cannot serve, such as one that has not joined yet.
+    let lookups =
+        known.iter().map(|node| tokio::time::timeout(MAJORITY_TIMEOUT, caller.for_each_address(node.address())));
+    let mut all = known.to_vec();
+    for (node, callers) in known.iter().zip(join_all(lookups).await) {
+        for caller in callers.unwrap_or_default() {
+            all.push(Node::new(node.address(), None, settings.connect_timeout, &caller)?);
+        }
+    }
+    if all.len() == known.len() {
+        return Err(error);
+    }
+    topology_from(&all, settings, caller).await.map_err(|_| error)
+}
+
+async fn topology_from(
+    known: &[Arc<Node>],
+    settings: &ClientBuilder,
+    caller: &Caller,
+) -> Result<(Topology, bool), Error> {
     let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
     let (from, routes, locations) = first?;
     pin_cluster(known, &from, caller).await?;

@@ -17,7 +17,7 @@ use rand::Rng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::dial::connect_to_peer;
+use crate::dial::{all_addresses, connect_to_peer};
 use crate::status::Readiness;
 
 /// This build's capabilities. Some commands require a capability on every node.
@@ -77,7 +77,8 @@ impl Announcement {
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
         // Another cluster may have reused a seed's address. That is fatal only if it is true of every seed.
         let (mut foreign, mut others) = (None, 0);
-        for seed in &self.seeds {
+        let seeds = all_addresses(&self.dialer, &self.seeds).await;
+        for (dialer, seed) in &seeds {
             let request = v1::RegisterNodeRequest {
                 store_id: Bytes::copy_from_slice(&self.store.0),
                 grpc_address: self.address.clone(),
@@ -94,7 +95,7 @@ impl Announcement {
                 cluster_id: self.cluster.to_string(),
             };
             let call = async {
-                let mut client = ClusterClient::new(connect_to_peer(&self.dialer, seed).await.ok()?);
+                let mut client = ClusterClient::new(connect_to_peer(dialer, seed).await.ok()?);
                 Some(client.register_node(request).await.map(drop).map_err(|status| status_to_error(&status)))
             };
             match tokio::time::timeout(SEED_TIMEOUT, call).await {
@@ -109,7 +110,7 @@ impl Announcement {
             }
         }
         match foreign {
-            Some(error) if others == self.seeds.len() && !self.recovered => Err(error),
+            Some(error) if others == seeds.len() && !self.recovered => Err(error),
             Some(error) => {
                 let message = format!(
                     "no node of this cluster responds, and a seed belongs to another cluster: {}",

@@ -6,6 +6,7 @@ use std::fmt;
 use drover_config::Address;
 use drover_keys::{ClusterId, StoreId};
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 
 /// A node that belongs to no cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub(super) enum State {
 #[derive(Debug, Clone)]
 pub(super) struct Probe {
     pub address: Address,
+    /// Reaches the same IP address again.
+    pub dialer: Dialer,
     pub state: State,
 }
 
@@ -54,6 +57,27 @@ pub(super) fn list<T: ToString>(items: &[T]) -> String {
     items.iter().map(T::to_string).collect::<Vec<_>>().join(", ")
 }
 
+/// Reduces the probes of one name's IP addresses to those of members, or else to a single one.
+pub(super) fn relevant(mut probes: Vec<Probe>) -> Vec<Probe> {
+    if !clusters(&probes).is_empty() {
+        probes.retain(|probe| matches!(probe.state, State::Member(_)));
+        return probes;
+    }
+    let (mut empty, mut causes) = (Vec::new(), BTreeSet::new());
+    for probe in &probes {
+        match &probe.state {
+            // Every node must choose the same one, in whichever order it gets the addresses.
+            State::Empty(node) => empty.push(((node.address != probe.address, node.store.0), probe)),
+            State::Silent(why) => causes.extend([why]),
+            State::Member(_) => {}
+        }
+    }
+    vec![match empty.into_iter().min_by_key(|(rank, _)| *rank) {
+        Some((_, probe)) => probe.clone(),
+        None => Probe { state: State::Silent(list(&Vec::from_iter(causes))), ..probes[0].clone() },
+    }]
+}
+
 /// The clusters that the probed nodes belong to.
 pub(super) fn clusters(probes: &[Probe]) -> BTreeSet<ClusterId> {
     let cluster = |probe: &Probe| match probe.state {
@@ -77,7 +101,7 @@ pub(super) fn existing(probes: &[Probe], expected: Option<ClusterId>) -> Result<
     }
 }
 
-/// Decides on `drover init`. `probes` has one entry for each address in `me.join`, in that order.
+/// Decides on `drover init`. `probes` has the [`relevant`] entries for each address in `me.join`, in that order.
 ///
 /// # Errors
 /// If founding could create a second cluster. Always definite.
@@ -140,6 +164,28 @@ mod tests {
         }
     }
 
+    fn probe(address: Address, state: State) -> Probe {
+        Probe { address, dialer: Dialer::default(), state }
+    }
+
+    #[test]
+    fn a_name_stands_for_its_members_or_else_for_the_node_that_advertises_it() {
+        let of_b =
+            |states: &[State]| relevant(states.iter().map(|state| probe(address(b'b'), state.clone())).collect());
+        let states = [
+            State::Silent("refused".to_owned()),
+            State::Silent("timed out".to_owned()),
+            State::Empty(node(b'a', b"")),
+            State::Empty(node(b'b', b"")),
+            State::Member(ClusterId([1; 16])),
+            State::Member(ClusterId([2; 16])),
+        ];
+        assert_eq!(list(&of_b(&states[..2])), "b:1 does not respond: refused, timed out");
+        assert!(matches!(&of_b(&states[..4])[..], [Probe { state: State::Empty(it), .. }] if *it == node(b'b', b"")));
+        assert_eq!(existing(&of_b(&states[..5]), None), Ok(Some(ClusterId([1; 16]))));
+        assert!(existing(&of_b(&states), None).is_err());
+    }
+
     #[test]
     fn only_the_first_node_founds_and_only_if_all_are_empty_and_agree() {
         let (one, two) = (ClusterId([1; 16]), ClusterId([2; 16]));
@@ -162,7 +208,7 @@ mod tests {
         for (name, states, expected, step) in table {
             let me = node(name, b"ab");
             let probes: Vec<_> =
-                me.join.iter().cloned().zip(states).map(|(address, state)| Probe { address, state }).collect();
+                me.join.iter().cloned().zip(states).map(|(address, state)| probe(address, state)).collect();
             assert_eq!(init(&me, &probes, expected, false).map_err(|error| error.reason), step, "{probes:?}");
         }
     }
@@ -176,8 +222,7 @@ mod tests {
             let mut taken = BTreeSet::new();
             for me in &nodes {
                 let listed = nodes.iter().filter(|other| me.join.contains(&other.address));
-                let probes: Vec<_> =
-                    listed.map(|it| Probe { address: it.address.clone(), state: State::Empty(it.clone()) }).collect();
+                let probes: Vec<_> = listed.map(|it| probe(it.address.clone(), State::Empty(it.clone()))).collect();
                 if [false, true].iter().any(|&forwarded| init(me, &probes, None, forwarded) == Ok(InitStep::Found)) {
                     let members: BTreeSet<_> = me.join.iter().chain([&me.address]).collect();
                     assert!(members.into_iter().all(|member| taken.insert(member)), "{nodes:?}");

@@ -55,7 +55,7 @@ pub(super) async fn run(
             )),
             Ok(Some(cluster)) => {
                 for member in probes.iter().filter(|probe| matches!(probe.state, State::Member(id) if id == cluster)) {
-                    match register(dialer, &member.address, request(cluster)).await {
+                    match register(&member.dialer, &member.address, request(cluster)).await {
                         Ok(node) => return Ok((cluster, node)),
                         Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(

@@ -9,24 +9,30 @@ use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::init_client::InitClient;
+use futures::future::join_all;
 use tonic::{Code, Status};
 
-use super::decide::{Candidate, Probe, State};
-use crate::dial::connect_to_peer;
+use super::decide::{Candidate, Probe, State, relevant};
+use crate::dial::{connect_to_peer, each_address};
 
-/// Timeout for resolving a name, connecting and getting the response.
+/// Timeout for connecting and getting the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Probes the addresses concurrently, and returns the results in the same order.
+/// Probes all IP addresses of the names concurrently, and returns the [`relevant`] results in the order of the names.
 pub(super) async fn all(dialer: &Dialer, addresses: &[Address]) -> Vec<Probe> {
     let probes = addresses.iter().map(|address| async move {
-        let state = match tokio::time::timeout(TIMEOUT, state(dialer, address)).await {
-            Ok(state) => state.unwrap_or_else(State::Silent),
-            Err(_) => State::Silent("timed out".to_owned()),
-        };
-        Probe { address: address.clone(), state }
+        let dialers = each_address(dialer, address.as_str()).await;
+        relevant(join_all(dialers.into_iter().map(|dialer| one(dialer, address))).await)
     });
-    futures::future::join_all(probes).await
+    join_all(probes).await.concat()
+}
+
+async fn one(dialer: Dialer, address: &Address) -> Probe {
+    let state = match tokio::time::timeout(TIMEOUT, state(&dialer, address)).await {
+        Ok(state) => state.unwrap_or_else(State::Silent),
+        Err(_) => State::Silent("timed out".to_owned()),
+    };
+    Probe { address: address.clone(), dialer, state }
 }
 
 async fn state(dialer: &Dialer, address: &Address) -> Result<State, String> {

@@ -145,7 +145,7 @@ impl Waiting {
         let probes = probe::all(self.tls.dialer(), &self.me.join).await;
         match decide::init(&self.me, &probes, named.or(self.expected), request.get_ref().forwarded)? {
             InitStep::Exists(id) => Ok(v1::InitClusterResponse { cluster_id: id.to_string(), created: false }),
-            InitStep::Forward(founder) => forward(self.tls.dialer(), founder).await,
+            InitStep::Forward(founder) => forward(&probes[0].dialer, founder).await,
             InitStep::Found => self.found().await,
         }
     }

@@ -22,7 +22,7 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-use crate::dial::connect_to_peer;
+use crate::dial::{all_addresses, connect_to_peer};
 
 /// Timeout for one attempt to create or read the catalog.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,9 +33,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Whether any reachable node at `addresses` knows this cluster's catalog.
 pub async fn exists_elsewhere(dialer: &Dialer, addresses: &[String], cluster: ClusterId) -> bool {
-    let probes = addresses.iter().map(|address| async move {
+    let probes = all_addresses(dialer, addresses).await.into_iter().map(|(dialer, address)| async move {
         let known = async {
-            let mut client = ClusterClient::new(connect_to_peer(dialer, address).await.ok()?);
+            let mut client = ClusterClient::new(connect_to_peer(&dialer, &address).await.ok()?);
             let request = v1::WatchTopologyRequest { cluster_id: cluster.to_string(), ..Default::default() };
             client.watch_topology(request).await.ok()?.into_inner().message().await.ok()?
         };

@@ -1,46 +1,73 @@
 //! Feeds the caches from one other node.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::Route;
 use drover_guards::{InjectedBug, is_injected};
 use drover_keys::CatalogVersion;
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::route_event::Event;
 use drover_wire::{decode_keyspaces, decode_route, decode_route_delta, decode_topology};
+use futures::future::FusedFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tonic::transport::Channel;
 
 use super::CatalogCaches;
-use crate::dial::peer_endpoint;
+use crate::dial::{each_address, peer_endpoint};
 
 /// Timeout for connecting, including the TLS handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay before connecting again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Watches the node at `address` after `delay`, and reconnects whenever the watch ends. Runs until it is dropped.
+/// Watches the node at each IP address of `address` after `delay`, since only some may know the catalog. Resolves the
+/// name again and reconnects whenever a watch ends. Runs until it is dropped.
 pub(super) async fn follow(address: String, caches: CatalogCaches, delay: Duration) {
-    tokio::time::sleep(delay).await;
-    loop {
-        if let Err(error) = follow_node(&address, &caches).await {
+    let (address, caches) = (&address, &caches);
+    let resolve_after = |delay| async move {
+        tokio::time::sleep(delay).await;
+        each_address(&caches.dialer, address).await
+    };
+    let watch = |dialer: Dialer| async move {
+        if let Err(error) = follow_node(&dialer, address, caches).await {
             tracing::debug!(source = address, %error, "the catalog watch on a peer failed");
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        dialer.target()
+    };
+    let mut resolving = pin!(resolve_after(delay).fuse());
+    let (mut watches, mut watched) = (FuturesUnordered::new(), BTreeSet::new());
+    loop {
+        tokio::select! {
+            biased;
+            dialers = &mut resolving => {
+                watches.extend(dialers.into_iter().filter(|dialer| watched.insert(dialer.target())).map(watch));
+            }
+            Some(ended) = watches.next() => {
+                watched.remove(&ended);
+                if resolving.is_terminated() {
+                    resolving.set(resolve_after(RETRY_DELAY).fuse());
+                }
+            }
+        }
     }
 }
 
 type FollowError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn follow_node(address: &str, caches: &CatalogCaches) -> Result<(), FollowError> {
+async fn follow_node(dialer: &Dialer, address: &str, caches: &CatalogCaches) -> Result<(), FollowError> {
     let endpoint = peer_endpoint(address)?
         .connect_timeout(Duration::from_secs(2))
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(2))
         .keep_alive_while_idle(true);
-    let channel = tokio::time::timeout(DIAL_TIMEOUT, caches.dialer.connect(endpoint)).await??;
+    let channel = tokio::time::timeout(DIAL_TIMEOUT, dialer.connect(endpoint)).await??;
     tokio::select! {
         ended = follow_topology(channel.clone(), caches) => ended,
         ended = follow_routes(channel, caches) => ended,
