@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_keys::ClusterId;
-use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_open_files};
+use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, init_logging, raise_open_files};
 use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -142,9 +142,12 @@ fn setting_arg(setting: &'static Setting) -> Arg {
 /// Runs a node until a signal stops it.
 pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
     match serve(args, expect_cluster) {
-        Ok(code) => code,
+        Ok(code) => {
+            finish_log(None);
+            code
+        }
         Err(error) => {
-            notice(&format!("drover server: {}", format_error(&error)));
+            finish_log(Some(&format!("drover server: {}", format_error(&error))));
             match error.downcast_ref() {
                 Some(StartError::Unprotected | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
                 _ => ExitCode::from(FAILED),

@@ -10,22 +10,27 @@ use tracing_subscriber::fmt::{self, FormatFields};
 use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{EnvFilter, Layer, Registry, layer::SubscriberExt, util::SubscriberInitExt};
 
+use super::stderr::{self, Stderr};
+
 /// A failure to initialize logging.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot initialize logging: {0}")]
 pub struct LoggingError(#[from] TryInitError);
 
 /// Sends log events to standard error, one per line, with control characters escaped. Call it once per process.
+/// Lines that the reader does not take in time are dropped; see also [`finish_log`](super::finish_log).
 ///
 /// # Errors
 /// If logging is already initialized.
 pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
-    let layer = layer(&log.format, io::stderr().is_terminal(), io::stderr);
+    let layer = layer(&log.format, io::stderr().is_terminal(), || Stderr);
     // Without a hint, the combined filter would lose the maximum level of the configured one.
-    Ok(tracing_subscriber::registry()
+    tracing_subscriber::registry()
         .with(layer.with_filter(filter.and(filter_fn(is_informative).with_max_level_hint(Level::TRACE))))
-        .try_init()?)
+        .try_init()?;
+    stderr::start();
+    Ok(())
 }
 
 /// Rejects the only error of openraft's heartbeat worker: that Raft stopped while a heartbeat was in flight. That is

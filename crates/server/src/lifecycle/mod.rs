@@ -9,12 +9,15 @@ mod logging;
 mod panic;
 mod rlimit;
 mod shutdown;
+mod stderr;
 
 pub use drain::{Event, Phase, step};
 pub use logging::{LoggingError, init_logging};
 pub use panic::abort_on_panic;
 pub use rlimit::raise_open_files;
 pub use shutdown::{Drain, Ended, Shutdown, ShutdownTrigger};
+pub(crate) use stderr::dropped_log_lines;
+pub use stderr::finish_log;
 
 /// The exit status when a second signal terminates the process without draining.
 pub const FORCED_EXIT_STATUS: i32 = 130;

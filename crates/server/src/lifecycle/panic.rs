@@ -1,6 +1,7 @@
 use std::backtrace::Backtrace;
-use std::io::Write;
 use std::panic::PanicHookInfo;
+
+use super::finish_log;
 
 /// Installs a hook that logs a panic in any thread or task and aborts the process. Otherwise a node could keep serving
 /// with a dead component, such as a group's Raft task. Aborting lets the other nodes take over.
@@ -20,9 +21,8 @@ fn report(info: &PanicHookInfo<'_>) {
     if tracing::enabled!(tracing::Level::ERROR) {
         // The field is named `panic` because tracing uses `message` for the event text.
         tracing::error!(thread, place, panic = message, %backtrace, "panic: the process is aborted");
+        finish_log(None);
     } else {
-        // There is nowhere left to report a failure to.
-        let _ =
-            writeln!(std::io::stderr(), "panic in {thread} at {place}: {message}; the process is aborted\n{backtrace}");
+        finish_log(Some(&format!("panic in {thread} at {place}: {message}; the process is aborted\n{backtrace}")));
     }
 }
