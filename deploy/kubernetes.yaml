@@ -1,5 +1,6 @@
 # Three nodes, in any namespace. Build the image (see Containerfile), and replace both `image` lines with its name in
-# your registry. Create the Secrets drover-node and drover-root first; see operating/install.md in the manual.
+# your registry. Create the Secrets drover-trust, drover-node and drover-root first; see operating/install.md in the
+# manual. ca.crt has its own Secret, because the one from cert-manager may be a root that other issuers share.
 
 # Gives each pod its name. Nodes become ready only after they have found each other.
 apiVersion: v1
@@ -128,9 +129,12 @@ spec:
             defaultMode: 288 # 0440
             sources:
               - secret:
-                  name: drover-node
+                  name: drover-trust
                   items:
                     - {key: ca.crt, path: ca.crt}
+              - secret:
+                  name: drover-node
+                  items:
                     - {key: tls.crt, path: node.crt}
                     - {key: tls.key, path: node.key}
               - secret:
@@ -192,8 +196,11 @@ spec:
             defaultMode: 288 # 0440
             sources:
               - secret:
-                  name: drover-root
+                  name: drover-trust
                   items:
                     - {key: ca.crt, path: ca.crt}
+              - secret:
+                  name: drover-root
+                  items:
                     - {key: tls.crt, path: client.root.crt}
                     - {key: tls.key, path: client.root.key}

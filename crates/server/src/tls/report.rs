@@ -75,6 +75,12 @@ fn certificate_warnings(summary: &Summary, advertised: &str, now: SystemTime) ->
     let in_use = [
         summary.chain.and_then(|chain| chain.warning(now)).map(|when| format!("node.crt {when}; renew it")),
         summary.ca.warning(now).map(|when| format!("a CA in ca.crt {when}; rotate or remove it")),
+        summary.ca_above_issuer.as_ref().map(|ca| {
+            format!(
+                "ca.crt trusts {ca}, a CA above the issuer of node.crt, so any other issuer below it can create nodes \
+                 and administrators; put only this cluster's issuer in ca.crt"
+            )
+        }),
         uncovered.map(|_| format!("node.crt lacks the host name of the advertised address {advertised}; add it")),
     ];
     let on_disk = summary.problems.iter().map(|problem| format!("{problem}; its last usable version is in use"));

@@ -30,6 +30,8 @@ fn create_secrets(sandbox: &Sandbox) {
     let tools = r#"drover() { "$0" "$@"; }
         kubectl() { mkdir $4; for file in "${@:5}"; do IFS== read -r _ key path <<<$file; cp $path $4/$key; done; }"#;
     let script = format!("{tools}\nns={NAMESPACE}{commands}");
+    // cert-manager adds a `ca.crt` that no pod may use.
+    let script = script + "echo shared root | tee drover-node/ca.crt drover-root/ca.crt";
     run(Command::new("bash").args(["-ec", &script]).arg(drover_binary().unwrap()).current_dir(sandbox.dir()));
 }
 

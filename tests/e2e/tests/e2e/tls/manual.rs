@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::drover_binary;
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
 
 fn example(heading: &str) -> String {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating/tls.md")).unwrap();
@@ -93,4 +93,15 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
     let [ca, root, node] = &list["certificates"].as_array().unwrap()[..] else { panic!("{list}") };
     assert!(root["problem"].as_str().unwrap().contains("not signed") && node["problem"].is_null(), "{list}");
     assert_eq!((&node["expires"], &node["names"]), (&ca["expires"], &serde_json::json!(["*.db.example", "::1"])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_warns_that_a_root_above_its_issuer_admits_other_issuers() {
+    let temp = tempfile::tempdir().unwrap();
+    let under_company = "$new -subj /CN=Company -keyout top.key -out top.crt\n$new -CA top.crt -CAkey top.key -subj";
+    let script = example("Use your own CA").replace("$new -subj", under_company);
+    bash(temp.path(), &(script + "cat ca.crt >>node.crt; cp top.crt ca.crt"), 0);
+    let builder = Cluster::builder().nodes(1).set("tls.certs_dir", temp.path().join("certs").to_str().unwrap());
+    let cluster = builder.data_groups(1).start().await.unwrap();
+    cluster.nodes()[0].wait_log("ca.crt trusts CN=Company", TIMEOUT).await.unwrap();
 }
