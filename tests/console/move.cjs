@@ -1,16 +1,9 @@
-// Logs in, moves the keys from KEY onwards to group 3, and visits every page. The test `http::console` runs it.
+// Logs in, moves the keys from KEY onwards to group 3, and checks what a monitor sees. The test `http::console` runs it.
 
 const assert = require("node:assert/strict");
-const { launch } = require("./browser.cjs");
+const { withPage } = require("./browser.cjs");
 
 const { URL: url, CERTIFICATE, OPERATOR_TOKEN, MONITOR_TOKEN, KEY } = process.env;
-const TIMEOUT_MS = 120_000;
-
-/** Chromium logs every failed request. A 401 asks for the login, and a busy machine causes the others. */
-function isExpected(message) {
-  const asksForLogin = message.location().url.endsWith("/v1/session") && message.text().includes("status of 401");
-  return asksForLogin || /status of 503|ERR_NETWORK_CHANGED/.test(message.text());
-}
 
 async function run(page) {
   const button = (name) => page.getByRole("button", { name, exact: true });
@@ -68,23 +61,4 @@ async function run(page) {
   assert.equal(await page.getByRole("button", { name: /^Move/ }).count(), 0, "a monitor is offered a move");
 }
 
-async function main() {
-  const browser = await launch(CERTIFICATE);
-  const page = await browser.newPage();
-  page.setDefaultTimeout(TIMEOUT_MS);
-  // Violations of the content security policy are console errors too.
-  const errors = [];
-  page.on("console", (message) => message.type() === "error" && !isExpected(message) && errors.push(message.text()));
-  page.on("pageerror", (error) => errors.push(error.stack));
-  try {
-    await run(page);
-    assert.deepEqual(errors, []);
-  } catch (error) {
-    console.error(errors, await page.locator("body").innerText());
-    throw error;
-  } finally {
-    await browser.close();
-  }
-}
-
-main();
+withPage(run, CERTIFICATE);

@@ -37,7 +37,7 @@ function planTable({ actions, blocked }) {
 
 /** @param {{events: AuditEvent[]}} value */
 function history({ events }) {
-  const own = events.filter((event) => event.actor === "planner");
+  const own = events.filter((event) => event.actor === "drover-planner");
   return own.length > 0
     ? eventTable(historyPage, own)
     : empty("The recent audit events include no action of the planner.");

@@ -1,8 +1,14 @@
 //! The console in headless Chromium.
 
+use std::time::Duration;
+
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
 use tokio::process::Command;
 
 use super::{Http, assert_passes, secure_node, token};
+use crate::cli::Cli;
+use crate::elastic::converged;
 
 const KEY: &str = "d<script>alert(1)</script>";
 
@@ -22,4 +28,35 @@ async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
     let job = http.ok("GET /v1/jobs/1").await;
     assert_eq!([&job["phase"], &job["actor"], &job["start"]], ["done", "olga", KEY]);
     assert_eq!([&job["target_group"], &job["max_pause_ms"]], [3, 5_000]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
+    let mut cluster = Cluster::builder().start_alone(Some("east")).await.unwrap();
+    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let run = async |line: &str| cli.text(&format!("{line} --actor olga --timeout 1m")).await;
+    run("balance set interval 300ms").await;
+    for _ in 0..2 {
+        cluster.add_node(Some("east")).await.unwrap();
+    }
+    converged(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;
+    for line in [
+        "group create --nodes 1,2,3",
+        "route move 1 --from middle --to-group 3 --max-pause 5s --wait",
+        "keyspace create shop --from-prefix shop/",
+    ] {
+        run(line).await;
+    }
+    let mut browser = Command::new("node");
+    browser.arg("../console/pages.cjs").env("URL", format!("http://{}/", cluster.nodes()[0].admin_address()));
+    let traffic = async {
+        loop {
+            tokio::try_join!(client.put("key", "value"), client.get("key")).unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        () = assert_passes(browser.env("THIRD_NODE", cluster.nodes()[2].grpc_address())) => {}
+        () = traffic => {}
+    }
 }

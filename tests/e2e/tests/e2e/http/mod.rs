@@ -93,7 +93,7 @@ async fn secure_node() -> (Cluster, Client) {
 }
 
 /// Creates a user, and returns a token of theirs.
-async fn token(root: &Client, user: &str, role: &str) -> String {
+pub async fn token(root: &Client, user: &str, role: &str) -> String {
     root.create_user(user, &[role]).await.unwrap();
     root.create_token(user, Duration::from_secs(3_600)).await.unwrap().token
 }

@@ -1,0 +1,48 @@
+// Checks the data on every page, for a cluster that the planner has grown to three nodes. `http::console` sets it up.
+
+const assert = require("node:assert/strict");
+const { withPage } = require("./browser.cjs");
+
+const { URL: url, THIRD_NODE } = process.env;
+const SIZE = String.raw`[1-9][\d.,]* \w*B`;
+
+/** For each page, its cards and their text. White space is collapsed. */
+const EXPECTED = {
+  Overview: {
+    Health: `^Healthy .* Nodes up 3 of 3 Groups 3 Routes 2 Data ${SIZE} Requests [\\d.]*[1-9]`,
+    Throughput: String.raw`Reads [\d.]*[1-9].* Writes [\d.]*[1-9]`,
+    Latency: String.raw`Read p99 \d.* Write p99 \d`,
+    Nodes: `3 Up ${THIRD_NODE} east`,
+  },
+  Nodes: {
+    Nodes: `3 Up ${THIRD_NODE} east \\d\\S+ .* 3 \\d ${SIZE} ${SIZE}`,
+    Groups: `2 Active Node 1.* Node 2.* Node 3( · leader)? 1 [\\d.]+/s ${SIZE}`,
+  },
+  Keyspaces: { Keyspaces: "shop Alias shop/", Adoption: "create an alias" },
+  Routes: { Routes: `middle 2 ${SIZE} [\\d.]*[1-9].* middle .* 3 ` },
+  Moves: { "Ended moves": "1 Done .*middle.* 2 → 3 olga" },
+  Planner: { Plan: "The planner", "Recent actions": "drover-planner add-replica group 2", Policy: "interval 300ms" },
+  "Audit log": { "Audit log": "olga .*shop" },
+};
+
+async function shows(element, pattern) {
+  const text = async () => (await element.innerText()).replace(/\s+/g, " ");
+  for (let polls = 0; polls < 480; polls++) {
+    if (pattern.test(await text())) return;
+    await element.page().waitForTimeout(250);
+  }
+  assert.match(await text(), pattern);
+}
+
+withPage(async (page) => {
+  await page.goto(url);
+  const links = page.getByRole("navigation").getByRole("link");
+  for (const [title, cards] of Object.entries(EXPECTED)) {
+    await links.getByText(title, { exact: true }).press("Enter");
+    for (const [name, pattern] of Object.entries(cards)) {
+      await shows(page.getByRole("region", { name, exact: true }), new RegExp(pattern, "i"));
+    }
+    assert.doesNotMatch(await page.locator("body").innerText(), /undefined|NaN|\[object/);
+  }
+  assert.deepEqual(await links.allInnerTexts(), Object.keys(EXPECTED));
+});
