@@ -31,6 +31,8 @@ tests:
       - {series: 'drover_replica_is_leader{job="drover", instance="b", group="2"}', values: '0x30'}
       - {series: 'drover_replica_is_leader{job="drover", instance="a", group="1"}', values: '1x30'}
       - {series: 'drover_replica_is_leader{job="drover", instance="b", group="1"}', values: '0x30'}
+      - {series: 'drover_group_info{job="drover", instance="a", group="1"}', values: '1x30'}
+      - {series: 'drover_group_info{job="drover", instance="a", group="3"}', values: '1x30'}
     alert_rule_test:
       - {alertname: DroverNoLeader, eval_time: 0m, exp_alerts: []}
       - alertname: DroverNoLeader
@@ -38,6 +40,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: drover, group: "2"}
             exp_annotations: {summary: "Group 2 has no leader. Run `drover status` and restore a majority."}
+          - exp_labels: {severity: critical, job: drover, group: "3"}
+            exp_annotations: {summary: "Group 3 has no leader. Run `drover status` and restore a majority."}
 
   - interval: 1m
     input_series:

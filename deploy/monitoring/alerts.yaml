@@ -10,14 +10,14 @@ groups:
           summary: "{{ $labels.instance }} does not respond. Run `drover status`."
 
       - alert: DroverNoNodes
-        expr: absent(drover_build_info)
+        expr: max by (job) (up{job=~".*drover.*"}) == 0 or on () absent(drover_build_info)
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No node reports metrics. Check the nodes and the scrape configuration."
 
       - alert: DroverNoLeader
-        expr: max by (job, group) (drover_replica_is_leader) == 0
+        expr: max by (job, group) (drover_replica_is_leader or 0 * drover_group_info) == 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -57,6 +57,16 @@ impl Connection {
         Ok(Session::new(caller, self.memory.clone()))
     }
 
+    /// Admits a scrape of the metrics by a caller that may run `operation`. The last known policy counts however old it
+    /// is, because alerts must work while the catalog is unavailable. There is therefore no session.
+    ///
+    /// # Errors
+    /// As [`Connection::authenticate_for`].
+    pub async fn admit_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
+        self.memory.ingress().authority().require_last_known(credentials, operation).await?;
+        self.slot.keep_as_client()
+    }
+
     /// Exempts the connection of another node from the client limit, and from being replaced.
     pub fn keep_as_peer(&self) {
         self.slot.keep_as_peer();

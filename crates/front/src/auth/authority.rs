@@ -14,6 +14,7 @@ use super::caller::Caller;
 use super::credentials::Credentials;
 use super::denials::Denials;
 use super::footprint::Footprint;
+use super::operation::Operation;
 use super::policy::{Policy, Proof};
 use super::source::{self, Reading};
 
@@ -77,6 +78,23 @@ impl Authority {
         let principal = credentials.required().inspect_err(|error| self.denials.record(error, remote))?;
         let caller = Caller::new(principal, Some(Arc::clone(self)), remote);
         caller.authorize_unread(Footprint::Nothing).await.map(|()| caller)
+    }
+
+    /// Checks that the caller may run `operation`, by the last known policy if there is no current one.
+    pub(crate) async fn require_last_known(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        operation: Operation,
+    ) -> Result<(), Error> {
+        let allows = |policy: &Policy| {
+            credentials
+                .required()
+                .is_ok_and(|user| policy.allows(&user, Footprint::Operation(operation), Instant::now()))
+        };
+        if self.policy.borrow().as_ref().is_some_and(allows) {
+            return Ok(());
+        }
+        self.authenticate(credentials).await?.require(operation).await
     }
 
     /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if

@@ -9,8 +9,8 @@
 //! # Invariants
 //!
 //! - Only the node that receives a request authorizes it. It calls other nodes as a node.
-//! - The policy allows nothing once its proof from the catalog's leader is a minute old, and a user's request is denied
-//!   only by a policy that was proven after the request arrived.
+//! - The policy allows only scrapes of the metrics once its proof from the catalog's leader is a minute old, and a
+//!   user's request is denied only by a policy that was proven after the request arrived.
 //! - A user's idempotency keys and transaction ids never equal another user's, whether or not the node enforces.
 //! - A token is hashed on arrival. Its text is in no error, log or stored row.
 

@@ -71,6 +71,16 @@ impl Policy {
         now - self.proof.at >= MAX_AGE
     }
 
+    /// Whether this policy lets a user do `footprint`, however old it is. Tokens still expire.
+    pub(super) fn allows(&self, principal: &Principal, footprint: Footprint<'_>, now: Instant) -> bool {
+        let permissions = match principal {
+            Principal::Node | Principal::Root => return false,
+            Principal::Certificate(user) => self.user(user),
+            Principal::Token(bearer) => self.bearer(bearer, now),
+        };
+        permissions.is_ok_and(|permissions| footprint.check(permissions).is_ok())
+    }
+
     fn user(&self, name: &str) -> Result<&Arc<Permissions>, Error> {
         let permissions = self.permissions.get(name).ok_or_else(|| {
             Error::unauthenticated(format!(

@@ -260,3 +260,19 @@ async fn a_storage_failure_names_its_row_only_to_callers_that_see_all_keys() {
     let redacted = node.user("ada").await.unwrap().redact(error);
     assert!(redacted.is_unknown() && !redacted.message.contains("hidden"), "{redacted}");
 }
+
+#[tokio::test]
+async fn a_stale_policy_still_admits_the_scrapes_of_a_monitor_whose_token_is_valid() {
+    const SCRAPE: Operation = Operation::new("GetStatus", &[Privilege::Monitor]);
+    let node = Node::start();
+    node.change(|access| drop(access.users.insert("ada".into(), ["monitor".into()].into())));
+    let (valid, expired, unknown) = (node.issue(3_600_000), node.issue(60_000), token::generate("ada").1);
+    node.bearer(&valid).await.unwrap();
+    node.cut_off_for(61 * SECOND);
+    let table = [(&valid, SCRAPE, true), (&valid, FREEZE, false), (&expired, SCRAPE, false), (&unknown, SCRAPE, false)];
+    for (token, operation, is_allowed) in table {
+        let credentials = Credentials::tls(None, None).with_token(token.as_bytes());
+        assert_eq!(node.authority.require_last_known(credentials, operation).await.is_ok(), is_allowed);
+    }
+    assert_eq!(outcome(node.bearer(&valid).await), "UNAVAILABLE");
+}

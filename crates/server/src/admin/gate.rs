@@ -76,14 +76,7 @@ async fn admit(
 ) -> Result<Option<Call>, ApiError> {
     match rule {
         Rule::Probe => {}
-        Rule::Metrics => {
-            connection
-                .authenticate(credentials(info, headers))
-                .await?
-                .caller()
-                .require(operation_of(GET_STATUS)?)
-                .await?
-        }
+        Rule::Metrics => connection.admit_scrape(credentials(info, headers), operation_of(GET_STATUS)?).await?,
         Rule::Static => {
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             // Other sites may link to the console.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drover_catalog::GroupState;
 use drover_config::Config;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
@@ -36,6 +37,7 @@ use super::peers::PeerService;
 use super::strays::Strays;
 use super::{NodeClock, NodeError};
 use crate::grpc::GrpcServer;
+use crate::lifecycle::dropped_log_lines;
 use crate::listen::Incoming;
 use crate::planner::PlannerDriver;
 use crate::services::auth::AuthService;
@@ -45,7 +47,7 @@ use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, Sessions, TxnService};
-use crate::status::sample;
+use crate::status::{leads_majority, sample};
 
 /// Spawns the gRPC server, which runs until `stop`.
 ///
@@ -139,12 +141,19 @@ pub fn export(
         }
     });
     metrics.on_scrape(move |metrics| metrics.disk.set(*disk.borrow()));
+    metrics.on_scrape(|metrics| follow_total(&metrics.dropped_log_lines, dropped_log_lines()));
     let (directory, strays) = (Arc::clone(directory), Strays::default());
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.failed_drivers, directory.jobs().failed_drivers());
-        match directory.running(GroupId::DEFAULT).filter(|group| group.is_leader()) {
+        // A group whose replicas are all down has no other series to alert on.
+        let list_group = |group: GroupId| metrics.groups.with_label_values(&[group.to_string()]).set(1);
+        metrics.groups.reset();
+        list_group(GroupId::DEFAULT);
+        match directory.running(GroupId::DEFAULT).filter(|group| leads_majority(group)) {
             Some(group) => {
                 let catalog = Arc::clone(&group.fsm().catalog().borrow());
+                let is_created = |id: &GroupId| catalog.placement(*id).state != GroupState::Creating;
+                catalog.groups().map(|one| one.id).filter(is_created).for_each(list_group);
                 metrics.jobs.observe(catalog.jobs().map(|job| &**job));
                 metrics.holds.observe(&catalog);
             }

@@ -142,11 +142,10 @@ fn ready(what: String, group: &Group) -> Check {
     // The local commit index ends with the local log, so it hides the entries that have not arrived.
     let committed = index(metrics.cluster_committed).max(index(metrics.local_committed));
     let lag = committed.saturating_sub(index(metrics.last_applied));
-    // Allow time for a few elections. Knowing a leader is not enough: a vote stored before a restart also names one.
-    let contact_timeout = std::time::Duration::from_millis(group.options().election_max_ms.saturating_mul(5));
+    // Knowing a leader is not enough: a vote stored before a restart also names one.
     match group.last_contact() {
         None => return Check::new(what, false, "no contact with a leader since startup"),
-        Some(silent) if silent > contact_timeout => {
+        Some(silent) if silent > contact_timeout(group) => {
             return Check::new(what, false, format!("no contact with the group for {} ms", silent.as_millis()));
         }
         Some(_) => {}
@@ -161,6 +160,16 @@ fn ready(what: String, group: &Group) -> Check {
     }
 }
 
+/// Allows time for a few elections.
+fn contact_timeout(group: &Group) -> std::time::Duration {
+    std::time::Duration::from_millis(group.options().election_max_ms.saturating_mul(5))
+}
+
+/// Whether the replica leads and a majority responds. A leader without one keeps its role until it sees a newer term.
+pub fn leads_majority(group: &Group) -> bool {
+    group.is_leader() && group.last_contact().is_some_and(|silent| silent <= contact_timeout(group))
+}
+
 fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
@@ -173,7 +182,7 @@ pub fn sample(group: &Group) -> ReplicaSample {
     let store = group.fsm().store().stats();
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     ReplicaSample {
-        is_leader: group.is_leader(),
+        is_leader: leads_majority(group),
         term: metrics.current_term,
         last_log_index: metrics.last_log_index.unwrap_or(0),
         committed_index: index(metrics.local_committed),

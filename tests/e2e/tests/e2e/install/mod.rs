@@ -1,5 +1,6 @@
 //! The packages of `scripts/package` and the files in `deploy/`, read as they ship and run as plain processes.
 
+mod alerts;
 mod compose;
 mod image;
 mod kubernetes;

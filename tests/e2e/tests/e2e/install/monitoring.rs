@@ -17,7 +17,7 @@ use crate::cli::Cli;
 /// The label names of each metric.
 type Exported<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-fn alerts() -> Vec<Value> {
+pub fn alerts() -> Vec<Value> {
     items(&yaml("deploy/monitoring/alerts.yaml")[0]["groups"])
         .flat_map(|group| items(&group["rules"]))
         .cloned()
