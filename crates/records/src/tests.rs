@@ -328,7 +328,8 @@ fn consuls_values_are_all_decoded_or_all_kept() {
         (r#"{"flags":7,"key":"k","value":"YQ==","namespace":"n"}"#, "warn line 1*flags | 1 k=a"),
         (r#"[{"LockIndex":0,"Key":"k","Flags":0,"Value":null,"CreateIndex":1,"ModifyIndex":1}]"#, "1 k="),
         (r#"{"key":"k","flags":0,"value":null}"#, "1 k=null"),
-        (r#"{"key":"k","flags":0,"value":"YQ==","ttl":1}"#, "1 k=YQ=="),
+        (r#"{"key":"k","flags":0,"value":"YQ==","ttl":1}"#, "warn line 1*kept as base64 | 1 k=YQ=="),
+        (r#"{"key":"k","flags":0.0,"value":"YQ=="}"#, "warn line 1*kept as base64 | 1 k=YQ=="),
     ] {
         check(text, &json(), expected);
     }

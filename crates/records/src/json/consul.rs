@@ -41,6 +41,15 @@ impl Entry {
     }
 }
 
+/// Warns of text in base64, in a row that has flags but is no [`Entry`]. Another tool may have rewritten the export.
+pub fn warn_if_encoded(value: &[u8], line: u64, items: &mut Items) {
+    if BASE64_STANDARD.decode(value).is_ok_and(|text| !text.is_empty() && std::str::from_utf8(&text).is_ok()) {
+        let why = "the value is kept as base64, because the row differs from Consul's export; load the unchanged \
+                   export, or pass --raw if that is intended";
+        items.warn(line, why);
+    }
+}
+
 /// What the rows of a file have shown so far.
 #[derive(Default)]
 pub struct Export {

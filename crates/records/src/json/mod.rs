@@ -154,7 +154,12 @@ impl Json {
         match object.and_then(|object| self.fields(&object, items)) {
             Ok((key, value)) if !self.layout.raw && !self.layout.has_columns() => {
                 let entry = if has_flags { consul::Entry::parse(text) } else { None };
-                Ok(Ok((key, self.consul.value(entry, self.input.line(), items)?.unwrap_or(value))))
+                let has_other_fields = has_flags && entry.is_none();
+                let decoded = self.consul.value(entry, self.input.line(), items)?;
+                if has_other_fields {
+                    consul::warn_if_encoded(&value, self.input.line(), items);
+                }
+                Ok(Ok((key, decoded.unwrap_or(value))))
             }
             row => Ok(row),
         }
