@@ -111,7 +111,6 @@ FAULTS = {
     "full disk": full_disk,
     "more watches than streams": partial(many_watches, 100),
     "renewed token": renewed_token,
-    "replaced CA": replaced_ca,
 }
 DEEP_FAULTS = {
     "1,025 watches": partial(many_watches, 1024),
@@ -121,6 +120,7 @@ DEEP_FAULTS = {
     "killed behind a balancer": partial(balanced, partial(signalled, signal.SIGKILL)),
     "paused": partial(signalled, signal.SIGSTOP),
     "paused behind a balancer": partial(balanced, partial(signalled, signal.SIGSTOP)),
+    "replaced CA": replaced_ca,
 }
 
 
@@ -163,7 +163,8 @@ def test_a_lost_majority_is_named_in_one_sentence(stack, tmp_path):
     cluster = stack.enter_context(Cluster(tmp_path, size=3))
     cluster.kill(1)
     cluster.kill(2)
-    unexplained = set(CALLS)
+    # A watch has no deadline by which the node would have to respond.
+    unexplained = set(CALLS) - {"watch"}
 
     # On a slow machine, a client's timer can fire before the node's response arrives.
     def all_are_explained():

@@ -14,7 +14,7 @@ use tonic::{Code, Response, Status};
 
 use crate::Client;
 use crate::connection::Epoch;
-use crate::diagnosis::{LostMajority, is_unavailable};
+use crate::diagnosis::{LostMajority, is_from_node, is_unavailable};
 use crate::drive::server_timeout_ms;
 use crate::node::Node;
 use crate::retry::sticky;
@@ -149,7 +149,7 @@ impl Client {
 
     /// Tries each node in turn. `split_deadline` divides the time among the nodes, `combine` merges an error with the
     /// previous one, and `is_retryable` decides whether to try the next node. An address gets a second attempt if
-    /// the token was renewed, or if it now leads to another node.
+    /// the token was renewed, if it now leads to another node, or if it is the last and a read lost its connection.
     async fn try_nodes<T, F>(
         &self,
         split_deadline: bool,
@@ -184,6 +184,7 @@ impl Client {
                     continue;
                 }
             };
+            let is_lost = matches!(&response, Ok(Err(status)) if !is_from_node(status) && !was_not_sent(status));
             let error = match response {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 // A node that is down must not hide that the others are full.
@@ -198,7 +199,8 @@ impl Client {
                 node.start_redial(epoch);
             }
             last = combine(&last, error);
-            if is_first && (renewed || (retryable && queue.is_empty() && node.redial(epoch, due).await)) {
+            let may_repeat = is_first && retryable && queue.is_empty();
+            if (is_first && renewed) || (may_repeat && ((split_deadline && is_lost) || node.redial(epoch, due).await)) {
                 queue.push_front((node, false));
             } else if !retryable {
                 break;

@@ -109,7 +109,8 @@ class Retry:
             return self._error(reason, f"{self.lost_majority}{effect}; run `drover status`")
         summary = f"ran out of time after {self.attempts} attempt(s)"
         if self.refusal and not self.unknown:
-            return definite(reason, f"{self.refusal.message}; {summary}, of which none applied")
+            advice = "; run `drover status`" if self.timeouts else ""
+            return definite(reason, f"{self.refusal.message}; {summary}, of which none applied{advice}")
         return self._error(reason, f"{summary}, last with {last.reason}: {last.message}")
 
     def _error(self, reason: str, message: str) -> DroverError:

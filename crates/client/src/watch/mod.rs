@@ -76,7 +76,7 @@ impl Client {
         match timeout_at(self.due(), watch.step()).await {
             Ok(started) => started.map(|_| watch),
             Err(_) => Err(watch.interruption().cloned().unwrap_or_else(|| {
-                let message = "no node accepted the watch in time; nothing was changed; use a longer deadline";
+                let message = "no node accepted the watch in time; nothing was changed; run `drover status`";
                 Error::definite(Reason::Timeout, message)
             })),
         }
