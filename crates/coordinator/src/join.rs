@@ -4,10 +4,11 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogRefusal, CatalogRow, PLACEMENT_SINCE, Route};
 use drover_keys::CatalogVersion;
-use drover_kv::{Error, Reason};
+use drover_kv::{ChangesQuery, Error, ReadOp, Reason};
 use drover_wire::{CatalogPart, GroupOp, GroupReply, catalog_refusal_to_error};
 
 use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 
 /// The result of [`Coordinator::join_intervals`].
@@ -29,6 +30,9 @@ impl Coordinator {
     pub async fn join_intervals(&self, left: &Route, right: &Route, deadline: Instant) -> Result<JoinOutcome, Error> {
         let interval = left.merged_with(right).map_err(|refusal| catalog_refusal_to_error(&refusal))?.interval;
         self.check_can_merge(deadline).await?;
+        if let Some(why) = self.adoption_obstacle([left, right], deadline).await? {
+            return Ok(JoinOutcome::Waiting(why));
+        }
         match self
             .dispatcher()
             .call(left.group, GroupOp::JoinIntervals { interval }, Repeat::Recognised, deadline)
@@ -41,6 +45,37 @@ impl Coordinator {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Why the join must wait for an adoption. A joined interval keeps the shorter history, and after a recovery that
+    /// can be less than the copy needs to finish.
+    async fn adoption_obstacle(&self, pair: [&Route; 2], deadline: Instant) -> Result<Option<String>, Error> {
+        let routes = self.current_routes(deadline).await?;
+        for keyspace in routes.keyspaces().iter().filter(|keyspace| keyspace.state.is_adopting()) {
+            // The owned intervals may extend beyond the two routes, but not beyond their shard.
+            let mut sides = keyspace.fallback().into_iter().chain(routes.keyspaces().primary(keyspace.id));
+            if !sides.any(|side| routes.intersecting(&side).any(|route| route.shard == pair[0].shard)) {
+                continue;
+            }
+            for route in pair {
+                let query = ChangesQuery::new(route.interval.clone(), keyspace.history_start, keyspace.history_start);
+                let op = ReadOp::Export(query.page(1, 0));
+                let mut attempts = Attempts::default();
+                let why = match self.reader(&routes, &mut attempts, deadline).read(route.interval.start(), op).await {
+                    Ok(_) => continue,
+                    Err(CallError::Failed(error)) if error.reason != Reason::SnapshotTooOld => return Err(error),
+                    Err(CallError::Failed(_)) => format!(
+                        "the adoption of keyspace {} needs history that route {} lacks",
+                        keyspace.name, route.id
+                    ),
+                    Err(CallError::Blocked(error) | CallError::Misrouted(error) | CallError::Fenced(error)) => {
+                        error.message
+                    }
+                };
+                return Ok(Some(why));
+            }
+        }
+        Ok(None)
     }
 
     /// Checks that the cluster version allows merges, and returns the current version of the routes.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use drover_client::{
-    AdoptOptions, Client, GroupId, Interval, Keyspace, KeyspaceOptions, KeyspaceState, NodeId, ScanQuery,
+    AdoptOptions, Client, GroupId, Interval, Keyspace, KeyspaceOptions, KeyspaceState, MergeOptions, MergeProgress,
+    NodeId, ScanQuery,
 };
 use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_recovery::Condition::{self, Damaged, Intact};
@@ -12,6 +13,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
+use drover_wire::proto::v1::MergePlan;
 use futures::TryStreamExt;
 
 use super::{apply_and_start, layout, plan};
@@ -155,4 +157,34 @@ async fn a_keyspace_stays_dropped_if_the_survivor_missed_the_drop() {
     assert_eq!(plan.keyspaces[0].state, "dropping");
     apply_and_start(&cluster, &plan).await;
     wait_dropped(&cluster.client_of(NodeId(4)).await.unwrap().with_deadline(TIMEOUT)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_merge_with_a_damaged_range_waits_for_an_adoption_that_needs_older_history() {
+    let cluster = layout([&[1], &[1, 2], &[1]]).start().await.unwrap();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    all_can_move(&client).await;
+    for key in ["shop/a", "shop/b", "shop/c", "shop/d"] {
+        client.put(key, "old".repeat(1_000)).await.unwrap();
+    }
+    client.create_keyspace("shop", KeyspaceOptions::from_prefix("shop/"), "test").await.unwrap();
+    adopt(&client, "shop", 1, |shop| shop.rows > 0).await;
+    cluster.kill_all().unwrap();
+    apply_and_start(&cluster, &plan(&cluster, &[1]).await).await;
+
+    let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    all_can_move(&client).await;
+    let mut options = MergeOptions::default();
+    options.max_pause = Some(TIMEOUT);
+    let merge = MergePlan { boundary: "n".into(), ..Default::default() };
+    let advance = async || client.advance_merge(&merge, options, "test").await;
+    let waits = async || match advance().await {
+        Ok(MergeProgress::Waiting(why)) if why.contains("adoption of keyspace shop") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_until("the merge to wait", TIMEOUT, waits).await.unwrap();
+    adopt(&client, "shop", 0, |shop| shop.state() == KeyspaceState::Complete && !shop.holds_gc).await;
+    assert!(matches!(advance().await, Ok(MergeProgress::Merged(..))));
+    assert_eq!(rows(&client, "shop").await, "a=old b=old c=old d=old");
 }
