@@ -319,17 +319,17 @@ fn consuls_values_are_all_decoded_or_all_kept() {
         (["plain", "YQ=="], "warn line 1*no value | 1 k=plain | 2 k=YQ=="),
         (["", "plain"], "1 k= | warn line 2*no value | 2 k=plain"),
     ] {
-        check(values.map(row).join("\n"), &json(), expected);
         check(format!("[{}]", values.map(row).join(",\n")), &json(), expected);
     }
-    check(row("YQ=="), &Layout { raw: true, ..json() }, "1 k=YQ==");
-    check(row("YQ=="), &Layout { value: "value".parse().ok(), ..json() }, "1 k=YQ==");
+    check(["1234", "YQ=="].map(row).join("\n"), &json(), "1 k=1234 | warn line 2*kept as base64 | 2 k=YQ==");
+    check(format!("[{}]", row("YQ==")), &Layout { raw: true, ..json() }, "1 k=YQ==");
+    check(format!("[{}]", row("YQ==")), &Layout { value: "value".parse().ok(), ..json() }, "1 k=YQ==");
     for (text, expected) in [
-        (r#"{"flags":7,"key":"k","value":"YQ==","namespace":"n"}"#, "warn line 1*flags | 1 k=a"),
+        (r#"[{"flags":7,"key":"k","value":"YQ==","namespace":"n"}]"#, "warn line 1*flags | 1 k=a"),
         (r#"[{"LockIndex":0,"Key":"k","Flags":0,"Value":null,"CreateIndex":1,"ModifyIndex":1}]"#, "1 k="),
-        (r#"{"key":"k","flags":0,"value":null}"#, "1 k=null"),
-        (r#"{"key":"k","flags":0,"value":"YQ==","ttl":1}"#, "warn line 1*kept as base64 | 1 k=YQ=="),
-        (r#"{"key":"k","flags":0.0,"value":"YQ=="}"#, "warn line 1*kept as base64 | 1 k=YQ=="),
+        (r#"[{"key":"k","flags":0,"value":null}]"#, "1 k=null"),
+        (r#"[{"key":"k","flags":0,"value":"YQ==","ttl":1}]"#, "warn line 1*kept as base64 | 1 k=YQ=="),
+        (r#"[{"key":"k","flags":0.0,"value":"YQ=="}]"#, "warn line 1*kept as base64 | 1 k=YQ=="),
     ] {
         check(text, &json(), expected);
     }

@@ -1,6 +1,7 @@
 //! Builds the S3 client: its keys, its checksums and the certificates that it trusts.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ pub fn client(bucket: &str, variables: &BTreeMap<String, String>) -> Result<Amaz
 
 /// The CA certificates to trust beside the system's. A client cannot be built without any, even for plain HTTP.
 fn extra_roots(variables: &BTreeMap<String, String>, is_http: bool) -> Result<Vec<Certificate>> {
-    if let Some(path) = variables.get("AWS_CA_BUNDLE") {
+    // With plain HTTP, only a credential service could need the bundle.
+    if let Some(path) = variables.get("AWS_CA_BUNDLE").filter(|path| !is_http || Path::new(path).exists()) {
         let invalid = |why: &str| Error::Invalid(format!("cannot use AWS_CA_BUNDLE, {path}: {why}"));
         let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
         let roots = Certificate::from_pem_bundle(&pem).ok().filter(|roots| !roots.is_empty());

@@ -153,7 +153,12 @@ impl Json {
         let has_flags = object.as_ref().is_ok_and(|object| object.has_flags);
         match object.and_then(|object| self.fields(&object, items)) {
             Ok((key, value)) if !self.layout.raw && !self.layout.has_columns() => {
-                let entry = if has_flags { consul::Entry::parse(text) } else { None };
+                // Consul writes an array. The same fields in JSON lines may be another program's plain text.
+                let entry = if has_flags && matches!(self.state, State::Array { .. }) {
+                    consul::Entry::parse(text)
+                } else {
+                    None
+                };
                 let has_other_fields = has_flags && entry.is_none();
                 let decoded = self.consul.value(entry, self.input.line(), items)?;
                 if has_other_fields {

@@ -33,6 +33,7 @@ fn hide_system_certificates(site: &mut Site) {
 async fn backups_restore_and_failures_name_their_cause_but_no_key_on_minio() {
     let (minio, mut site) = on_minio().await;
     hide_system_certificates(&mut site);
+    site.env.push(("AWS_CA_BUNDLE", "no-such-file.pem".to_owned()));
     site.client.put_ttl("k", "v", HOUR).await.unwrap();
     let before = site.rows(None).await;
     let mut seen = site.expect("backup create s3://no-such-bucket", 5, "the bucket does not exist").await;
