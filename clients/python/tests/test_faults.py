@@ -25,18 +25,18 @@ def stack():
         yield stack
 
 
-def lead_on_first_node(cluster):
+def lead_on(node, cluster):
     def transfer(group):
-        with cluster.spawn("group", "transfer-leader", group, "--to=1") as process:
+        with cluster.spawn("group", "transfer-leader", group, f"--to={node + 1}") as process:
             return process.wait() == 0
 
-    for group in "13":
+    for group in "123":
         wait_for(partial(transfer, group))
 
 
 def signalled(number, stack, directory):
     cluster = stack.enter_context(Cluster(directory, size=3))
-    lead_on_first_node(cluster)
+    lead_on(0, cluster)
     yield cluster, {}
     cluster.nodes[0].send_signal(number)
 
@@ -45,7 +45,7 @@ def cut_off(stack, directory):
     cluster = Cluster(directory, size=3)
     relays = [stack.enter_context(Relay(cluster.host, endpoint)) for endpoint in cluster.endpoints]
     cluster.advertised = [relay.address for relay in relays]
-    lead_on_first_node(stack.enter_context(cluster))
+    lead_on(0, stack.enter_context(cluster))
     yield cluster, {}
     relays[0].cut(lambda _: True)
     for relay in relays[1:]:
@@ -54,6 +54,8 @@ def cut_off(stack, directory):
 
 def full_disk(stack, directory):
     cluster = stack.enter_context(Cluster(directory, size=3))
+    # If the full node won an election, all nodes would refuse writes until it handed over.
+    lead_on(1, cluster)
     cluster.kill(0)
     cluster.start(0, f"--disk-reserve-bytes={shutil.disk_usage(directory).free * 3 // 2}")
     with (
