@@ -74,7 +74,7 @@ async fn a_refused_prefix_fails_requests_and_wider_ranges_skip_it() {
     }
 
     adoption.run(APP, put("k", "3")).await.unwrap();
-    let mut query = ChangesQuery::new(Interval::all(), before, adoption.now().await);
+    let mut query = ChangesQuery::new(Interval::all(), after, adoption.now().await);
     loop {
         let request = Request::Changes { query: query.clone(), timeout_ms: None };
         let Ok(Answer::Changes(page)) = adoption.run(DEFAULT, request).await else { panic!() };
