@@ -158,7 +158,10 @@ impl NodeService for PeerService {
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
         let _in_flight = (!is_checksum && !is_poll).then(|| self.calls.token());
         let result = match call {
-            Ok(call) if self.disk.borrow().is_too_full_for(disk_use(&call.op)) => Err(disk_full()),
+            Ok(call) if self.disk.borrow().is_too_full_for(disk_use(&call.op)) => {
+                // A follower names the leader, which may have space.
+                self.directory.serving(call.group).and_then(|group| group.leadership()).and(Err(disk_full()))
+            }
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
                 self.directory.serve(call, deadline).await

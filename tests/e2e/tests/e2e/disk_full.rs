@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, RetryPolicy};
-use drover_keys::NodeId;
+use drover_keys::{GroupId, NodeId};
 use drover_kv::Reason;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
@@ -326,4 +326,21 @@ async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
     // Stop the nodes before unmounting their disks.
     drop(cluster);
     drop(disks);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_follower_directs_a_forwarded_write_to_the_leader() {
+    let cluster = crate::recovery::layout([&[2], &[1, 2], &[2]]).start().await.unwrap();
+    let (full, forwarding) = (cluster.node(NodeId(1)), cluster.node(NodeId(3)));
+    cluster.lead(GroupId(2), full.id(), TIMEOUT).await.unwrap();
+    let client = client_without_retries(&cluster, forwarding.id()).await.with_deadline(TIMEOUT);
+    client.put("a", "1").await.unwrap();
+
+    let reserve = cluster.node_status(full.id()).await.unwrap().disk_free_bytes * 3 / 2;
+    full.add_flags(&[&format!("--disk-reserve-bytes={reserve}")]);
+    full.restart().unwrap();
+    full.wait_ready(TIMEOUT).await.unwrap();
+    wait_full(&cluster, full.id(), true).await;
+    cluster.lead(GroupId(2), NodeId(2), TIMEOUT).await.unwrap();
+    client.put("a", "2").await.unwrap();
 }
