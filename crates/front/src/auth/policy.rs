@@ -137,6 +137,6 @@ pub(super) fn decide<'a>(
 
 pub(super) fn unproven() -> Error {
     let message = "this node cannot confirm the caller's rights with the catalog, whose majority may be lost; nothing \
-                   was changed; retry, use another node, or run `drover status` with root's certificate";
+                   was changed; retry, use another node, or use root's certificate and run `drover status`";
     Error::definite(Reason::Unavailable, message)
 }
