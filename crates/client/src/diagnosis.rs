@@ -54,6 +54,12 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
     if let Some(denial) = errors().find(Error::is_denial) {
         return denial;
     }
+    // A node that cannot confirm a caller's rights names the cause. The other endpoints are only the nodes that are down.
+    if let Some(cause) =
+        errors().find(|error| error.reason == Reason::Unavailable && error.message.contains("majority"))
+    {
+        return cause;
+    }
     let causes = failures.iter().map(|(at, status)| format!("{at}: {}{}", describe(status), port_advice(status)));
     let causes = causes.collect::<Vec<_>>().join("; ");
     if errors().all(|error| error.reason == Reason::WrongCluster) {
@@ -66,4 +72,16 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
     let message = format!("{summary} ({causes}); nothing was sent or changed");
     let retry_after_ms = errors().filter(is_unavailable).find_map(|error| error.retry_after_ms);
     Error { retry_after_ms, ..Error::definite(Reason::Unavailable, message) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_majority_replaces_the_list_of_failed_endpoints() {
+        let cause = Error::definite(Reason::Unavailable, "its majority may be lost");
+        let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::error_to_status(&cause))];
+        assert_eq!(connect_error(&failures), cause);
+    }
 }

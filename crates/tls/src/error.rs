@@ -52,7 +52,7 @@ impl HandshakeError {
             rustls::Error::InvalidCertificate(_) => format!("the {other}'s certificate {}", fault(cause)),
             rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)
             | rustls::Error::NoApplicationProtocol => {
-                "the port serves another protocol; gRPC and HTTP have separate ports".to_owned()
+                "the port serves another protocol; a node's gRPC port is by default one below its HTTP port".to_owned()
             }
             rustls::Error::AlertReceived(alert) => format!("the {other} refused {}", refusal(*alert, own)),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {

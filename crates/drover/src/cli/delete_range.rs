@@ -133,7 +133,7 @@ fn undo(global: &Global, interval: &Interval, at: Timestamp) -> String {
     let flags =
         format!("--format jsonl --endpoints {}{}{keyspace}", global.endpoints.join(","), global.credentials.flags());
     format!(
-        "to restore the range as of {at}, run this within storage.gc_retention_ms (10 minutes by default):\n  \
-         drover dump{start}{end} --at {at} {flags} | drover load - {flags}"
+        "to restore the range as of {at}, without its expiry times, run this within storage.gc_retention_ms \
+         (10 minutes by default):\n  drover dump{start}{end} --at {at} {flags} | drover load - {flags}"
     )
 }

@@ -173,13 +173,15 @@ async fn export(
 
 /// Adds advice if the snapshot expired during the dump, because a plain retry may fail the same way.
 fn explain(error: Error, rows: u64) -> anyhow::Error {
-    match error.reason == Reason::SnapshotTooOld && rows > 0 {
-        true => anyhow::Error::from(error).context(format!(
-            "the dump's snapshot expired after {rows} rows, so its output is incomplete; unless a keyspace changed, it \
-             had no hold or lost it: raise storage.gc_retention_ms on all nodes, or dump smaller ranges"
-        )),
-        false => error.into(),
+    if error.reason != Reason::SnapshotTooOld || rows == 0 {
+        return error.into();
     }
+    let message = format!(
+        "{}\nthe dump stopped after {rows} rows; if its snapshot expired for lack of a hold, raise \
+         storage.gc_retention_ms on all nodes, or dump smaller ranges",
+        error.message
+    );
+    Error { message, ..error }.into()
 }
 
 #[cfg(test)]

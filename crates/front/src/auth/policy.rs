@@ -135,6 +135,7 @@ pub(super) fn decide<'a>(
     })
 }
 
+/// The Rust client recognises the word "majority".
 pub(super) fn unproven() -> Error {
     let message = "this node cannot confirm the caller's rights with the catalog, whose majority may be lost; nothing \
                    was changed; retry, use another node, or use root's certificate and run `drover status`";
