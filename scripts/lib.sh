@@ -62,6 +62,9 @@ fi
 export PATH="$PATH:$CACHE/tools/bin:$CACHE/minio/bin"
 export NODE_PATH="$CACHE/console/node_modules"
 export PATH="$CACHE/nodejs/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
+ETCD_RELEASE=3.5.16
+KUBERNETES_RELEASE=1.34.3
+export PATH="$CACHE/etcd-$ETCD_RELEASE:$CACHE/kubernetes-$KUBERNETES_RELEASE:$PATH"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]
@@ -84,16 +87,16 @@ unpack_package() {
     ) >&2
 }
 
-# Installs a conda-forge package into its own prefix, once. Fails if there is no conda client or no such package.
-#   conda_install PREFIX PACKAGE
+# Installs conda-forge packages into their own prefix, once. Fails if there is no conda client or no such package.
+#   conda_install PREFIX PACKAGE...
 conda_install() {
-    local prefix="$1" package="$2" client
+    local prefix="$1" packages=("${@:2}") client
     # The marker is written last, so an interrupted installation is repeated.
     [[ ! -e "$prefix/.complete" ]] || return 0
     client="$(type -P micromamba || type -P mamba || type -P conda)" || return 1
-    say "installing $package from conda-forge into $prefix"
+    say "installing ${packages[*]} from conda-forge into $prefix"
     rm -rf "$prefix"
-    "$client" create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$package" >&2 &&
+    "$client" create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${packages[@]}" >&2 &&
         touch "$prefix/.complete"
 }
 

@@ -16,21 +16,6 @@ KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
 ETCD_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 
-# Finds etcd, or unpacks Debian's package. Unlike installing, unpacking starts no service and needs no root.
-find_etcd() {
-    local unpacked="$CACHE/etcd"
-    if have etcd; then
-        command -v etcd
-        return
-    fi
-    if [[ ! -x "$unpacked/usr/bin/etcd" ]]; then
-        if ! unpack_package etcd-server "$unpacked"; then
-            die "cannot download etcd. Run: sudo apt-get update && sudo apt-get install -y etcd-server"
-        fi
-    fi
-    echo "$unpacked/usr/bin/etcd"
-}
-
 # Waits until the cluster accepts a write.
 wait_for() {
     local target="$1" endpoints="$2"
@@ -45,7 +30,7 @@ start_etcd() {
         cluster+="n$n=http://127.0.0.1:$((12480 + n)),"
     done
     for n in 1 2 3; do
-        "$ETCD" --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
+        etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
             --listen-client-urls "http://127.0.0.1:$((12470 + n))" \
             --advertise-client-urls "http://127.0.0.1:$((12470 + n))" \
             --listen-peer-urls "http://127.0.0.1:$((12480 + n))" \
@@ -135,7 +120,7 @@ print_chart() {
         }'
 }
 
-ETCD="$(find_etcd)"
+scripts/setup --etcd
 mkdir -p "$WORK/results"
 
 for ((round = 1; round <= ROUNDS; round++)); do
@@ -146,6 +131,6 @@ for ((round = 1; round <= ROUNDS; round++)); do
 done
 
 printf '%s CPUs, %s; %s. Cells show requests/s (p99 in ms, CPU of all nodes per request in µs).\n\n' \
-    "$(nproc)" "$(processor)" "$("$ETCD" --version | sed -n 1p)"
+    "$(nproc)" "$(processor)" "$(etcd --version | sed -n 1p)"
 print_table
 [[ -z "${CHART:-}" ]] || print_chart >"$CHART"
