@@ -4,6 +4,7 @@
 //!
 //! - [`cluster`]: starts `drover server` processes on loopback, each with its own data directory, and kills, pauses,
 //!   drains and restarts them. Every wait polls a condition with a timeout instead of sleeping for a fixed time.
+//! - [`etcd`]: starts a real etcd.
 //! - [`ledger`]: checks that acknowledged writes are present and refused writes are absent.
 //! - [`load`]: closed-loop clients that fill a ledger.
 //! - [`nemesis`]: kills, pauses and isolates nodes during a workload.
@@ -19,6 +20,7 @@
 //! - Nothing here retries to make a test pass.
 
 pub mod cluster;
+pub mod etcd;
 pub mod ledger;
 pub mod load;
 pub mod moves;

@@ -29,6 +29,8 @@ pub struct ClusterBuilder {
     with_proxies: bool,
     with_preload: bool,
     with_tls: bool,
+    /// If set, all nodes but these have an etcd port.
+    pub(super) etcd_except: Option<Vec<NodeId>>,
     pub(super) first_port: Option<u16>,
 }
 
@@ -43,6 +45,7 @@ impl Default for ClusterBuilder {
             with_proxies: false,
             with_preload: false,
             with_tls: false,
+            etcd_except: None,
             first_port: None,
         }
     }
@@ -74,6 +77,13 @@ impl ClusterBuilder {
     #[must_use]
     pub fn set(mut self, path: &str, value: impl Into<toml::Value>) -> Self {
         self.settings.insert(path.to_owned(), value.into());
+        self
+    }
+
+    /// Like [`ClusterBuilder::set`], unless the setting is already overridden.
+    #[must_use]
+    pub fn set_default(mut self, path: &str, value: impl Into<toml::Value>) -> Self {
+        self.settings.entry(path.to_owned()).or_insert(value.into());
         self
     }
 
@@ -109,6 +119,20 @@ impl ClusterBuilder {
     #[must_use]
     pub fn with_tls(mut self) -> Self {
         self.with_tls = true;
+        self
+    }
+
+    /// Gives the nodes an etcd port, except those of [`Cluster::join`]; see [`Node::etcd_address`].
+    #[must_use]
+    pub fn etcd(mut self) -> Self {
+        self.etcd_except.get_or_insert_default();
+        self
+    }
+
+    /// Like [`ClusterBuilder::etcd`], but leaves out one node.
+    #[must_use]
+    pub fn etcd_except(mut self, node: NodeId) -> Self {
+        self.etcd_except.get_or_insert_default().push(node);
         self
     }
 
@@ -178,6 +202,9 @@ impl ClusterBuilder {
 
     /// Writes a node's configuration file: `root` and the overridden settings.
     pub(super) fn write_config(&self, mut root: toml::Table, node: &Node) -> Result<(), ClusterError> {
+        if node.serves_etcd() {
+            put(&mut root, "etcd.listen", node.etcd_address().into());
+        }
         let own = self.node_settings.get(&node.id()).into_iter().flatten();
         for (path, value) in self.settings.iter().chain(own) {
             put(&mut root, path, value.clone());

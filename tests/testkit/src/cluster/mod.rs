@@ -226,6 +226,9 @@ impl Cluster {
             let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
             serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
         }
+        if self.builder.etcd_except.as_ref().is_some_and(|except| !except.contains(&id)) {
+            node.etcd = Some(Port::take()?);
+        }
         if let Some(library) = &self.library {
             node.set_preload(library)?;
         }

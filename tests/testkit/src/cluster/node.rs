@@ -35,6 +35,7 @@ pub struct Node {
     /// The preload library and its control page, if the node loads it.
     preload: Option<(PathBuf, ControlPage)>,
     admin: Port,
+    pub(super) etcd: Option<Port>,
     config_path: PathBuf,
     data_dir: PathBuf,
     log_path: PathBuf,
@@ -72,6 +73,7 @@ impl Node {
             proxy: None,
             preload: None,
             admin,
+            etcd: None,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
@@ -134,6 +136,19 @@ impl Node {
     /// The admin address, as `host:port`.
     pub fn admin_address(&self) -> String {
         self.admin.address()
+    }
+
+    /// The address of the etcd port, as `host:port`.
+    ///
+    /// # Panics
+    /// If the node has none; see [`ClusterBuilder::etcd`](super::ClusterBuilder::etcd).
+    pub fn etcd_address(&self) -> String {
+        self.etcd.as_ref().expect("the node was built with an etcd port").address()
+    }
+
+    /// Whether the node has an etcd port.
+    pub fn serves_etcd(&self) -> bool {
+        self.etcd.is_some()
     }
 
     /// The path of the configuration file.

@@ -1,9 +1,10 @@
 //! Moves ranges while a test runs: random ranges ([`random_move`], [`Mover`]), or one range back and forth
-//! ([`Shuttle`]).
+//! ([`Shuttle`]). [`Churn`] also splits and merges them.
 //!
-//! Both submit jobs through the public client, as an operator does, and poll them until they end. Every wait for a job
+//! All submit jobs through the public client, as an operator does, and poll them until they end. Every wait for a job
 //! has a timeout.
 
+mod churn;
 mod random;
 mod shuttle;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use drover_client::{Client, Error, JobFilter, JobId, Route, Routes, SplitJob, has_ended};
 
+pub use churn::{Churn, Churning};
 pub use random::{Mover, MoverReport, random_move};
 pub use shuttle::{Pace, Shuttle};
 
