@@ -9,6 +9,7 @@ use drover_kv::{Error, Update};
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub start_ts: Option<Timestamp>,
+    pub commit_ts: Option<Timestamp>,
     pub writes: BTreeMap<Bytes, Update>,
     /// The absolute expiry of the puts that have one.
     pub expiries: BTreeMap<Bytes, Timestamp>,

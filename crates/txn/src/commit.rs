@@ -73,7 +73,7 @@ impl Transaction {
             self.sent.mark_failed();
         }
         match response {
-            Ok(commit_ts) => RunOutcome::Committed(commit_ts),
+            Ok(commit_ts) => RunOutcome::Committed(*self.inner.lock().commit_ts.insert(commit_ts)),
             Err(error) if error.is_unknown() => self.unknown_outcome(&primary, error),
             Err(error) if is_conflict(error.reason) => RunOutcome::Conflict(error),
             Err(error) => RunOutcome::Failed(error),

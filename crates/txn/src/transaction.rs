@@ -103,6 +103,18 @@ impl Transaction {
         self.inner.lock().start_ts
     }
 
+    /// Chooses the snapshot. It has no effect after the first read.
+    #[doc(hidden)]
+    pub fn start_at(&self, start_ts: Timestamp) {
+        self.inner.lock().start_ts.get_or_insert(start_ts);
+    }
+
+    /// The commit timestamp, once a clone has committed writes.
+    #[doc(hidden)]
+    pub fn commit_ts(&self) -> Option<Timestamp> {
+        self.inner.lock().commit_ts
+    }
+
     /// Reads a key from the transaction's own writes, or else from the snapshot.
     ///
     /// # Errors
