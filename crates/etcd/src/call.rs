@@ -1,0 +1,145 @@
+//! One request's access to the keyspace: its caller, its deadline and its memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_front::{Answer, Received, Request, Session};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_txn::{Transaction, TransactionOptions};
+use futures::stream::BoxStream;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Code;
+
+use crate::{Error, Result, Store, View, pb};
+
+/// Rows are charged in units of at least this size.
+const CHARGE_BYTES: usize = 64 << 10;
+/// A call that holds this much is told that its own size is the problem.
+const LARGE_BYTES: usize = 16 << 20;
+
+pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
+pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
+
+/// Dropping a call releases the charge of its rows, so its response must be charged without waiting.
+pub(crate) struct Call {
+    pub store: Arc<Store>,
+    /// Bound to the store's attachment.
+    pub session: Session,
+    pub deadline: Instant,
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    charges: Vec<Received>,
+    charged: usize,
+    bytes: usize,
+}
+
+impl Call {
+    /// A client's call. `None` selects the node's default timeout.
+    pub fn new(store: Arc<Store>, session: &Session, timeout: Option<Duration>) -> Self {
+        Self::bound(store.attachment.bind(session), store, timeout)
+    }
+
+    /// A call of the node itself, with rights on the whole keyspace.
+    pub fn background(store: &Arc<Store>) -> Self {
+        Self::bound(store.attachment.background(), Arc::clone(store), None)
+    }
+
+    /// A call of the same caller with a new default timeout, for one step of a stream.
+    pub fn renewed(&self) -> Self {
+        Self::bound(self.session.clone(), Arc::clone(&self.store), None)
+    }
+
+    /// A call with the same deadline that may also read what its caller may write. Use [`Call::check`] on whatever the
+    /// response reveals.
+    pub fn for_update(&self) -> Self {
+        Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout())
+    }
+
+    fn bound(session: Session, store: Arc<Store>, timeout: Option<Duration>) -> Self {
+        let deadline = Instant::now() + timeout.unwrap_or_else(|| store.attachment.default_timeout());
+        Self { store, session, deadline, held: Mutex::default() }
+    }
+
+    /// The remaining time, as a session takes it.
+    pub fn timeout(&self) -> Option<Duration> {
+        Some(self.deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Checks the caller's rights on stored keys.
+    pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
+        Ok(self.session.check(self.store.attachment.id(), reads, writes, self.timeout()).await?)
+    }
+
+    /// Runs a request on stored keys. Rows that stay in memory across another request need [`Call::hold`].
+    pub async fn execute(&self, request: Request) -> Result<Answer> {
+        let request = request.in_keyspace(self.store.attachment.id());
+        Ok(Box::pin(self.session.execute(request, self.timeout())).await?.answer)
+    }
+
+    /// The keyspace at its current revision.
+    pub async fn now(&self) -> Result<View<'_>> {
+        Ok(self.at(self.session.newest_timestamp(self.timeout()).await?))
+    }
+
+    /// The keyspace at an issued timestamp.
+    pub fn at(&self, at: Timestamp) -> View<'_> {
+        View { call: self, at }
+    }
+
+    /// The `header` field of a response at the current revision.
+    pub async fn header(&self) -> Result<Option<pb::ResponseHeader>> {
+        Ok(self.now().await?.header())
+    }
+
+    /// Runs `work` on stored keys and commits it, again after each conflict. The view that `work` gets is the
+    /// transaction's snapshot, but adds nothing to its read set. Returns a view at the commit, or at that snapshot if
+    /// nothing was written.
+    pub async fn transact<'a, T, F>(&'a self, work: impl Fn(Transaction, View<'a>) -> F) -> Result<(T, View<'a>)>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let backend = self.session.transactions(self.store.attachment.id(), self.timeout())?;
+        let options = TransactionOptions { max_runs: u32::MAX, ..TransactionOptions::default() };
+        let (work, held_before) = (&work, self.held.lock().bytes);
+        let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
+            // A run reuses the memory of the one before it.
+            self.held.lock().bytes = held_before;
+            let view = self.now().await?;
+            txn.start_at(view.at);
+            Ok::<_, Error>((work(txn.clone(), view).await?, txn, view.at))
+        })
+        .await?;
+        Ok((done, self.at(txn.commit_ts().unwrap_or(start_ts))))
+    }
+
+    /// Charges `bytes` more until the call ends. They count as part of the request, because the call's next read may
+    /// wait for the memory of responses.
+    pub fn hold(&self, bytes: usize) -> Result<()> {
+        let mut held = self.held.lock();
+        held.bytes += bytes;
+        let missing = held.bytes.saturating_sub(held.charged);
+        if missing >= CHARGE_BYTES {
+            let charge = self.session.memory().receive(missing).map_err(|error| match held.bytes {
+                ..LARGE_BYTES => error.into(),
+                bytes => too_much(bytes),
+            })?;
+            held.charges.push(charge);
+            held.charged = held.bytes;
+        }
+        Ok(())
+    }
+}
+
+fn too_much(bytes: usize) -> Error {
+    let message = format!(
+        "etcdserver: the request reads over {} MiB, which is more than this node has free; nothing was changed; request \
+         fewer keys, or raise limits.inflight_bytes",
+        bytes >> 20
+    );
+    Error::new(Code::ResourceExhausted, message)
+}

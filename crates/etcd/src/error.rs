@@ -1,0 +1,137 @@
+//! etcd's errors, and how Drover's map to them. Clients match the text, so it is fixed.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use drover_etcdtypes::row::Malformed;
+use drover_kv::Reason;
+use tonic::Code;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The status of a failed call. Equality ignores the cause.
+#[derive(Debug, Clone)]
+pub(crate) struct Error {
+    pub code: Code,
+    pub message: Cow<'static, str>,
+    /// Drover's own error, which goes in a trailer.
+    pub cause: Option<Box<drover_kv::Error>>,
+}
+
+macro_rules! errors {
+    ($($name:ident: $code:ident, $text:literal;)*) => {
+        impl Error {$(
+            pub const $name: Self =
+                Self { code: Code::$code, message: Cow::Borrowed(concat!("etcdserver: ", $text)), cause: None };
+        )*}
+    };
+}
+
+errors! {
+    EMPTY_KEY: InvalidArgument, "key is not provided";
+    KEY_NOT_FOUND: InvalidArgument, "key not found";
+    VALUE_PROVIDED: InvalidArgument, "value is provided";
+    LEASE_PROVIDED: InvalidArgument, "lease is provided";
+    TOO_MANY_OPS: InvalidArgument, "too many operations in txn request";
+    DUPLICATE_KEY: InvalidArgument, "duplicate key given in txn request";
+    INVALID_SORT: InvalidArgument, "invalid sort option";
+    TOO_LARGE: InvalidArgument, "request is too large";
+    COMPACTED: OutOfRange, "mvcc: required revision has been compacted";
+    FUTURE_REVISION: OutOfRange, "mvcc: required revision is a future revision";
+    LEASE_NOT_FOUND: NotFound, "requested lease not found";
+    LEASE_EXISTS: FailedPrecondition, "lease already exists";
+    LEASE_TTL_TOO_LARGE: OutOfRange, "too large lease TTL";
+    TIMED_OUT: Unavailable, "request timed out";
+    NO_LEADER: Unavailable, "no leader";
+    STOPPED: Unavailable, "server stopped";
+    TOO_MANY_REQUESTS: ResourceExhausted, "too many requests";
+    NO_SPACE: ResourceExhausted, "mvcc: database space exceeded";
+    PERMISSION_DENIED: PermissionDenied, "permission denied";
+    INVALID_TOKEN: Unauthenticated, "invalid auth token";
+}
+
+impl Error {
+    /// An error with exactly this message.
+    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { code, message: message.into(), cause: None }
+    }
+
+    /// The reason of the cause.
+    pub fn reason(&self) -> Option<Reason> {
+        self.cause.as_ref().map(|cause| cause.reason)
+    }
+
+    /// The error for a failure after a commit, which the client must not take for a refusal.
+    pub fn after_commit(self) -> Self {
+        let message = format!("the request was applied, but its response could not be read: {self}");
+        drover_kv::Error::unknown(Reason::TimeoutIndefinite, message).into()
+    }
+
+    /// The error for a response that does not belong to its request.
+    pub fn unexpected() -> Self {
+        drover_kv::Error::unknown(Reason::Internal, "a response has the wrong type").into()
+    }
+}
+
+impl From<drover_kv::Error> for Error {
+    fn from(cause: drover_kv::Error) -> Self {
+        let verbatim = |code| Self::new(code, format!("etcdserver: {}", cause.message));
+        let error = match cause.reason {
+            _ if cause.is_unknown() => Self::TIMED_OUT,
+            _ if cause.is_unauthenticated() => Self::INVALID_TOKEN,
+            _ if cause.is_permission_denied() => Self::PERMISSION_DENIED,
+            Reason::KeyEmpty => Self::EMPTY_KEY,
+            Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::BatchTooLarge => Self::TOO_LARGE,
+            Reason::SnapshotTooOld => Self::COMPACTED,
+            Reason::TimestampInFuture => Self::FUTURE_REVISION,
+            Reason::NotLeader | Reason::Unavailable | Reason::ReplicaStopped => Self::NO_LEADER,
+            Reason::ShuttingDown => Self::STOPPED,
+            Reason::Overloaded => Self::TOO_MANY_REQUESTS,
+            Reason::DiskFull => Self::NO_SPACE,
+            // Conflicts and fences are retried until the deadline.
+            reason if reason == Reason::Timeout || drover_txn::is_conflict(reason) || cause.is_transient() => {
+                Self::TIMED_OUT
+            }
+            Reason::InvalidArgument => verbatim(Code::InvalidArgument),
+            Reason::FailedPrecondition => verbatim(Code::FailedPrecondition),
+            _ => verbatim(Code::Internal),
+        };
+        Self { cause: Some(Box::new(cause)), ..error }
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(error: Malformed) -> Self {
+        let advice =
+            "nothing was changed; run `drover keyspace detach`, and delete the rows that were written natively";
+        Self::new(Code::DataLoss, format!("etcdserver: {error}; {advice}"))
+    }
+}
+
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        self.code == other.code && self.message == other.message
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cause {
+            Some(cause) => cause.fmt(f),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_a_timeout_whatever_its_reason() {
+        for reason in Reason::ALL {
+            assert_eq!(Error::from(drover_kv::Error::unknown(*reason, "lost")), Error::TIMED_OUT);
+            assert_eq!(Error::from(drover_kv::Error::definite(*reason, "refused")).after_commit(), Error::TIMED_OUT);
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! etcd's v3 API on a served keyspace (`docs/internals/design/0025-etcd.md`).
+//!
+//! # Model
+//!
+//! A revision is a scaled timestamp, so a read at a revision is a snapshot read and a watch is a native watch.
+//! [`drover_etcdtypes::row`] has the layout of the rows.
+//!
+//! ```text
+//! port, gateway ──▶ kv, watch, lease, concurrency ──▶ Call ──▶ a session of `front`
+//! gRPC and JSON     one function per method           └ Store: revisions, and what a node's calls share
+//! ```
+//!
+//! # Invariants
+//!
+//! - A handler knows no transport, and reaches data only through its `Call`.
+//! - A response shows the keyspace exactly at a revision. One that does not fit in memory is an error, never shorter.
+//! - A write with an unknown outcome is never repeated, and is reported as a timeout.
+
+mod call;
+mod error;
+mod store;
+mod view;
+
+use call::{Call, Requests, Responses};
+use drover_etcdtypes::pb;
+use error::{Error, Result};
+use store::Store;
+use view::View;

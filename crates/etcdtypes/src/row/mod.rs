@@ -1,0 +1,26 @@
+//! How etcd's data is stored in a keyspace.
+//!
+//! | row | key | value |
+//! |---|---|---|
+//! | compaction mark | `00 00 'c'` | format, revision |
+//! | index of a lease's keys | `00 00 'k'`, lease id, stored key | empty |
+//! | lease | `00 00 'l'`, lease id | [`Lease`] |
+//! | renewal of an open lease | `00 00 'r'`, lease id | [`Lease`]; its commit timestamp is the time of the renewal |
+//! | user key `00 rest` | `00 01 rest` | [`Envelope`] |
+//! | any other user key | unchanged | [`Envelope`] |
+//!
+//! A lease id is 8 bytes, big-endian. A value is the format byte `01` and then varints.
+//!
+//! # Invariants
+//!
+//! - Stored keys sort as user keys do, and no range of user keys contains an internal row.
+//! - No row has a native TTL, because that expiry sends no event.
+
+mod key;
+mod value;
+
+pub use key::{
+    MARK_KEY, all_user_keys, index_key, index_range, indexed_key, lease_id, lease_key, lease_range, renewal_key,
+    renewal_range, stored_key, stored_range, user_key,
+};
+pub use value::{Envelope, Lease, Malformed, decode_mark, encode_mark};
