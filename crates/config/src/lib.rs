@@ -17,6 +17,7 @@
 
 mod bootstrap;
 mod error;
+mod etcd;
 mod file;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -37,6 +38,7 @@ use std::path::Path;
 pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
 pub use bytesize::ByteSize;
 pub use error::{ConfigError, Origin, Problem};
+pub use etcd::KeyspaceName;
 use file::read_file;
 pub use hosts::HostNames;
 use read::Reader;

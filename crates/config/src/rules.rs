@@ -10,6 +10,7 @@ use super::table::Config;
 /// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
+    etcd(config, reader);
     tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
@@ -34,13 +35,25 @@ fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
 }
 
 fn addresses(config: &Config, reader: &mut Reader<'_>) {
-    let (grpc, admin) = (config.node.grpc_listen, config.node.admin_listen);
-    if grpc.port() != 0
-        && grpc.port() == admin.port()
-        && (covers(grpc.ip(), admin.ip()) || covers(admin.ip(), grpc.ip()))
-    {
-        let message = format!("{admin} is taken by node.grpc_listen ({grpc}); use another port");
-        reader.refuse_constraint("node.admin_listen", &["node.grpc_listen"], message);
+    let mut ports =
+        vec![("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
+    ports.extend(config.etcd.listen.map(|listen| ("etcd.listen", listen)));
+    for (index, &(setting, own)) in ports.iter().enumerate().filter(|(_, (_, own))| own.port() != 0) {
+        for &(holder, other) in &ports[..index] {
+            if own.port() == other.port() && (covers(own.ip(), other.ip()) || covers(other.ip(), own.ip())) {
+                let message = format!("{own} is taken by {holder} ({other}); use another port");
+                reader.refuse_constraint(setting, &[holder], message);
+            }
+        }
+    }
+}
+
+fn etcd(Config { etcd, .. }: &Config, reader: &mut Reader<'_>) {
+    if etcd.listen.is_some_and(|listen| listen.port() == 0) {
+        reader.refuse("etcd.listen", "clients cannot connect to port 0; choose a port");
+    }
+    if let Some(step) = etcd.timestamp_step.filter(|step| !step.is_power_of_two()) {
+        reader.refuse("etcd.timestamp_step", format!("{step} is not a power of two, such as 16 or 512"));
     }
 }
 

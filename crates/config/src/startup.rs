@@ -231,6 +231,20 @@ mod tests {
     }
 
     #[test]
+    fn the_etcd_port_advertises_a_reachable_address_and_can_expose_the_node() {
+        for (file, advertised, is_exposed) in [
+            ("", None, false),
+            ("etcd.listen = '127.0.0.1:5'", Some("127.0.0.1:5"), false),
+            ("etcd.listen = '0.0.0.0:5'", Some("a:5"), true),
+            ("etcd = { listen = '[::]:5', advertise = 'b:6' }", Some("b:6"), true),
+        ] {
+            let startup = load(file, "advertise=a:90").unwrap();
+            assert_eq!(startup.config().advertised_etcd().as_ref().map(Address::as_str), advertised);
+            assert_eq!(startup.config().is_exposed(), is_exposed, "{file}");
+        }
+    }
+
+    #[test]
     fn a_configuration_with_ids_loads_unchanged() {
         let (text, sources) = (render::example(), Sources::default());
         let file = Some((Path::new("node.toml"), text.as_str()));
@@ -250,6 +264,10 @@ mod tests {
             ("", "zone=a,b", "is not a zone"),
             ("", &long_zone, "is not a zone"),
             ("node.admin_advertise = 'a:1'", "advertise=a:1", "also the advertised gRPC address"),
+            ("etcd.listen = '0.0.0.0:7401'", "", "is taken by node.admin_listen"),
+            ("etcd.listen = '127.0.0.1:0'", "", "port 0"),
+            ("etcd.keyspace = 'default'", "", "always exists"),
+            ("etcd.timestamp_step = 500", "", "not a power of two"),
             ("node.id = 1", "join=a:1", "not given: cluster.id"),
             ("cluster.id = '00000000000000000000000000000001'", "join=a:1", "not given: node.id"),
         ];

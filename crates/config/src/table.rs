@@ -10,6 +10,7 @@ use bytesize::ByteSize;
 use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
+use super::etcd::KeyspaceName;
 use super::hosts::HostNames;
 use super::read::Reader;
 use super::tls::TlsStage;
@@ -188,7 +189,7 @@ settings! {
         "join" => join: Addresses;
     }
 
-    /// TLS on both ports and between nodes; see `docs/operating/tls.md`.
+    /// TLS on all ports and between nodes; see `docs/operating/tls.md`.
     tls: Tls {
         /// Directory with `ca.crt`, `node.crt` and `node.key`, which reload when they change.
         "certs_dir" => certs_dir: Option<PathBuf>;
@@ -435,8 +436,8 @@ group = 3
     server: Server {
         /// Time that a stopping node has to transfer leadership and finish its requests.
         "drain_timeout_ms" => drain_timeout: Duration, default "15s", range 0..=60 * MINUTE;
-        /// Maximum client connections; calls on further ones fail with `OVERLOADED`. Peers are exempt. The node lowers
-        /// it so that all connections take at most half of the open file limit.
+        /// Maximum client connections per port; calls on further ones fail with `OVERLOADED`. Peers are exempt. The
+        /// node lowers it so that all connections take at most half of the open file limit.
         "max_connections" => max_connections: u64, default "10000", range 1..=1_000_000;
         /// Time that a new gRPC connection has to start HTTP/2.
         "handshake_timeout_ms" => handshake_timeout: Duration, default "10s", range 100..=60 * MINUTE;
@@ -464,6 +465,20 @@ group = 3
         /// Names to accept in the `Host` header, such as a load balancer's. IP addresses, `localhost`, the advertised
         /// names and those in the node's certificate are always accepted.
         "hosts" => hosts: HostNames, example "\"db.example.com\"";
+    }
+
+    /// The port for etcd v3 clients; see `docs/using/etcd.md`.
+    etcd: Etcd {
+        /// Listen address for etcd's gRPC API and JSON gateway, such as `127.0.0.1:2379`. The port is off without it.
+        "listen" => listen: Option<SocketAddr>;
+        /// Address in etcd's member list. Defaults to `etcd.listen`, with the advertised gRPC host for a wildcard.
+        "advertise" => advertise: Option<Address>;
+        /// Keyspace that the port serves; created if the name is free. Defaults to `etcd`.
+        "keyspace" => keyspace: Option<KeyspaceName>;
+        /// Timestamps per revision, a power of two. The first etcd keyspace fixes it for the life of the cluster,
+        /// which then issues at most 65,536,000 / step timestamps a second. Defaults to 512, which keeps revisions
+        /// below 10^14 for 24 years; 16 keeps them below 2^53 for 69 years.
+        "timestamp_step" => timestamp_step: Option<u64>, range 1..=4096;
     }
 
     /// Logging to standard error.

@@ -47,8 +47,9 @@ impl Config {
         self.tls_stage() == Some(TlsStage::Require)
     }
 
-    /// Whether other hosts can connect to either port.
+    /// Whether other hosts can connect to any port.
     pub fn is_exposed(&self) -> bool {
-        [self.node.grpc_listen, self.node.admin_listen].iter().any(|listen| !listen.ip().to_canonical().is_loopback())
+        let mut ports = [self.node.grpc_listen, self.node.admin_listen].into_iter().chain(self.etcd.listen);
+        ports.any(|listen| !listen.ip().to_canonical().is_loopback())
     }
 }

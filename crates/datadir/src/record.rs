@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, TlsStage, Zone};
+use drover_config::{Address, Addresses, Config, KeyspaceName, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -36,6 +36,10 @@ pub struct StartRecord {
     admin_listen: SocketAddr,
     admin_advertise: Option<Address>,
     zone: Option<Zone>,
+    etcd_listen: Option<SocketAddr>,
+    etcd_advertise: Option<Address>,
+    etcd_keyspace: Option<KeyspaceName>,
+    etcd_timestamp_step: Option<u64>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -59,6 +63,10 @@ impl StartRecord {
             admin_listen,
             admin_advertise,
             zone,
+            etcd_listen: config.etcd.listen,
+            etcd_advertise: config.etcd.advertise.clone(),
+            etcd_keyspace: config.etcd.keyspace.clone(),
+            etcd_timestamp_step: config.etcd.timestamp_step,
             certs_dir,
             tls_stage,
             insecure,
@@ -74,6 +82,14 @@ impl StartRecord {
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
         }
+        let etcd = &mut config.etcd;
+        let has_addresses = has_addresses || etcd.listen.is_some();
+        if !has_addresses {
+            (etcd.listen, etcd.advertise) = (self.etcd_listen, etcd.advertise.take().or(self.etcd_advertise));
+        }
+        // A new address must not lead clients to another, empty keyspace.
+        etcd.keyspace = etcd.keyspace.take().or(self.etcd_keyspace);
+        etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
         // Only `--insecure` turns TLS off, and new addresses need it again.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
@@ -105,6 +121,8 @@ impl StartRecord {
 
 #[cfg(test)]
 mod tests {
+    use drover_config::{Sources, Startup};
+
     use super::*;
 
     const GOLDEN: &str = r#"role = "unconfirmed"
@@ -117,6 +135,27 @@ certs_dir = "/c"
 tls_stage = "dial"
 join = ["a:1", "b:1"]
 "#;
+
+    fn config(flags: &[(&'static str, &str)]) -> Config {
+        let flags =
+            flags.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned())).collect();
+        Startup::load(&Sources { flags, ..Sources::default() }, &[]).unwrap().complete().unwrap_err().config
+    }
+
+    #[test]
+    fn the_etcd_port_is_restored_with_the_addresses_and_its_keyspace_always() {
+        let first = config(&[("etcd.listen", "0.0.0.0:1"), ("etcd.keyspace", "k8s"), ("tls.insecure", "true")]);
+        let saved = toml::to_string(&StartRecord::new(Role::Founder, &first)).unwrap();
+        for (mut next, has_addresses, port, insecure) in [
+            (config(&[]), false, Some(1), true),
+            (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(2), false),
+            (config(&[]), true, None, false),
+        ] {
+            toml::from_str::<StartRecord>(&saved).unwrap().restore(&mut next, has_addresses);
+            assert_eq!((next.etcd.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
+            assert_eq!(next.etcd_keyspace(), "k8s");
+        }
+    }
 
     #[test]
     fn golden_text_round_trips_and_a_truncated_record_is_refused() {

@@ -16,6 +16,7 @@ mod jobs;
 mod parking;
 mod planner;
 mod process;
+mod protocol;
 mod released;
 mod replica;
 mod requests;
@@ -36,6 +37,7 @@ use prometheus::{
 pub use admission::PortMetrics;
 pub use jobs::JobMetrics;
 pub use parking::ParkingMetrics;
+pub use protocol::{MethodMetrics, OpenCall};
 pub use replica::{ReplicaMetrics, ReplicaSample};
 pub use requests::{RequestMetrics, RequestTimer};
 
@@ -47,6 +49,8 @@ pub struct Metrics {
     samplers: Mutex<Vec<Sampler>>,
     /// Client requests.
     pub requests: RequestMetrics,
+    /// Calls in other protocols. Each runs any number of `requests`.
+    pub protocols: protocol::ProtocolMetrics,
     /// The recent history of `requests`.
     pub traffic: traffic::TrafficRing,
     /// Writes parked during a cutover.
@@ -187,6 +191,7 @@ impl Metrics {
         Self {
             samplers: Mutex::new(Vec::new()),
             requests: RequestMetrics::register(&families),
+            protocols: protocol::ProtocolMetrics::register(&families),
             traffic: traffic::TrafficRing::default(),
             parking: ParkingMetrics::register(&families),
             auth: auth::AuthMetrics::register(&families),

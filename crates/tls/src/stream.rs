@@ -25,6 +25,8 @@ pub enum Protocol {
     Grpc,
     /// HTTP/1.
     Http,
+    /// HTTP/2 or HTTP/1.
+    AnyHttp,
 }
 
 impl Protocol {
@@ -32,6 +34,7 @@ impl Protocol {
         match self {
             Self::Grpc => vec![b"h2".to_vec()],
             Self::Http => vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()],
+            Self::AnyHttp => [Self::Grpc.alpn(), Self::Http.alpn()].concat(),
         }
     }
 }
@@ -114,6 +117,11 @@ impl Stream {
             Inner::Tls(secured) => secured.subject.as_ref(),
             Inner::Plain(_) | Inner::Closed(_) => None,
         }
+    }
+
+    /// Whether a handshake selected HTTP/2.
+    pub fn is_http2(&self) -> bool {
+        matches!(&self.0, Inner::Tls(secured) if secured.io.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
 
     fn io(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut dyn Duplex>> {

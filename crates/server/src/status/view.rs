@@ -80,6 +80,7 @@ impl NodeView {
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,
             zone: self.zone.clone(),
+            served_urls: Default::default(),
             tls_stage: self.tls.stage_name().to_owned(),
             tls_warnings: self.tls.warnings(),
             draining: self.front.is_draining(),

@@ -101,6 +101,10 @@ fn status() -> Vec<Case> {
             NodeStatus { tls_stage: "a".into(), tls_warnings: vec!["b".into()], ..NodeStatus::default() },
         ),
         case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
+        case(
+            "NodeStatus/served",
+            NodeStatus { served_urls: [("a".into(), "b".into())].into(), ..NodeStatus::default() },
+        ),
         case("NodeRoom/log", NodeRoom { raftlog_max_bytes: 300, ..NodeRoom::default() }),
         case("NodeStatus/reserve", NodeStatus { disk_reserve_bytes: 300, ..NodeStatus::default() }),
         case("TransferLeaderRequest/all", TransferLeaderRequest { group_id: 2, to_node: 3, timeout_ms: 300 }),

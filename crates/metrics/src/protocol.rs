@@ -1,0 +1,73 @@
+use std::sync::Arc;
+use std::time::Instant;
+
+use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec};
+
+use super::{Families, latency_buckets};
+
+/// Calls on the ports of other protocols, such as etcd's.
+pub struct ProtocolMetrics {
+    seconds: HistogramVec,
+    errors: IntCounterVec,
+    open: IntGaugeVec,
+}
+
+/// The series of one method.
+pub struct MethodMetrics {
+    labels: [&'static str; 2],
+    seconds: Histogram,
+    errors: IntCounterVec,
+    open: IntGauge,
+}
+
+/// Counts and times a call or a stream until it is dropped.
+pub struct OpenCall {
+    method: Arc<MethodMetrics>,
+    start: Instant,
+}
+
+impl ProtocolMetrics {
+    pub(super) fn register(families: &Families<'_>) -> Self {
+        let labels = ["protocol", "method", "code"];
+        Self {
+            seconds: families.histograms(
+                "drover_protocol_call_seconds",
+                "Duration of calls and streams in another protocol",
+                &labels[..2],
+                latency_buckets(),
+            ),
+            errors: families.counters("drover_protocol_errors_total", "Calls and streams that failed", &labels),
+            open: families.gauges("drover_protocol_calls_in_flight", "Open calls and streams", &labels[..2]),
+        }
+    }
+
+    /// Creates the series of a method.
+    pub fn method(&self, protocol: &'static str, method: &'static str) -> Arc<MethodMetrics> {
+        let labels = [protocol, method];
+        let (seconds, open) = (self.seconds.with_label_values(&labels), self.open.with_label_values(&labels));
+        Arc::new(MethodMetrics { labels, seconds, errors: self.errors.clone(), open })
+    }
+}
+
+impl MethodMetrics {
+    /// Records the arrival of a call.
+    pub fn start(self: &Arc<Self>) -> OpenCall {
+        self.open.inc();
+        OpenCall { method: Arc::clone(self), start: Instant::now() }
+    }
+}
+
+impl OpenCall {
+    /// Counts a failure under the protocol's own error code.
+    pub fn fail(&self, code: &str) {
+        let [protocol, method] = self.method.labels;
+        self.method.errors.with_label_values(&[protocol, method, code]).inc();
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        self.method.open.dec();
+        self.method.seconds.observe(self.start.elapsed().as_secs_f64());
+    }
+}
