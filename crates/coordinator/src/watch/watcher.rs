@@ -105,6 +105,20 @@ impl Watcher {
         }
     }
 
+    /// [`Watcher::events`] without a last transaction that may have more events than have been read.
+    pub fn whole_events(&self) -> &[Event] {
+        let State::Holding(page, _) = &self.state else { return &[] };
+        let events = self.events();
+        &events[..events.partition_point(|event| event.position.ts < page.next.ts)]
+    }
+
+    /// Returns to the start of a transaction that is partly consumed, and gives up all memory but the cursor.
+    pub fn rewind(&mut self) {
+        self.want(self.cursor.ts);
+        (self.cursor, self.last_event_ts) = (Position::after(self.resolved()), Timestamp::ZERO);
+        self.state = State::Idle;
+    }
+
     /// Moves past the first `count` of [`Watcher::events`].
     pub fn consume(&mut self, count: usize) {
         let State::Holding(page, first) = &mut self.state else { return };

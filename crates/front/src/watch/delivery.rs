@@ -12,10 +12,8 @@ use drover_kv::watch::Event;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::{Stream, WatchUpdate, footprint};
+use super::{Batching, Stream, WatchUpdate, footprint};
 
-/// A response holds this much, or one larger event.
-const RESPONSE_BYTES: usize = 30 << 10;
 /// How long a watch may keep memory that others need: events that it cannot send, or space that it cannot fill.
 const HOLD: Duration = Duration::from_secs(2);
 /// How long a request for progress waits for the oracle before the watch attends to its events.
@@ -48,20 +46,12 @@ impl Control {
     }
 }
 
-/// The number and size of the first events that fit into `max_bytes`. The last one may overdraw the credit.
-fn fitting(events: &[Event], credit: usize, max_bytes: usize) -> (usize, usize) {
-    let (mut count, mut bytes) = (0, 0);
-    while let Some(event) = events.get(count).filter(|event| bytes < credit && bytes + event.bytes() <= max_bytes) {
-        (count, bytes) = (count + 1, bytes + event.bytes());
-    }
-    (count, bytes)
-}
-
 pub(super) struct Delivery<'a> {
     stream: &'a Stream,
     id: u64,
     control: &'a Control,
     watcher: Watcher,
+    batching: Batching,
     /// When a response is due even without events.
     notice_at: Instant,
     /// When the watcher has to release the events that it holds.
@@ -72,9 +62,19 @@ pub(super) struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
-    pub(super) fn new(stream: &'a Stream, id: u64, control: &'a Control, watcher: Watcher) -> Self {
+    pub(super) fn new(stream: &'a Stream, id: u64, control: &'a Control, watcher: Watcher, batching: Batching) -> Self {
         let now = Instant::now();
-        Self { stream, id, control, watcher, notice_at: now, release_at: now, requested: None, sent_fragment: false }
+        Self {
+            stream,
+            id,
+            control,
+            watcher,
+            batching,
+            notice_at: now,
+            release_at: now,
+            requested: None,
+            sent_fragment: false,
+        }
     }
 
     /// Returns the error that ends the watch.
@@ -132,8 +132,7 @@ impl<'a> Delivery<'a> {
 
     async fn respond(&mut self) -> Result<(), Error> {
         let (stream, events) = (self.stream, self.watcher.events());
-        let max_bytes = events.first().map_or(0, |first| first.bytes().max(RESPONSE_BYTES));
-        let (_, reserved) = fitting(events, self.control.credit(), max_bytes);
+        let reserved = self.batching.bytes_to_reserve(&self.watcher, self.control.credit());
         let release_at = if events.is_empty() { Instant::now() + HOLD } else { self.release_at };
         let mut reserving = pin!(stream.outbox.reserve(reserved));
         let ticket = match timeout_at(release_at, &mut reserving).await {
@@ -149,15 +148,14 @@ impl<'a> Delivery<'a> {
                 ticket
             }
         };
+        let events = self.batching.take(&mut self.watcher, self.control.credit(), reserved).await?;
         self.authorize()?;
-        let (count, bytes) = fitting(self.watcher.events(), self.control.credit(), reserved);
-        let events = self.watcher.events()[..count].to_vec();
-        self.watcher.consume(count);
+        let bytes: usize = events.iter().map(Event::bytes).sum();
         self.control.credit.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), SeqCst);
         let (resolved, fragment) = (self.watcher.resolved(), self.watcher.is_fragment());
         self.requested.take_if(|at| *at <= resolved);
         (self.sent_fragment, self.notice_at) = (fragment, Instant::now() + self.watcher.spec().progress);
-        stream.watches.front.metrics().watch.events.inc_by(count as u64);
+        stream.watches.front.metrics().watch.events.inc_by(events.len() as u64);
         let response = WatchUpdate { id: self.id, events, resolved, fragment, error: None };
         stream.outbox.send(response, ticket);
         Ok(())

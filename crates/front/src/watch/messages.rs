@@ -25,6 +25,8 @@ pub struct WatchRequest {
     pub previous: bool,
     /// The time between the updates of an idle watch, from 100 ms to one hour. `None` means 5 s.
     pub progress: Option<Duration>,
+    /// Whether no update is a fragment. A transaction with over 64 MiB of events then ends the watch.
+    pub whole_transactions: bool,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,7 @@ pub enum WatchCommand {
     Close,
 }
 
-/// The next events of one watch.
+/// The next events of one watch. Its first update has none, and resolves the timestamp that it starts after.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct WatchUpdate {
@@ -69,6 +71,7 @@ pub struct WatchUpdate {
 pub(crate) struct Create {
     pub spec: WatchSpec,
     pub after: Option<Timestamp>,
+    pub whole_transactions: bool,
 }
 
 impl WatchRequest {
@@ -88,7 +91,14 @@ impl WatchRequest {
     }
 
     fn new(target: Result<Target, Error>) -> Self {
-        Self { target, keyspace: KeyspaceId::DEFAULT, after: None, previous: false, progress: None }
+        Self {
+            target,
+            keyspace: KeyspaceId::DEFAULT,
+            after: None,
+            previous: false,
+            progress: None,
+            whole_transactions: false,
+        }
     }
 
     pub(crate) fn validate(self, limits: &Limits) -> Result<Create, Error> {
@@ -101,6 +111,7 @@ impl WatchRequest {
         if !(MIN_PROGRESS..=MAX_PROGRESS).contains(&progress) {
             return Err(WireError::Contradiction("progress_ms is outside 100 ms to one hour").into());
         }
-        Ok(Create { spec: WatchSpec::new(self.keyspace, &interval, self.previous, progress), after: self.after })
+        let spec = WatchSpec::new(self.keyspace, &interval, self.previous, progress);
+        Ok(Create { spec, after: self.after, whole_transactions: self.whole_transactions })
     }
 }

@@ -3,7 +3,7 @@
 //! # Model
 //!
 //! Each watch is a task (`delivery`) that moves events from the coordinator's hub to the `outbox` of its stream. The
-//! `multiplexer` applies the commands of a stream with several watches.
+//! `multiplexer` applies the commands of a stream with several watches, and `batching` decides where an update ends.
 //!
 //! # Invariants
 //!
@@ -11,6 +11,7 @@
 //! - A stream that discards an update sends nothing after it but its error.
 //! - Dropping a stream's updates ends its watches.
 
+mod batching;
 mod delivery;
 mod messages;
 mod multiplexer;
@@ -28,6 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::auth::Footprint;
 use crate::describe::Keys;
 use crate::{Caller, Front, Operation, Session};
+use batching::Batching;
 use delivery::{Control, Delivery};
 use messages::Create;
 pub use messages::{WatchCommand, WatchRequest, WatchUpdate};
@@ -73,10 +75,11 @@ impl Session {
     pub async fn watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
         let (create, slot) = stream.watches.admit(request).map_err(|error| stream.report(error))?;
+        let batching = Batching::new(create.whole_transactions);
         let watcher = stream.start(create, timeout).await.map_err(|error| stream.report(error))?;
         tokio::spawn(async move {
             let (control, _slot) = (Control::new(i64::MAX), slot);
-            let deliver = async { Err(Delivery::new(&stream, 0, &control, watcher).run().await) };
+            let deliver = async { Err(Delivery::new(&stream, 0, &control, watcher, batching).run().await) };
             stream.supervise(Box::pin(deliver)).await;
         });
         Ok(updates)
@@ -139,7 +142,7 @@ impl Watches {
 }
 
 impl Stream {
-    async fn start(&self, Create { spec, after }: Create, timeout: Option<Duration>) -> Result<Watcher, Error> {
+    async fn start(&self, Create { spec, after, .. }: Create, timeout: Option<Duration>) -> Result<Watcher, Error> {
         let Watches { front, hub, .. } = &*self.watches;
         let deadline = front.deadline(0, timeout).min(front.deadline(0, None));
         self.caller.authorize(footprint(&spec), deadline).await?;

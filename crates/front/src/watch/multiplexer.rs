@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::delivery::{Control, Delivery};
-use super::{Create, Stream, WatchCommand, WatchUpdate};
+use super::{Batching, Create, Stream, WatchCommand, WatchUpdate};
 
 struct Running {
     control: Arc<Control>,
@@ -85,10 +85,11 @@ impl Multiplexer {
 }
 
 async fn watch(stream: Arc<Stream>, id: u64, create: Create, control: Arc<Control>) -> u64 {
+    let batching = Batching::new(create.whole_transactions);
     // Boxed, because the task would keep the size of this future for life.
     let started = Box::pin(stream.start(create, None)).await;
     let error = match started {
-        Ok(watcher) => Delivery::new(&stream, id, &control, watcher).run().await,
+        Ok(watcher) => Delivery::new(&stream, id, &control, watcher, batching).run().await,
         Err(error) => error,
     };
     send_error(&stream, id, error).await;
