@@ -9,7 +9,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 
 use crate::access::{ACCESS_SINCE, AccessCommand};
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
-use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand};
+use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, STEP_SINCE};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
     CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE,
@@ -392,6 +392,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
             CatalogCommandKind::Access(_) => Some(ACCESS_SINCE),
             CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
             CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),

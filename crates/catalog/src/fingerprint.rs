@@ -218,6 +218,7 @@ impl Canonical {
             // Their replies are not recorded.
             KeyspaceCommand::DrawMarker { .. }
             | KeyspaceCommand::MarkerReserved { .. }
+            | KeyspaceCommand::SetTimestampStep(_)
             | KeyspaceCommand::Advance { .. }
             | KeyspaceCommand::Tried { .. }
             | KeyspaceCommand::CompleteBootstrap => {}

@@ -32,7 +32,7 @@ use crate::txn::Backlog;
 /// Routes client requests to the groups that own their keys.
 pub struct Coordinator {
     dispatcher: Arc<Dispatcher>,
-    timestamps: SharedTimestamps,
+    pub(crate) timestamps: SharedTimestamps,
     options: CoordinatorOptions,
     /// Raw form of the highest timestamp that this node knows to have been issued.
     issued: AtomicU64,

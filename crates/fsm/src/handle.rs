@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
+use drover_hlc::Step;
 use drover_keys::{GroupId, Interval, JobId, ShardId};
 use drover_kv::{Error, Reason};
 use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress};
@@ -53,6 +54,12 @@ impl FsmHandle {
     /// Watches the catalog as of the last applied batch. It is empty except in the default group.
     pub fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.shared.catalog.subscribe()
+    }
+
+    /// The oracle's step according to the applied catalog.
+    pub fn timestamp_step(&self) -> Step {
+        let catalog = self.shared.catalog.borrow();
+        catalog.keyspace_registry().and_then(|registry| registry.timestamp_step).unwrap_or(Step::ONE)
     }
 
     /// Watches the last applied log id. A view taken after it reaches an index includes that entry's effects.

@@ -324,6 +324,12 @@ guards! {
     AboveLast:
         "drover-oracle" "core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
         "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
+    /// H29: a new oracle, or one whose clock is behind, would issue two timestamps within one step.
+    StepInOracle:
+        "drover-oracle" "core::tests::no_two_timestamps_share_a_step_while_the_clock_is_behind";
+    /// H29: the timestamps of one batch would lie within one step, so their commits would share a revision.
+    StepInBatch:
+        "drover-oracle" "client::tests::callers_that_share_a_request_are_whole_steps_apart";
     /// H29: a deposed oracle would keep issuing timestamps.
     OracleProvesLeadership:
         "drover-oracle::integration" "leadership::a_deposed_oracle_issues_nothing";

@@ -13,7 +13,9 @@
 //! - This crate never reads the system clock. Callers inject time through [`WallClock`].
 
 mod clock;
+mod step;
 mod timestamp;
 
 pub use clock::{Hlc, HlcError, ManualClock, WallClock};
+pub use step::{Issued, Step};
 pub use timestamp::{PhysicalMs, Timestamp, TimestampError};

@@ -161,7 +161,7 @@ impl<'a> Batch<'a> {
         let under =
             MaskedCursor { rows: self.base.rows(Family::Data, &range, Caching::Fill), hidden: &self.hidden_versions };
         let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
-        scan::forward(&mut rows, &range, at, &mut |key, version| scan::visit_version(visit, key, version))
+        scan::forward(&mut rows, &range, at, decode_value, &mut |key, version| scan::visit_version(visit, key, version))
     }
 
     /// Declares that no committed version is newer than `max_commit_ts`. A write above it cannot replace a committed

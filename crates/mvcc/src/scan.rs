@@ -13,7 +13,7 @@ use crate::bounds::PhysicalRange;
 use crate::cursor::Cursor;
 use crate::engine::{Family, RawIter};
 use crate::error::StoreError;
-use crate::value::Stored;
+use crate::value::{Stored, unframed};
 
 /// Rows to step over before seeking.
 const STEPS: usize = 4;
@@ -24,7 +24,7 @@ pub(crate) type Visit<'v> = dyn FnMut(Bytes, Timestamp, Stored) -> ControlFlow<(
 
 /// A visitor that receives a route key and its visible version, or `None` if all its versions are too new. It breaks to
 /// stop the scan.
-pub(crate) type VisitKey<'v> = dyn FnMut(Bytes, Option<(Timestamp, Stored)>) -> ControlFlow<()> + 'v;
+pub(crate) type VisitKey<'v, V = Stored> = dyn FnMut(Bytes, Option<(Timestamp, V)>) -> ControlFlow<()> + 'v;
 
 /// A visitor that receives a row's route key, commit timestamp and stored size, and its version if that was requested.
 /// It breaks to stop the scan.
@@ -96,6 +96,17 @@ pub(crate) fn decode_value(key: &[u8], value: &[u8]) -> Result<Stored, StoreErro
     Stored::decode(value).map_err(|reason| StoreError::bad_row(Family::Data.name(), key, reason))
 }
 
+/// Like [`decode_value`], but leaves the client's bytes out and returns their length.
+pub(crate) fn decode_header(key: &[u8], value: &[u8]) -> Result<(Stored, usize), StoreError> {
+    Ok(match unframed(value).map_err(|reason| StoreError::bad_row(Family::Data.name(), key, reason))? {
+        Some((value, expire_at)) => (Stored::Put { value: Bytes::new(), expire_at }, value.len()),
+        None => (Stored::Tombstone, 0),
+    })
+}
+
+/// [`decode_value`] or [`decode_header`].
+pub(crate) type Decode<V> = fn(&[u8], &[u8]) -> Result<V, StoreError>;
+
 /// Returns the current row's timestamp if the cursor is on a version of `prefix`.
 fn version_of<C: Cursor>(cursor: &C, prefix: &[u8]) -> Option<Timestamp> {
     let (key, _) = cursor.entry()?;
@@ -104,11 +115,12 @@ fn version_of<C: Cursor>(cursor: &C, prefix: &[u8]) -> Option<Timestamp> {
 }
 
 /// Visits each plain key in `range` with its newest version at or below `at`, in key order.
-pub(crate) fn forward<C: Cursor>(
+pub(crate) fn forward<C: Cursor, V>(
     cursor: &mut C,
     range: &PhysicalRange,
     at: Timestamp,
-    visit: &mut VisitKey<'_>,
+    decode: Decode<V>,
+    visit: &mut VisitKey<'_, V>,
 ) -> Result<(), StoreError> {
     let mut prefix = Vec::new();
     cursor.seek(&range.lower);
@@ -132,7 +144,7 @@ pub(crate) fn forward<C: Cursor>(
                 }
             }
         } else {
-            let stored = decode_value(key, value)?;
+            let stored = decode(key, value)?;
             if visit(row.route_key.into(), Some((commit_ts, stored))).is_break() {
                 return Ok(());
             }
@@ -201,7 +213,12 @@ fn skip_versions<C: Cursor>(cursor: &mut C, prefix: &[u8]) {
 }
 
 /// Visits each plain key within the bounds of `rows` with its newest version at or below `at`, in descending key order.
-pub(crate) fn reverse(rows: &mut RawIter<'_>, at: Timestamp, visit: &mut VisitKey<'_>) -> Result<(), StoreError> {
+pub(crate) fn reverse<V>(
+    rows: &mut RawIter<'_>,
+    at: Timestamp,
+    decode: Decode<V>,
+    visit: &mut VisitKey<'_, V>,
+) -> Result<(), StoreError> {
     let mut prefix = Vec::new();
     rows.seek_to_last();
     // Each iteration starts on the oldest version of the highest remaining key.
@@ -220,7 +237,7 @@ pub(crate) fn reverse(rows: &mut RawIter<'_>, at: Timestamp, visit: &mut VisitKe
             }
             rows.seek_for_prev(&prefix);
         } else {
-            let version = ascend(rows, &prefix, commit_ts, at)?;
+            let version = ascend(rows, &prefix, commit_ts, at, decode)?;
             if visit(row.route_key.into(), Some(version)).is_break() {
                 return Ok(());
             }
@@ -231,27 +248,26 @@ pub(crate) fn reverse(rows: &mut RawIter<'_>, at: Timestamp, visit: &mut VisitKe
 
 /// Returns the newest version of `prefix` at or below `at` and moves to the previous key. The cursor must be on the
 /// oldest version, which must be at or below `at`.
-fn ascend(
+fn ascend<V>(
     rows: &mut RawIter<'_>,
     prefix: &[u8],
     oldest: Timestamp,
     at: Timestamp,
-) -> Result<(Timestamp, Stored), StoreError> {
-    let mut found = (oldest, rows.value().unwrap_or_default().to_vec());
+    decode: Decode<V>,
+) -> Result<(Timestamp, V), StoreError> {
+    let mut found = (oldest, decode(prefix, rows.value().unwrap_or_default()));
     for _ in 0..STEPS {
         rows.prev();
         rows.status()?;
         match version_of(rows, prefix) {
             Some(commit_ts) if commit_ts <= at => {
-                found.0 = commit_ts;
-                found.1.clear();
-                found.1.extend_from_slice(rows.value().unwrap_or_default());
+                found = (commit_ts, decode(prefix, rows.value().unwrap_or_default()));
             }
             above => {
                 if above.is_some() {
                     rows.seek_for_prev(prefix);
                 }
-                return Ok((found.0, decode_value(prefix, &found.1)?));
+                return Ok((found.0, found.1?));
             }
         }
     }
@@ -260,7 +276,7 @@ fn ascend(
         rows.status()?;
         return Err(StoreError::bad_row(Family::Data.name(), prefix, "a version disappeared from a snapshot"));
     };
-    let stored = decode_value(prefix, rows.value().unwrap_or_default())?;
+    let stored = decode(prefix, rows.value().unwrap_or_default())?;
     rows.seek_for_prev(prefix);
     Ok((commit_ts, stored))
 }

@@ -94,10 +94,39 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
+        self.scan_decoded(shard, interval, at, reverse, scan::decode_value, visit)
+    }
+
+    /// Like [`StoreSnapshot::scan_keys`], but copies no values. Each version has an empty value, and comes with the
+    /// length of the real one.
+    pub fn scan_headers(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        at: Timestamp,
+        reverse: bool,
+        visit: &mut VisitKey<'_, (Stored, usize)>,
+    ) -> Result<(), StoreError> {
+        self.scan_decoded(shard, interval, at, reverse, scan::decode_header, visit)
+    }
+
+    fn scan_decoded<V>(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        at: Timestamp,
+        reverse: bool,
+        decode: scan::Decode<V>,
+        visit: &mut VisitKey<'_, V>,
+    ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         self.view(|view| {
             let mut rows = view.rows(Family::Data, &range, Caching::Fill);
-            if reverse { scan::reverse(&mut rows, at, visit) } else { scan::forward(&mut rows, &range, at, visit) }
+            if reverse {
+                scan::reverse(&mut rows, at, decode, visit)
+            } else {
+                scan::forward(&mut rows, &range, at, decode, visit)
+            }
         })
     }
 

@@ -1,13 +1,14 @@
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_raftgroup::TimestampSource;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::{Mutex, RwLock};
 use rand::Rng;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -32,12 +33,17 @@ pub trait OracleNetwork: Send + Sync + 'static {
 
     /// Requests timestamps from one node. An error may carry a leader hint.
     fn ask(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>>;
+
+    /// Like [`OracleNetwork::ask`], for an oracle that may have a step. See [`Oracle::issue`].
+    fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.ask(node, count, deadline).map_ok(Issued::consecutive).boxed()
+    }
 }
 
 struct Waiting {
     count: u32,
     deadline: Instant,
-    reply: oneshot::Sender<Result<Timestamp, Error>>,
+    reply: oneshot::Sender<Result<Issued, Error>>,
 }
 
 /// The oracle on this node, if the node has a replica of the default group. The reference is weak to avoid a cycle: the
@@ -51,7 +57,7 @@ fn leading(local: &Local) -> Option<Arc<Oracle>> {
 /// Timestamps prefetched for later callers. They would be older than reads and commits that have completed since, so
 /// this is always empty unless a test disables the guard.
 #[derive(Default)]
-struct Prefetched(Mutex<Option<(Timestamp, u32)>>);
+struct Prefetched(Mutex<Option<(Issued, u32)>>);
 
 impl Prefetched {
     /// The number of timestamps to prefetch.
@@ -62,14 +68,14 @@ impl Prefetched {
     }
 
     /// Stores `left` timestamps, starting at `first`.
-    fn put(&self, first: Option<Timestamp>, left: u32) {
-        *self.0.lock() = first.filter(|_| left > 0).map(|first| (first, left));
+    fn put(&self, first: Issued, left: u32) {
+        *self.0.lock() = (left > 0).then_some((first, left));
     }
 
-    fn take(&self, count: u32) -> Option<Timestamp> {
+    fn take(&self, count: u32) -> Option<Issued> {
         let mut prefetched = self.0.lock();
         let (first, left) = (*prefetched)?;
-        let rest = first.checked_add(u64::from(count)).zip(left.checked_sub(count));
+        let rest = left.checked_sub(count).map(|left| (first.skip(count), left));
         *prefetched = rest;
         rest.map(|_| first)
     }
@@ -103,10 +109,8 @@ impl OracleClient {
     pub fn detach(&self) {
         *self.local.write() = Weak::new();
     }
-}
 
-impl TimestampSource for OracleClient {
-    fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
+    fn request(&self, count: u32, deadline: Instant) -> impl Future<Output = Result<Issued, Error>> + use<> {
         let local = leading(&self.local);
         let (queue, prefetched) = (self.queue.clone(), Arc::clone(&self.prefetched));
         async move {
@@ -116,7 +120,7 @@ impl TimestampSource for OracleClient {
                 return Ok(first);
             }
             if let Some(oracle) = local {
-                match oracle.timestamps(count, attempt_deadline(deadline)).await {
+                match oracle.issue(count, attempt_deadline(deadline)).await {
                     Err(error) if error.reason == Reason::NotLeader => {}
                     Err(error) if error.reason == Reason::Timeout && Instant::now() < deadline => {}
                     response => return response,
@@ -131,7 +135,16 @@ impl TimestampSource for OracleClient {
                 Err(_) => Err(no_oracle("the deadline passed")),
             }
         }
-        .boxed()
+    }
+}
+
+impl TimestampSource for OracleClient {
+    fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        self.request(count, deadline).map_ok(|issued| issued.first).boxed()
+    }
+
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.request(count, deadline).boxed()
     }
 }
 
@@ -149,6 +162,7 @@ async fn gather(
     let in_flight = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
     // The last node that responded: a hint for nodes that do not know the default group's leader.
     let last_responder = Arc::new(Mutex::new(None));
+    let has_step = Arc::new(AtomicBool::new(false));
     while let Some(first) = incoming.recv().await {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let mut count = first.count;
@@ -159,28 +173,29 @@ async fn gather(
             callers.push(next);
         }
         let (network, local, last_responder) = (Arc::clone(&network), Arc::clone(&local), Arc::clone(&last_responder));
-        let prefetched = Arc::clone(&prefetched);
+        let (prefetched, has_step) = (Arc::clone(&prefetched), Arc::clone(&has_step));
+        // Older releases refuse a count of zero. A step proves that none is left.
+        let count = if has_step.load(Ordering::Relaxed) { count } else { count.max(1) };
         tokio::spawn(async move {
             let deadline = callers.iter().map(|caller| caller.deadline).max().expect("there is a caller");
             let response =
                 request_with_retry(&*network, &local, &last_responder, count + Prefetched::more(), deadline).await;
             drop(permit);
-            if let Ok(first) = &response {
-                prefetched.put(first.checked_add(u64::from(count)), Prefetched::more());
+            if let Ok(issued) = &response {
+                has_step.fetch_or(issued.step != Step::ONE, Ordering::Relaxed);
+                prefetched.put(issued.skip(count), Prefetched::more());
             }
             distribute(callers, &response);
         });
     }
 }
 
-/// Gives each caller its share of consecutive timestamps, in call order.
-fn distribute(callers: Vec<Waiting>, response: &Result<Timestamp, Error>) {
+/// Gives each caller its share of the timestamps, in call order. Those that asked for none share the first.
+fn distribute(callers: Vec<Waiting>, response: &Result<Issued, Error>) {
     let mut offset = 0;
     for caller in callers {
-        let share = response
-            .clone()
-            .map(|first| first.checked_add(offset).expect("the oracle issued all of them, so they exist"));
-        offset += u64::from(caller.count);
+        let share = response.clone().map(|issued| if caller.count == 0 { issued } else { issued.skip(offset) });
+        offset += caller.count;
         // If the caller has gone, its timestamps are discarded and never reused.
         let _ = caller.reply.send(share);
     }
@@ -193,14 +208,14 @@ async fn request_with_retry(
     last_responder: &Mutex<Option<NodeId>>,
     count: u32,
     deadline: Instant,
-) -> Result<Timestamp, Error> {
+) -> Result<Issued, Error> {
     let mut hint: Option<NodeId> = *last_responder.lock();
     let mut round = 0u32;
     let mut last = String::from("no candidate node is known");
     loop {
         if let Some(oracle) = leading(local) {
-            match oracle.timestamps(count, attempt_deadline(deadline)).await {
-                Ok(first) => return Ok(first),
+            match oracle.issue(count, attempt_deadline(deadline)).await {
+                Ok(issued) => return Ok(issued),
                 Err(error) => last = error.message,
             }
         }
@@ -212,10 +227,10 @@ async fn request_with_retry(
         // Try the most likely node first, then the others in turn.
         let node = nodes.get(round as usize % nodes.len().max(1)).copied();
         if let Some(node) = node {
-            match network.ask(node, count, attempt_deadline(deadline)).await {
-                Ok(first) => {
+            match network.issue(node, count, attempt_deadline(deadline)).await {
+                Ok(issued) => {
                     *last_responder.lock() = Some(node);
-                    return Ok(first);
+                    return Ok(issued);
                 }
                 Err(error) => {
                     *last_responder.lock() = None;
@@ -250,16 +265,25 @@ async fn back_off(deadline: Instant, ms: u64) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use super::*;
 
     /// An oracle on another node that also serves other clients.
-    struct RemoteOracle(AtomicU64);
+    struct RemoteOracle {
+        last: AtomicU64,
+        step: Step,
+    }
 
     impl RemoteOracle {
-        fn issue(&self, count: u32) -> Timestamp {
-            Timestamp::from_raw(self.0.fetch_add(u64::from(count), Ordering::SeqCst))
+        fn with_client(step: u64) -> (Arc<Self>, Arc<OracleClient>) {
+            let oracle = Arc::new(Self { last: AtomicU64::new(0), step: Step::new(step).unwrap() });
+            (Arc::clone(&oracle), OracleClient::start(oracle))
+        }
+
+        fn take(&self, count: u32) -> Timestamp {
+            let last = self.last.fetch_add(u64::from(count) * self.step.get(), Ordering::SeqCst);
+            Timestamp::from_raw(last + u64::from(count.min(1)) * self.step.get())
         }
     }
 
@@ -269,18 +293,41 @@ mod tests {
         }
 
         fn ask(&self, _: NodeId, count: u32, _: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-            std::future::ready(Ok(self.issue(count))).boxed()
+            std::future::ready(Ok(self.take(count))).boxed()
         }
+
+        fn issue(&self, _: NodeId, count: u32, _: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+            std::future::ready(Ok(Issued::new(self.take(count), self.step))).boxed()
+        }
+    }
+
+    async fn first(client: &OracleClient, count: u32) -> u64 {
+        client.issue(count, Instant::now() + Duration::from_secs(30)).await.unwrap().first.raw()
     }
 
     #[tokio::test]
     async fn a_timestamp_is_above_all_issued_before_its_request() {
-        let oracle = Arc::new(RemoteOracle(AtomicU64::new(1)));
-        let client = OracleClient::start(Arc::clone(&oracle) as Arc<dyn OracleNetwork>);
+        let (oracle, client) = RemoteOracle::with_client(1);
         for count in [1, 3, 1] {
-            let elsewhere = oracle.issue(1);
-            let here = client.timestamps(count, Instant::now() + Duration::from_secs(30)).await.unwrap();
+            let elsewhere = oracle.take(1).raw();
+            let here = first(&client, count).await;
             assert!(here > elsewhere, "{here} is not above {elsewhere}, which was issued before the request");
+        }
+    }
+
+    /// Hazard H29.
+    #[tokio::test]
+    async fn callers_that_share_a_request_are_whole_steps_apart() {
+        let (_, client) = RemoteOracle::with_client(16);
+        let firsts = futures::future::join_all([1, 3, 0, 1, 0].map(|count| first(&client, count))).await;
+        assert_eq!(firsts, [16, 32, 16, 80, 16]);
+    }
+
+    #[tokio::test]
+    async fn only_an_oracle_with_a_step_is_asked_to_share() {
+        for (step, expected) in [(1, [1, 2]), (16, [16, 16])] {
+            let (_, client) = RemoteOracle::with_client(step);
+            assert_eq!([first(&client, 0).await, first(&client, 0).await], expected);
         }
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use drover_guards::{self as guards, Guard};
-use drover_hlc::{PhysicalMs, Timestamp};
+use drover_hlc::{PhysicalMs, Step, Timestamp};
 
 /// Why no timestamp can be issued right now. Nothing was issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -14,6 +14,9 @@ pub enum CoreError {
     TooMany { count: u32, max: u32 },
 }
 
+/// The age beyond which readers no longer share a timestamp, because expiry and retention count from it.
+const MAX_SHARED_AGE_MS: u64 = 1_000;
+
 /// The oracle's state and logic for one leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OracleCore {
@@ -23,6 +26,8 @@ pub struct OracleCore {
     ceiling: PhysicalMs,
     /// A lower bound on the physical time, which advances independently of the wall clock.
     floor: PhysicalMs,
+    /// The ceiling that the refused requests need. With a step, one request can exceed the usual headroom.
+    needed: PhysicalMs,
 }
 
 impl OracleCore {
@@ -33,7 +38,7 @@ impl OracleCore {
     /// been issued.
     pub fn new(previous: PhysicalMs) -> Self {
         let issued = if guards::on(Guard::AboveFormerOracle) { previous } else { PhysicalMs::default() };
-        Self { last: Timestamp::new(issued, u16::MAX), ceiling: PhysicalMs::default(), floor: issued }
+        Self { last: Timestamp::new(issued, u16::MAX), ceiling: PhysicalMs::default(), floor: issued, needed: issued }
     }
 
     /// Records a ceiling that was applied in this leader's term.
@@ -69,7 +74,7 @@ impl OracleCore {
     pub fn next_ceiling(&self, now: PhysicalMs, ahead_ms: u64, max_step_ms: u64) -> (PhysicalMs, bool) {
         let issued = self.last.physical();
         let base = issued.max(self.ceiling);
-        let least = issued.max(self.floor).saturating_add_ms(headroom_ms(ahead_ms));
+        let least = issued.max(self.floor).max(self.needed).saturating_add_ms(headroom_ms(ahead_ms));
         let wanted = now.saturating_add_ms(ahead_ms).max(least);
         // A cluster's first ceiling has no predecessor to bound the step.
         let bound = match base.unix_ms() {
@@ -81,7 +86,7 @@ impl OracleCore {
 
     /// Whether less than half of the headroom that [`OracleCore::next_ceiling`] provides is left.
     pub fn wants_ceiling(&self, now: PhysicalMs, ahead_ms: u64) -> bool {
-        let least = self.last.physical().max(self.floor).saturating_add_ms(headroom_ms(ahead_ms) / 2);
+        let least = self.last.physical().max(self.floor).max(self.needed).saturating_add_ms(headroom_ms(ahead_ms) / 2);
         now.saturating_add_ms(ahead_ms / 2).max(least) > self.ceiling
     }
 
@@ -90,15 +95,33 @@ impl OracleCore {
     /// # Errors
     /// If they do not fit below the ceiling.
     pub fn issue(&mut self, now: PhysicalMs, count: u32) -> Result<Timestamp, CoreError> {
+        self.issue_multiples(now, count, Step::ONE)
+    }
+
+    /// Returns the newest issued timestamp. Issues one if that is old or, as in a new term, not a multiple of `step`.
+    pub(crate) fn newest(&mut self, now: PhysicalMs, step: Step) -> Result<Timestamp, CoreError> {
+        let is_shareable = step.round_up(self.last) == Some(self.last) && self.last.physical() <= self.ceiling;
+        if is_shareable && self.last.physical().saturating_add_ms(MAX_SHARED_AGE_MS) >= now {
+            return Ok(self.last);
+        }
+        self.issue_multiples(now, 1, step)
+    }
+
+    /// Issues `count` consecutive multiples of `step` above all earlier timestamps, and returns the first.
+    pub(crate) fn issue_multiples(&mut self, now: PhysicalMs, count: u32, step: Step) -> Result<Timestamp, CoreError> {
         if count == 0 || count > Self::MAX_COUNT {
             return Err(CoreError::TooMany { count, max: Self::MAX_COUNT });
         }
-        let above_last = self.last.next().ok_or(CoreError::CeilingReached)?;
+        let alignment = if guards::on(Guard::StepInOracle) { step } else { Step::ONE };
+        let above_last = self.last.next().and_then(|next| alignment.round_up(next)).ok_or(CoreError::CeilingReached)?;
         // A clock beyond the ceiling is held at the ceiling until a higher one is committed.
         let held = Timestamp::new(now.max(self.floor).min(self.ceiling), 0);
         let first = if guards::on(Guard::AboveLast) { above_last.max(held) } else { held };
-        let last = first.checked_add(u64::from(count) - 1).ok_or(CoreError::CeilingReached)?;
+        let last = first.checked_add(u64::from(count - 1) * step.get()).ok_or(CoreError::CeilingReached)?;
         if last.physical() > self.ceiling && guards::on(Guard::BelowCeiling) {
+            if step != Step::ONE {
+                self.needed = self.needed.max(last.physical());
+            }
             return Err(CoreError::CeilingReached);
         }
         self.last = last;
@@ -117,7 +140,7 @@ impl OracleCore {
 }
 
 /// The headroom above timestamps that are ahead of the clock. One millisecond holds 65,536 timestamps, so any one
-/// request fits.
+/// request without a step fits.
 fn headroom_ms(ahead_ms: u64) -> u64 {
     (ahead_ms / 32).max(2)
 }
@@ -151,6 +174,29 @@ mod tests {
         core.raise_ceiling(ceiling);
         assert_eq!(core.issue(ms(2_000), 3), Ok(Timestamp::new(ms(9_001), 0)));
         assert_eq!(core.issue(ms(2_000), 1), Ok(Timestamp::new(ms(9_001), 3)));
+    }
+
+    /// Hazard H29.
+    #[test]
+    fn no_two_timestamps_share_a_step_while_the_clock_is_behind() {
+        let (mut core, step) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap());
+        core.raise_ceiling(ms(9_100));
+        assert_eq!(core.issue(ms(2_000), 3), Ok(Timestamp::new(ms(9_001), 0)));
+        assert_eq!(core.issue_multiples(ms(2_000), 128, step), Ok(Timestamp::new(ms(9_001), 512)));
+        assert_eq!(core.issue_multiples(ms(1_000), 1, step), Ok(Timestamp::new(ms(9_002), 512)));
+    }
+
+    #[test]
+    fn readers_share_the_newest_timestamp_while_it_is_recent() {
+        let (mut core, step) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap());
+        assert_eq!(core.newest(ms(9_000), step), Err(CoreError::CeilingReached));
+        core.raise_ceiling(ms(12_000));
+        assert_eq!(core.newest(ms(9_000), step), Ok(Timestamp::new(ms(9_001), 0)));
+        core.issue_multiples(ms(9_000), 2, step).unwrap();
+        for now in [0, 9_000, 10_001] {
+            assert_eq!(core.newest(ms(now), step), Ok(Timestamp::new(ms(9_001), 1_024)));
+        }
+        assert_eq!(core.newest(ms(10_002), step), Ok(Timestamp::new(ms(10_002), 0)));
     }
 
     #[test]
@@ -203,13 +249,13 @@ mod tests {
 
     #[test]
     fn a_renewed_ceiling_fits_the_largest_request() {
-        for ahead_ms in [1, 100, AHEAD_MS] {
+        for (ahead_ms, step) in [1, 100, AHEAD_MS].into_iter().flat_map(|ms| [(ms, Step::ONE), (ms, Step::MAX)]) {
             let mut core = OracleCore::new(ms(9_000));
             for _ in 0..300 {
-                if core.issue(ms(1_000), OracleCore::MAX_COUNT).is_err() {
+                if core.issue_multiples(ms(1_000), OracleCore::MAX_COUNT, step).is_err() {
                     assert!(core.wants_ceiling(ms(1_000), ahead_ms), "{core:?}");
                     core.raise_ceiling(core.next_ceiling(ms(1_000), ahead_ms, STEP_MS).0);
-                    core.issue(ms(1_000), OracleCore::MAX_COUNT).unwrap();
+                    core.issue_multiples(ms(1_000), OracleCore::MAX_COUNT, step).unwrap();
                 }
             }
         }
@@ -243,10 +289,12 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum Event {
         Clock(u64),
         Pass(u64),
         Issue(u32),
+        Share,
+        SetStep(Step),
         Renew,
         /// A transfer begins. It has failed unless `NewLeader` follows.
         Surrender {
@@ -258,52 +306,65 @@ mod tests {
         },
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn event() -> impl Strategy<Value = Event> {
         prop_oneof![
-            prop_oneof![0u64..20_000, Just(50_000_000)].prop_map(Step::Clock),
-            (0u64..20_000).prop_map(Step::Pass),
-            (1u32..70_000).prop_map(Step::Issue),
-            Just(Step::Renew),
-            any::<bool>().prop_map(|entry_survives| Step::Surrender { entry_survives }),
-            any::<bool>().prop_map(|proposal_survives| Step::NewLeader { proposal_survives }),
+            prop_oneof![0u64..20_000, Just(50_000_000)].prop_map(Event::Clock),
+            (0u64..20_000).prop_map(Event::Pass),
+            (1u32..70_000).prop_map(Event::Issue),
+            Just(Event::Share),
+            (0u32..=12).prop_map(|bits| Event::SetStep(Step::new(1u64 << bits).unwrap())),
+            Just(Event::Renew),
+            any::<bool>().prop_map(|entry_survives| Event::Surrender { entry_survives }),
+            any::<bool>().prop_map(|proposal_survives| Event::NewLeader { proposal_survives }),
         ]
     }
 
     proptest! {
         #[test]
         fn timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling(
-            steps in proptest::collection::vec(step(), 1..200),
+            events in proptest::collection::vec(event(), 1..200),
         ) {
             let mut now = ms(10_000);
             let mut committed = ms(0);
             let mut core = OracleCore::new(committed);
             let mut highest = Timestamp::ZERO;
-            for step in steps {
-                match step {
-                    Step::Clock(at) => now = ms(at),
-                    Step::Pass(elapsed_ms) => core.pass(Duration::from_millis(elapsed_ms)),
-                    Step::Renew => {
+            let mut chosen = None;
+            for event in events {
+                let step = chosen.unwrap_or(Step::ONE);
+                match event {
+                    Event::SetStep(step) => chosen = chosen.or(Some(step)),
+                    Event::Share => {
+                        if let Ok(newest) = core.newest(now, step) {
+                            prop_assert!(newest >= highest && newest.physical() <= committed);
+                            prop_assert_eq!(newest.raw() % step.get(), 0);
+                            highest = newest;
+                        }
+                    }
+                    Event::Clock(at) => now = ms(at),
+                    Event::Pass(elapsed_ms) => core.pass(Duration::from_millis(elapsed_ms)),
+                    Event::Renew => {
                         let (ceiling, _) = core.next_ceiling(now, AHEAD_MS, STEP_MS);
                         prop_assert!(ceiling > core.ceiling().max(highest.physical()));
                         committed = ceiling;
                         core.raise_ceiling(ceiling);
                     }
-                    Step::Surrender { entry_survives } => {
+                    Event::Surrender { entry_survives } => {
                         let lowered = core.surrender(now);
                         prop_assert!(lowered <= committed);
                         if entry_survives {
                             committed = lowered;
                         }
                     }
-                    Step::Issue(count) => {
-                        if let Ok(first) = core.issue(now, count) {
-                            let last = first.checked_add(u64::from(count) - 1).unwrap();
+                    Event::Issue(count) => {
+                        if let Ok(first) = core.issue_multiples(now, count, step) {
+                            let last = first.checked_add(u64::from(count - 1) * step.get()).unwrap();
+                            prop_assert_eq!(first.raw() % step.get(), 0);
                             prop_assert!(first > highest);
                             prop_assert!(last.physical() <= committed);
                             highest = last;
                         }
                     }
-                    Step::NewLeader { proposal_survives } => {
+                    Event::NewLeader { proposal_survives } => {
                         if proposal_survives {
                             committed = core.next_ceiling(now, AHEAD_MS, STEP_MS).0;
                         }

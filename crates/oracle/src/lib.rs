@@ -8,12 +8,15 @@
 //! state the old leader lost. (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in
 //! Raft.) Before a leadership transfer, the leader lowers the ceiling to the present, so that time does not jump.
 //!
+//! Once the catalog has a *step*, the oracle issues only its multiples, and delays requests that would use them up
+//! faster than time passes. Readers can share the newest timestamp instead of using one.
+//!
 //! # Invariants
 //!
 //! - The oracle issues a timestamp only after a proof of leadership that started after the request arrived.
 //! - The physical part of an issued timestamp is at or below a ceiling applied in the issuer's own term.
 //! - If the wall clock jumps back, timestamps advance at half speed until it catches up. They follow a jump ahead
-//!   beyond the configured step only if the clocks of a majority of the voters agree.
+//!   beyond the configured limit only if the clocks of a majority of the voters agree.
 //! - A caller gets timestamps only from a request that was sent after its call.
 //!
 //! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
@@ -22,6 +25,7 @@
 mod client;
 mod clock;
 mod core;
+mod pacer;
 mod service;
 mod voters;
 

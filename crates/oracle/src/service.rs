@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, OracleCeiling};
 use drover_guards::{self as guards, Guard, Place};
-use drover_hlc::{PhysicalMs, Timestamp, WallClock};
+use drover_hlc::{Issued, PhysicalMs, Step, Timestamp, WallClock};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_raftgroup::{Group, Handover, Leadership, reached};
@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Reading, Reference};
 use crate::core::{CoreError, OracleCore};
+use crate::pacer::Pacer;
 use crate::voters::{self, VoterClocks};
 
 /// Timeout for transferring leadership away from a wrong clock. The ceiling is not renewed meanwhile.
@@ -107,6 +108,7 @@ pub struct Oracle {
     voter_clocks: Option<Arc<dyn VoterClocks>>,
     options: OracleOptions,
     term_state: Mutex<Option<TermState>>,
+    pacer: Mutex<Pacer>,
     raised: Notify,
     wanted: Notify,
     stats: OracleStats,
@@ -133,6 +135,7 @@ impl Oracle {
             voter_clocks,
             options,
             term_state: Mutex::new(None),
+            pacer: Mutex::default(),
             raised: Notify::new(),
             wanted: Notify::new(),
             stats: OracleStats::default(),
@@ -160,6 +163,21 @@ impl Oracle {
     /// [`Reason::NotLeader`] with a hint, [`Reason::Timeout`] if no ceiling can be committed in time,
     /// [`Reason::InvalidArgument`]; all definite, in the sense that no timestamp was used.
     pub async fn timestamps(&self, count: u32, deadline: Instant) -> Result<Timestamp, Error> {
+        if count == 0 {
+            return Err(invalid_count(count));
+        }
+        self.issue(count, deadline).await.map(|issued| issued.first)
+    }
+
+    /// Issues `count` timestamps that lie one step apart. With a `count` of zero, returns the newest issued one.
+    ///
+    /// # Errors
+    /// As [`Oracle::timestamps`], or [`Reason::Timeout`] if the step's rate limit delays the request for too long.
+    pub async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
+        if count > OracleCore::MAX_COUNT {
+            return Err(invalid_count(count));
+        }
+        self.pace(count, deadline).await?;
         loop {
             let leadership = self.group.leadership()?;
             if guards::on(Guard::OracleProvesLeadership) {
@@ -169,28 +187,51 @@ impl Oracle {
             let raised = self.raised.notified();
             tokio::pin!(raised);
             raised.as_mut().enable();
-            match self.issue(&leadership, count) {
-                Some(Ok(first)) => {
-                    self.stats.issued.fetch_add(u64::from(count), Ordering::Relaxed);
-                    self.stats.requests.fetch_add(1, Ordering::Relaxed);
-                    return Ok(first);
-                }
-                Some(Err(error @ CoreError::TooMany { .. })) => {
-                    return Err(Error::definite(Reason::InvalidArgument, error.to_string()));
-                }
-                Some(Err(CoreError::CeilingReached)) | None => {}
+            if let Some(issued) = self.try_issue(&leadership, count) {
+                self.stats.issued.fetch_add(u64::from(count), Ordering::Relaxed);
+                self.stats.requests.fetch_add(1, Ordering::Relaxed);
+                return Ok(issued);
             }
             self.wanted.notify_one();
             leadership.wait(deadline, raised).await?;
         }
     }
 
-    /// Issues timestamps from memory. Returns `None` if the caller must wait for a renewal: the leadership is new, or
-    /// time may be about to jump, which would cut short a TTL that starts now.
-    fn issue(&self, leadership: &Leadership, count: u32) -> Option<Result<Timestamp, CoreError>> {
+    /// Waits until the step's rate limit admits `count` timestamps.
+    async fn pace(&self, count: u32, deadline: Instant) -> Result<(), Error> {
+        let step = self.step();
+        if count == 0 || step == Step::ONE {
+            return Ok(());
+        }
+        let leadership = self.group.leadership()?;
+        let delay = self.pacer.lock().schedule(count, step, Instant::now(), deadline);
+        match delay {
+            Some(delay) if delay.is_zero() => Ok(()),
+            Some(delay) => leadership.wait(deadline, tokio::time::sleep(delay)).await,
+            // An early error would only make the caller retry.
+            None => leadership.wait(deadline, std::future::pending()).await,
+        }
+    }
+
+    fn step(&self) -> Step {
+        self.group.fsm().timestamp_step()
+    }
+
+    /// Issues timestamps from memory. Returns `None` if the caller must wait for a renewal: the leadership is new, the
+    /// ceiling is reached, or time may be about to jump, which would cut short a TTL that starts now.
+    fn try_issue(&self, leadership: &Leadership, count: u32) -> Option<Issued> {
         self.with_state(leadership, |state| {
             let reading = state.read_clock(self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
-            (!reading.jumped || state.clock_rejected).then(|| state.core.issue(reading.time, count))
+            if reading.jumped && !state.clock_rejected {
+                return None;
+            }
+            // Read under the lock, so that no response without the step follows one with it.
+            let step = self.step();
+            let first = match count {
+                0 => state.core.newest(reading.time, step),
+                _ => state.core.issue_multiples(reading.time, count, step),
+            };
+            first.ok().map(|first| Issued::new(first, step))
         })?
     }
 
@@ -332,6 +373,10 @@ impl Oracle {
         leadership.on_transfer(Arc::<Self>::downgrade(self));
         Ok(())
     }
+}
+
+fn invalid_count(count: u32) -> Error {
+    Error::definite(Reason::InvalidArgument, CoreError::TooMany { count, max: OracleCore::MAX_COUNT }.to_string())
 }
 
 impl Handover for Oracle {

@@ -25,7 +25,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Publishes the timestamps: operation `i` of the entry commits at `first + i`.
+    /// Publishes the timestamps: operation `i` of the entry commits at `first + i`, or later if the oracle has a step.
     fn assign(&self, first: Timestamp) {
         self.first_ts.store(first.raw(), Ordering::SeqCst);
         self.changed.notify_waiters();

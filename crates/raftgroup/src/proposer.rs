@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, TimedWrite, TxnCrash};
 use drover_guards::{self as guards, Guard, Moment, Place};
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Timestamp};
 use drover_kv::{Error, OpResult, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -162,7 +162,7 @@ struct Pipeline {
     last_term: u64,
 }
 
-type TimestampRequest = BoxFuture<'static, (Batch, Result<Timestamp, Error>)>;
+type TimestampRequest = BoxFuture<'static, (Batch, Result<Issued, Error>)>;
 type Proposed = BoxFuture<'static, (Batch, ProposalOutcome)>;
 
 impl Pipeline {
@@ -185,17 +185,17 @@ impl Pipeline {
                     queue.in_flight -= batch.operations;
                     self.finish(batch, outcome);
                 }
-                Some((batch, first)) = requested.next() => match first {
+                Some((batch, issued)) = requested.next() => match issued {
                     Err(error) => {
                         queue.in_flight -= batch.operations;
                         batch.fail(&error);
                     }
-                    Ok(first) if self.is_out_of_order(&batch, first) => {
+                    Ok(issued) if self.is_out_of_order(&batch, issued.first) => {
                         requested.push_front(self.request_timestamps(batch));
                     }
-                    Ok(first) => {
+                    Ok(issued) => {
                         let operations = batch.operations;
-                        match self.propose(batch, first).await {
+                        match self.propose(batch, issued).await {
                             Some(outcome) => proposed.push(outcome),
                             None => queue.in_flight -= operations,
                         }
@@ -239,14 +239,14 @@ impl Pipeline {
         let count = u32::try_from(batch.writes.len()).expect("an entry has at most max_entry_ops operations");
         let timestamps = Arc::clone(&self.parts.timestamps);
         async move {
-            let first = tokio::select! {
-                first = timestamps.timestamps(count, deadline) => first,
+            let issued = tokio::select! {
+                issued = timestamps.issue(count, deadline) => issued,
                 () = batch.leadership.over.cancelled() => Err(Error::definite(
                     Reason::NotLeader,
                     "the leadership of the group ended before the write was proposed; nothing happened",
                 )),
             };
-            (batch, first)
+            (batch, issued)
         }
         .boxed()
     }
@@ -257,18 +257,18 @@ impl Pipeline {
     }
 
     /// Proposes a batch as one entry, bound to the leadership that registered it.
-    async fn propose(&mut self, mut batch: Batch, first: Timestamp) -> Option<Proposed> {
+    async fn propose(&mut self, mut batch: Batch, issued: Issued) -> Option<Proposed> {
         reached(Place::WriteTimestamped).await;
         if !guards::on(Guard::RegisterFirst) {
             batch.ticket = batch.leadership.pending.register(footprints(&batch.writes));
         }
-        batch.leadership.pending.assign(&batch.ticket, first);
+        batch.leadership.pending.assign(&batch.ticket, issued.first);
         batch.leadership.admission().await;
         let mut operations = Vec::with_capacity(batch.writes.len());
         let mut kept = Vec::with_capacity(batch.writes.len());
         for (offset, write) in (0..).zip(std::mem::take(&mut batch.writes)) {
             if write.stage.compare_exchange(QUEUED, PROPOSED, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
-                let commit_ts = first.checked_add(offset).expect("oracle timestamps are far from overflow");
+                let commit_ts = issued.skip(offset).first;
                 self.last_ts = commit_ts;
                 operations.push(TimedWrite { op: write.op.clone(), commit_ts });
                 kept.push(write);

@@ -1,8 +1,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Timestamp};
 use drover_kv::Error;
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
 /// A group's source of timestamps. The only implementation outside tests calls the cluster's oracle.
@@ -12,6 +13,17 @@ pub trait TimestampSource: Send + Sync + 'static {
     /// # Errors
     /// All errors are definite: no timestamp was used. The source retries transient errors until `deadline`.
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>>;
+
+    /// Like [`TimestampSource::timestamps`], with the step that separates the timestamps. With a `count` of zero,
+    /// `first` is at or above all that were issued before this call, and may belong to another caller.
+    ///
+    /// The default suits a source that never has a step.
+    ///
+    /// # Errors
+    /// As [`TimestampSource::timestamps`].
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        Box::pin(self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive))
+    }
 }
 
 /// A shared source.

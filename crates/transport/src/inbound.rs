@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_hlc::{Issued, Step};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, Reason};
 use drover_rafttypes::TypeConfig;
@@ -164,8 +165,7 @@ impl Inbound {
             Ok(permit) => {
                 let service = Arc::clone(&self.service);
                 let v1::TimestampRequest { count, pass_on } = request;
-                let issued =
-                    async move { timestamps(service.timestamps(count, pass_on).await.map(|first| first.raw())) };
+                let issued = async move { timestamps(service.issue(count, pass_on).await) };
                 self.spawn(id, permit, issued);
             }
             Err(_) => self.respond(id, timestamps(Err(overloaded()))).await,
@@ -239,12 +239,13 @@ fn overloaded() -> Error {
     Error::definite(Reason::Overloaded, "too many requests from one node are in flight; nothing was changed; retry")
 }
 
-fn timestamps(result: Result<u64, Error>) -> LinkBody {
+fn timestamps(result: Result<Issued, Error>) -> LinkBody {
+    let step = result.as_ref().ok().map(|issued| issued.step).filter(|step| *step != Step::ONE).map(Step::get);
     let body = match result {
-        Ok(first) => v1::timestamp_response::Body::First(first),
+        Ok(issued) => v1::timestamp_response::Body::First(issued.first.raw()),
         Err(error) => v1::timestamp_response::Body::Error(error_to_status_bytes(&error)),
     };
-    LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body) })
+    LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step })
 }
 
 fn raft_error(error: impl ToString) -> LinkBody {

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
@@ -215,10 +215,21 @@ impl PeerPool {
         pass_on: bool,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
+        self.issue(node, count, pass_on, deadline).await.map(|issued| issued.first)
+    }
+
+    /// Like [`PeerPool::timestamps`], with the oracle's step.
+    ///
+    /// # Errors
+    /// As [`PeerPool::timestamps`].
+    pub async fn issue(&self, node: NodeId, count: u32, pass_on: bool, deadline: Instant) -> Result<Issued, Error> {
         let request = LinkBody::TimestampRequest(v1::TimestampRequest { count, pass_on });
         match self.peer(node)?.connection(deadline).await?.control.call(request, deadline).await? {
-            LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body) }) => match body {
-                v1::timestamp_response::Body::First(raw) => Ok(Timestamp::from_raw(raw)),
+            LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step }) => match body {
+                v1::timestamp_response::Body::First(raw) => {
+                    let step = Step::new(step.unwrap_or(1)).ok_or_else(|| unexpected_response(node))?;
+                    Ok(Issued::new(Timestamp::from_raw(raw), step))
+                }
                 v1::timestamp_response::Body::Error(bytes) => Err(status_bytes_to_error(&bytes)),
             },
             _ => Err(unexpected_response(node).into()),

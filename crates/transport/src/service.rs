@@ -1,7 +1,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Timestamp};
 use drover_keys::{GroupId, ReplicaId};
 use drover_rafttypes::{SnapshotDir, TypeConfig, Vote};
 use drover_wire::proto::v1;
@@ -40,6 +40,12 @@ pub trait NodeService: Send + Sync + 'static {
     /// Returns the first of `count` consecutive timestamps if this node is the oracle. Otherwise, with `pass_on`,
     /// forwards the request to the oracle.
     async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, drover_kv::Error>;
+
+    /// Like [`NodeService::timestamps`], for an oracle that may have a step. A `count` of zero asks for the newest
+    /// issued timestamp.
+    async fn issue(&self, count: u32, pass_on: bool) -> Result<Issued, drover_kv::Error> {
+        self.timestamps(count, pass_on).await.map(Issued::consecutive)
+    }
 
     /// Streams the rows of an outgoing range in chunks.
     fn export(

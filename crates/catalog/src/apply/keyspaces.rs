@@ -46,6 +46,10 @@ impl Evaluator<'_> {
             {
                 self.put_registry(Registry { is_reserved: true, version: self.next_version(), ..registry }, None)
             }
+            KeyspaceCommand::SetTimestampStep(step) => {
+                registry.timestamp_step.get_or_insert(*step);
+                self.put_registry(registry, registry_note("timestamp-step", &step.get().to_string()))
+            }
             KeyspaceCommand::Advance { id, version, event } => self.advance_keyspace(registry, *id, *version, event)?,
             KeyspaceCommand::Tried { id: Some(id), error } => {
                 let mut record = KeyspaceRecord::clone(self.contents.keyspaces.records.get(id).ok_or_else(stale)?);

@@ -1,7 +1,7 @@
 //! Commands on keyspaces, and the checks that need no state.
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
+use drover_hlc::{Step, Timestamp};
 use drover_keys::{CatalogVersion, Marker};
 
 use super::CopyCursor;
@@ -12,7 +12,7 @@ const MAX_NAME_BYTES: usize = 63;
 const MAX_PREFIX_BYTES: usize = 256;
 const MAX_PAUSE_MS: u64 = 60_000;
 
-/// Changes the registry. Operators send the first five commands, and the driver the others.
+/// Changes the registry. Operators send the first five commands, and nodes the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyspaceCommand {
     /// Creates a keyspace, unless it exists with this prefix. `adopt` overrides the policy.
@@ -29,6 +29,8 @@ pub enum KeyspaceCommand {
     DrawMarker { marker: Bytes },
     /// Records that the marker has no keys, and that its owners refuse maps without it.
     MarkerReserved { marker: Bytes },
+    /// Sets [`super::Registry::timestamp_step`], unless it is set.
+    SetTimestampStep(Step),
     /// Applies an event to a keyspace, unless it has changed since `version`.
     Advance { id: u32, version: CatalogVersion, event: KeyspaceEvent },
     /// Records the start of an attempt, or its `error`. Without an `id`, the attempt is at the bootstrap copy.
@@ -89,6 +91,7 @@ impl KeyspaceCommand {
             Self::DrawMarker { marker } | Self::MarkerReserved { marker } => {
                 Marker::from_bytes(marker).map(drop).ok_or_else(|| "the marker is invalid".to_owned())
             }
+            Self::SetTimestampStep(_) => Ok(()),
             Self::Tried { error: Some(error), .. } if error.len() > MAX_ERROR_BYTES => {
                 Err(format!("the error has {} bytes; at most {MAX_ERROR_BYTES} are allowed", error.len()))
             }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
+use drover_hlc::{Step, Timestamp};
 use drover_keys::CatalogVersion;
 
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
@@ -38,6 +38,8 @@ pub const KEYSPACES_SINCE: Version = Version::new(0, 3);
 /// Maximum number of named keyspaces.
 pub const MAX_KEYSPACES: usize = 1_024;
 const MAX_FREED: usize = 256;
+/// The version that added [`Registry::timestamp_step`].
+pub const STEP_SINCE: Version = Version::new(0, 4);
 
 /// The state that all keyspaces share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +63,8 @@ pub struct Registry {
     pub bootstrap_tries: Tries,
     /// The prefixes of dropped keyspaces, oldest first.
     pub freed: Vec<FreedPrefix>,
+    /// The step of the oracle's timestamps. Once set, it never changes.
+    pub timestamp_step: Option<Step>,
 }
 
 impl Registry {

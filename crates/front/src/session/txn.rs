@@ -22,6 +22,16 @@ impl Session {
         self.redact(front.coordinator().fresh_timestamp(deadline).await)
     }
 
+    /// Returns the newest issued timestamp, which readers share. It is at or above every acknowledged write, and below
+    /// every later one. Unlike [`Session::timestamp`], it does not count against the oracle's rate limit.
+    ///
+    /// # Errors
+    /// As [`Session::timestamp`].
+    pub async fn newest_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
+        let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
+        self.redact(front.coordinator().newest_timestamp(deadline).await)
+    }
+
     /// Rolls back one of the caller's transactions unless it has committed, and returns its final status. `primary` is
     /// the key of its first mutation.
     ///

@@ -71,6 +71,15 @@ impl<'a> PageBuilder<'a> {
         ControlFlow::Continue(())
     }
 
+    /// Like [`PageBuilder::visit`], for a version without its value. The store has read the value, so its length still
+    /// counts against the budget.
+    pub(super) fn visit_header(&mut self, key: Bytes, header: Option<(Timestamp, (Stored, usize))>) -> ControlFlow<()> {
+        let (version, length) = header.map(|(commit_ts, (stored, length))| ((commit_ts, stored), length)).unzip();
+        self.visit(key, version)?;
+        self.scanned_bytes += length.unwrap_or(0) as u64;
+        ControlFlow::Continue(())
+    }
+
     /// Whether the page ended before the interval did.
     pub fn is_stopped(&self) -> bool {
         self.page.cursor.is_some()

@@ -47,8 +47,13 @@ impl FsmHandle {
         let mut page = PageBuilder::new(request);
         page.visibility = visibility;
         for (owned, part) in parts {
-            let mut visit = |key, version| page.visit(key, version);
-            view.snapshot.scan_keys(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+            if request.keys_only || request.count_only {
+                let mut visit = |key, header| page.visit_header(key, header);
+                view.snapshot.scan_headers(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+            } else {
+                let mut visit = |key, version| page.visit(key, version);
+                view.snapshot.scan_keys(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+            }
             if page.is_stopped() {
                 break;
             }

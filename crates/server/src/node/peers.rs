@@ -12,7 +12,7 @@ use drover_front::disk_full;
 use drover_fsm::{
     decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_response,
 };
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, KeyspaceStep, ReadReply, Reason, WriteKind};
 use drover_oracle::{Oracle, OracleNetwork};
@@ -23,7 +23,7 @@ use drover_wire::{
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -189,16 +189,20 @@ impl NodeService for PeerService {
     }
 
     async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, Error> {
+        self.issue(count, pass_on).await.map(|issued| issued.first)
+    }
+
+    async fn issue(&self, count: u32, pass_on: bool) -> Result<Issued, Error> {
         if pass_on && let Some(oracle) = self.remote_leader(GroupId::DEFAULT) {
             let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
-            return self.peers.timestamps(oracle, count, false, deadline.into()).await;
+            return self.peers.issue(oracle, count, false, deadline.into()).await;
         }
         let oracle = self.oracle.read().clone();
         match oracle {
             Some(oracle) => {
-                let first = oracle.timestamps(count, Instant::now() + TIMESTAMP_TIMEOUT).await?;
-                self.clock.observe(first);
-                Ok(first)
+                let issued = oracle.issue(count, Instant::now() + TIMESTAMP_TIMEOUT).await?;
+                self.clock.observe(issued.first);
+                Ok(issued)
             }
             None => Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group")),
         }
@@ -292,12 +296,16 @@ impl OracleNetwork for OraclePeers {
     }
 
     fn ask(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        self.issue(node, count, deadline).map_ok(|issued| issued.first).boxed()
+    }
+
+    fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
         let peers = Arc::clone(&self.peers);
         async move {
-            match peers.timestamps(node, count, false, deadline.into()).await {
+            match peers.issue(node, count, false, deadline.into()).await {
                 // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
                 Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
-                    peers.timestamps(node, count, true, deadline.into()).await
+                    peers.issue(node, count, true, deadline.into()).await
                 }
                 result => result,
             }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use drover_hlc::{Hlc, PhysicalMs, Timestamp, WallClock};
+use drover_hlc::{Hlc, Issued, PhysicalMs, Timestamp, WallClock};
 use drover_keys::NodeId;
 use drover_kv::Error;
 use drover_oracle::VoterClocks;
@@ -110,6 +110,11 @@ impl TimestampSource for Observed {
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
         let (request, clock) = (self.source.timestamps(count, deadline), Arc::clone(&self.clock));
         request.inspect(move |result| result.iter().for_each(|first| clock.observe(*first))).boxed()
+    }
+
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        let (request, clock) = (self.source.issue(count, deadline), Arc::clone(&self.clock));
+        request.inspect(move |result| result.iter().for_each(|issued| clock.observe(issued.first))).boxed()
     }
 }
 

@@ -148,8 +148,10 @@ async fn a_malformed_frame_closes_only_its_link() {
     let node = node().await;
     let peer = RawPeer::connect(&node).await;
     // Field 1 holds bytes that are not a valid `LinkMessage`.
-    let garbage =
-        v1::TimestampResponse { body: Some(v1::timestamp_response::Body::Error(Bytes::from_static(&[0xff; 40]))) };
+    let garbage = v1::TimestampResponse {
+        step: None,
+        body: Some(v1::timestamp_response::Body::Error(Bytes::from_static(&[0xff; 40]))),
+    };
     let mut grpc = tonic::client::Grpc::new(peer.channel.clone());
     grpc.ready().await.unwrap();
     let codec = tonic_prost::ProstCodec::<v1::TimestampResponse, v1::LinkFrame>::default();

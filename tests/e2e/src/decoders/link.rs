@@ -53,7 +53,10 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     let entry = |bytes: Vec<u8>| stored::RaftEntry::decode(&*bytes).expect("a seed decodes");
     let others = [
         Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true }),
-        Body::TimestampResponse(v1::TimestampResponse { body: Some(v1::timestamp_response::Body::First(300)) }),
+        Body::TimestampResponse(v1::TimestampResponse {
+            step: None,
+            body: Some(v1::timestamp_response::Body::First(300)),
+        }),
         Body::AppendOpen(v1::AppendOpen { group_id: 2, replica_id: 3 }),
         Body::AppendRequest(v1::AppendRequest {
             vote: elected(),

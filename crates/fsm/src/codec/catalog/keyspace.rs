@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_catalog::job::JobOptions;
 use drover_catalog::keyspace::{CopyCursor, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, Registry, Tries};
-use drover_hlc::Timestamp;
+use drover_hlc::{Step, Timestamp};
 use drover_keys::CatalogVersion;
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_freed_prefix, decode_keyspace_location, encode_freed_prefix, encode_keyspace_location};
@@ -24,6 +24,7 @@ pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
         KeyspaceCommand::SetPolicy { adopt } => Command::SetPolicy(adopt),
         KeyspaceCommand::DrawMarker { marker } => Command::DrawMarker(marker),
         KeyspaceCommand::MarkerReserved { marker } => Command::MarkerReserved(marker),
+        KeyspaceCommand::SetTimestampStep(step) => Command::SetTimestampStep(step.get()),
         KeyspaceCommand::Tried { id, error } => Command::Tried(Tried { id, error }),
         KeyspaceCommand::CompleteBootstrap => Command::CompleteBootstrap(CompleteBootstrap {}),
         KeyspaceCommand::Advance { id, version, event } => {
@@ -44,6 +45,7 @@ pub(super) fn decode_command(command: pb::KeyspaceCommand) -> Result<KeyspaceCom
         Command::SetPolicy(adopt) => KeyspaceCommand::SetPolicy { adopt },
         Command::DrawMarker(marker) => KeyspaceCommand::DrawMarker { marker },
         Command::MarkerReserved(marker) => KeyspaceCommand::MarkerReserved { marker },
+        Command::SetTimestampStep(ticks) => KeyspaceCommand::SetTimestampStep(decode_step(ticks)?),
         Command::Tried(Tried { id, error }) => KeyspaceCommand::Tried { id, error },
         Command::CompleteBootstrap(CompleteBootstrap {}) => KeyspaceCommand::CompleteBootstrap,
         Command::Advance(pb::AdvanceKeyspace { id, version, event }) => {
@@ -89,6 +91,10 @@ fn decode_event(event: Event) -> KeyspaceEvent {
     }
 }
 
+fn decode_step(ticks: u64) -> Result<Step, String> {
+    Step::new(ticks).ok_or_else(|| format!("{ticks} is not a timestamp step"))
+}
+
 fn encode_cursor((key, commit_ts): CopyCursor) -> pb::KeyspaceCursor {
     pb::KeyspaceCursor { key, commit_ts: commit_ts.raw() }
 }
@@ -118,6 +124,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         last_id: registry.last_id,
         adopt: registry.adopt,
         freed: registry.freed.iter().map(encode_freed_prefix).collect(),
+        timestamp_step: registry.timestamp_step.map(Step::get),
         legacy_changes: registry.legacy_changes,
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
@@ -132,6 +139,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.last_id = message.last_id;
     registry.adopt = message.adopt;
     registry.freed = message.freed.into_iter().map(decode_freed_prefix).collect();
+    registry.timestamp_step = message.timestamp_step.map(decode_step).transpose()?;
     registry.legacy_changes = message.legacy_changes;
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;

@@ -186,6 +186,7 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         [record.rows, record.tries.attempts, registry.version.0, registry.legacy_changes] = n;
         [registry.is_reserved, registry.adopt, registry.bootstrap_pending] = flags;
         (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
+        registry.timestamp_step = drover_hlc::Step::new(1 << (id % 16));
         let [oldest, until, ..] = n.map(Timestamp::from_raw);
         registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));
         vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]

@@ -1,0 +1,55 @@
+//! The oracle's step, and the read timestamp that consumes none.
+
+use std::time::Instant;
+
+use drover_catalog::keyspace::{KeyspaceCommand, STEP_SINCE};
+use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId};
+use drover_hlc::{Issued, Step, Timestamp};
+use drover_keys::GroupId;
+use drover_kv::{Error, Reason};
+use drover_wire::{CatalogPart, catalog_refusal_to_error};
+
+use crate::coordinator::Coordinator;
+
+impl Coordinator {
+    /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh timestamp. That
+    /// timestamp and all higher ones that the oracle issues are multiples of the step.
+    ///
+    /// # Errors
+    /// If `step` is invalid or the cluster version is too low, or as [`Coordinator::catalog`]. A retry is safe.
+    pub async fn enforce_step(&self, step: u64, deadline: Instant) -> Result<(u64, Timestamp), Error> {
+        let step = Step::new(step).ok_or_else(|| {
+            let max = Step::MAX.get();
+            let message = format!("the timestamp step {step} is not a power of two up to {max}; nothing was changed");
+            Error::definite(Reason::InvalidArgument, message)
+        })?;
+        // An older leader could not decode the command.
+        let have = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+            Some(CatalogRow::Meta(meta)) => meta.cluster_version,
+            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped)),
+        };
+        if have < Some(STEP_SINCE) {
+            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required: STEP_SINCE, have }));
+        }
+        let command = CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(step));
+        // Replies to this command are not recorded, so it needs no id.
+        self.catalog(RequestId::default(), "oracle".to_owned(), command, deadline).await?;
+        self.issue(1, deadline).await.map(|issued| (issued.step.get(), issued.first))
+    }
+
+    /// Fetches the newest issued timestamp. A snapshot at it includes every write that was acknowledged before this
+    /// call, and none that starts after it.
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn newest_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        self.issue(0, deadline).await.map(|issued| issued.first)
+    }
+
+    async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
+        let issued = self.timestamps.issue(count, deadline).await;
+        let issued = issued.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
+        self.note_issued(issued.first);
+        Ok(issued)
+    }
+}
