@@ -53,7 +53,7 @@ impl Envelope {
     /// If `stored` is not an envelope.
     pub fn decode(stored: Bytes) -> Result<Self, Malformed> {
         match decode(stored)? {
-            ([create_revision @ 0.., mod_revision @ 0.., version @ 1.., lease], value) => {
+            ([create_revision @ (0..), mod_revision @ (0..), version @ (1..), lease], value) => {
                 Ok(Self { create_revision, mod_revision, version, lease, value })
             }
             _ => Err(Malformed),
@@ -86,7 +86,7 @@ impl Lease {
     /// If `stored` is not a lease.
     pub fn decode(stored: Bytes) -> Result<Self, Malformed> {
         match decode(stored)? {
-            ([ttl_seconds @ 0.., closed @ (0 | 1)], rest) if rest.is_empty() => {
+            ([ttl_seconds @ (0..), closed @ (0 | 1)], rest) if rest.is_empty() => {
                 Ok(Self { ttl_seconds, is_closed: closed == 1 })
             }
             _ => Err(Malformed),
