@@ -17,9 +17,11 @@
 //! - A write with an unknown outcome is never repeated, and is reported as a timeout.
 
 mod call;
+mod concurrency;
 mod error;
 mod store;
 mod view;
+mod watch;
 
 use call::{Call, Requests, Responses};
 use drover_etcdtypes::pb;

@@ -1,0 +1,68 @@
+//! Completes a client's request with what has to be read for it.
+
+use drover_etcdtypes::row::stored_range;
+use drover_keys::Interval;
+use tonic::Code;
+
+use super::watches::{Input, Options, Source};
+use crate::pb::watch_create_request::FilterType;
+use crate::pb::watch_request::RequestUnion;
+use crate::{Call, Error, Result, View, pb};
+
+pub(super) async fn prepare(call: Call, request: RequestUnion) -> Result<Input> {
+    let now = call.now().await?;
+    let revision = now.revision();
+    match request {
+        RequestUnion::CreateRequest(request) => match create(now, request).await {
+            Err(error) if !matches!(error.code, Code::Unavailable | Code::ResourceExhausted) => {
+                Ok(Input::Refuse { reason: cancel_reason(&error), revision })
+            }
+            result => result,
+        },
+        RequestUnion::CancelRequest(request) => Ok(Input::Cancel { id: request.watch_id, revision }),
+        RequestUnion::ProgressRequest(_) => Ok(Input::Progress { revision }),
+    }
+}
+
+async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input> {
+    let (revision, start) = (now.revision(), request.start_revision);
+    let Some(keys) = stored_range(&request.key, &request.range_end) else {
+        return Ok(Input::Refuse { reason: "mvcc: watcher range is empty".into(), revision });
+    };
+    now.call.check(std::slice::from_ref(&keys), &[]).await?;
+    let mark = if start == 0 || start > revision { 0 } else { now.mark().await? };
+    let source = if start < mark {
+        Source::Compacted(compact_revision(now, &keys, mark.max(1)).await?)
+    } else {
+        Source::Keys { keys, previous: request.prev_kv }
+    };
+    let keeps = |filter: FilterType| !request.filters.contains(&filter.into());
+    let options = Options {
+        id: request.watch_id,
+        start,
+        puts: keeps(FilterType::Noput),
+        deletes: keeps(FilterType::Nodelete),
+        notifies: request.progress_notify,
+        fragments: request.fragment,
+    };
+    Ok(Input::Create { options, source, revision })
+}
+
+/// The mark, or the current revision if garbage collection has passed it. Clients start a new watch there.
+async fn compact_revision(now: View<'_>, keys: &Interval, mark: i64) -> Result<i64> {
+    let before = now.call.at(now.call.store.revisions.timestamp(mark - 1));
+    match before.get(keys.start().clone()).await {
+        Err(error) if error == Error::COMPACTED => Ok(now.revision()),
+        result => result.map(|_| mark),
+    }
+}
+
+/// Clients compare the reasons that concern credentials with the text of a Go status.
+pub(super) fn cancel_reason(error: &Error) -> String {
+    match error.code {
+        Code::PermissionDenied | Code::Unauthenticated => {
+            format!("rpc error: code = {:?} desc = {}", error.code, error.message)
+        }
+        _ => error.to_string(),
+    }
+}
