@@ -19,6 +19,7 @@
 mod call;
 mod concurrency;
 mod error;
+mod kv;
 mod store;
 mod view;
 mod watch;

@@ -1,0 +1,85 @@
+//! The KV service.
+//!
+//! # Model
+//!
+//! Every write is a Txn, which the receiving node runs:
+//!
+//! | step | file |
+//! |---|---|
+//! | check both branches, and collect the rights that they need | `validate` (pure) |
+//! | evaluate the compares, which selects the operations | `path` (pure) |
+//! | apply those to the rows that were read | `state` (pure) |
+//! | read and commit, again after a conflict | `commit`, or `one_key` with a compare-and-set |
+//! | apply them again at the commit's revision, and read the ranges | `respond` |
+//!
+//! # Invariants
+//!
+//! - The read set has every compared and every written key. A Range cannot influence a write, so it is not in it.
+//! - An absent key is never deleted, because that would be an event.
+//! - A key and its lease's index change in one transaction, which reads the lease's row.
+//! - An error after the commit is reported as an unknown outcome.
+
+mod commit;
+mod compact;
+mod counts;
+mod one_key;
+mod path;
+mod queues;
+mod range;
+mod respond;
+mod select;
+mod state;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+pub(crate) use compact::{compact, hold_history};
+pub(crate) use counts::Counts;
+pub(crate) use queues::KeyQueues;
+
+use crate::pb::response_op::Response;
+use crate::{Call, Error, Result, pb};
+
+pub(crate) async fn range(call: &Call, request: pb::RangeRequest) -> Result<pb::RangeResponse> {
+    validate::range(&request)?;
+    let now = call.now().await?;
+    let view = if request.revision > 0 { Box::pin(now.rewind(request.revision)).await? } else { now };
+    Ok(pb::RangeResponse { header: now.header(), ..range::read(view, &request, &[]).await? })
+}
+
+pub(crate) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
+    match alone(call, request.into()).await? {
+        (header, Some(Response::ResponsePut(response))) => Ok(pb::PutResponse { header, ..response }),
+        _ => Err(Error::unexpected()),
+    }
+}
+
+pub(crate) async fn delete_range(call: &Call, request: pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse> {
+    match alone(call, request.into()).await? {
+        (header, Some(Response::ResponseDeleteRange(response))) => Ok(pb::DeleteRangeResponse { header, ..response }),
+        _ => Err(Error::unexpected()),
+    }
+}
+
+pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnResponse> {
+    let access = validate::txn(&request)?;
+    call.check(&access.reads, &access.writes).await?;
+    let call = &call.for_update();
+    let (mut turn, mut applied) = (None, None);
+    if let Some(key) = access.only_key() {
+        turn = Some(call.store.queues.wait(key, call.deadline).await?);
+        applied = one_key::commit(call, &request, key).await?;
+    }
+    let applied = match applied {
+        Some(applied) => applied,
+        None => Box::pin(commit::commit(call, &request, &access)).await?,
+    };
+    drop(turn);
+    respond::respond(applied).await
+}
+
+/// Runs one operation as a Txn.
+async fn alone(call: &Call, operation: pb::RequestOp) -> Result<(Option<pb::ResponseHeader>, Option<Response>)> {
+    let mut response = txn(call, pb::TxnRequest { success: vec![operation], ..Default::default() }).await?;
+    Ok((response.header, response.responses.pop().and_then(|only| only.response)))
+}

@@ -1,0 +1,70 @@
+//! Builds the response of a Txn whose outcome is decided.
+
+use drover_etcdtypes::row::{stored_key, stored_range};
+
+use super::path::{Operation, Path};
+use super::range;
+use super::state::{Rows, State, within};
+use crate::pb::response_op::Response;
+use crate::{Error, Result, View, pb};
+
+/// What a Txn does.
+pub(super) struct Plan<'a> {
+    pub path: Path<'a>,
+    /// The read set. The commit proves that it is unchanged.
+    pub rows: Rows,
+    /// The responses of the Ranges at past revisions. They can be refused, so they are read before the commit.
+    pub past: Vec<pb::RangeResponse>,
+    pub writes: bool,
+}
+
+/// A plan and the view at its commit, or at its snapshot if it writes nothing.
+pub(super) type Applied<'a> = (Plan<'a>, View<'a>);
+
+pub(super) async fn respond((plan, view): Applied<'_>) -> Result<pb::TxnResponse> {
+    let response = if plan.writes {
+        let before = view.call.at(view.call.store.revisions.timestamp(view.revision() - 1));
+        replay(plan, before, view.revision()).await.map_err(Error::after_commit)?
+    } else {
+        replay(plan, view, view.revision()).await?
+    };
+    Ok(pb::TxnResponse { header: view.header(), ..response })
+}
+
+async fn replay(Plan { path, rows, past, .. }: Plan<'_>, before: View<'_>, revision: i64) -> Result<pb::TxnResponse> {
+    let (mut state, mut past, mut responses) = (State::new(&rows, revision), past.into_iter(), Vec::new());
+    let header = |state: &State<'_>| {
+        let revision = if state.changes.is_empty() { before.revision() } else { revision };
+        Some(pb::ResponseHeader { revision, ..Default::default() })
+    };
+    for operation in &path.operations {
+        responses.push(match operation {
+            Operation::Put(put) => {
+                let prev_kv = state.put(put)?.filter(|_| put.prev_kv);
+                Response::ResponsePut(pb::PutResponse { header: header(&state), prev_kv })
+            }
+            Operation::Delete(delete) => {
+                let rows = state.delete(delete);
+                let (deleted, prev_kvs) = (rows.len() as i64, if delete.prev_kv { rows } else { Vec::new() });
+                Response::ResponseDeleteRange(pb::DeleteRangeResponse { header: header(&state), deleted, prev_kvs })
+            }
+            Operation::Range(request) => {
+                let found = match request.revision {
+                    1.. => past.next().ok_or_else(Error::unexpected)?,
+                    _ => Box::pin(read(before, &state, request)).await?,
+                };
+                Response::ResponseRange(pb::RangeResponse { header: header(&state), ..found })
+            }
+        });
+    }
+    Ok(path.assemble(responses))
+}
+
+async fn read(before: View<'_>, state: &State<'_>, request: &pb::RangeRequest) -> Result<pb::RangeResponse> {
+    if let Some(known) = state.get(&stored_key(&request.key)).filter(|_| request.range_end.is_empty()) {
+        return range::one(before, request, known.clone());
+    }
+    let keys = stored_range(&request.key, &request.range_end);
+    let changes: Vec<_> = keys.iter().flat_map(|keys| within(&state.changes, keys)).collect();
+    range::read(before, request, &changes).await
+}

@@ -1,0 +1,141 @@
+//! Checks a request without reading anything, and finds the keys that any of its branches may touch.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use drover_etcdtypes::row::{stored_key, stored_range};
+use drover_keys::Interval;
+
+use crate::pb::compare::CompareTarget;
+use crate::pb::range_request::{SortOrder, SortTarget};
+use crate::pb::request_op::Request;
+use crate::{Error, Result, pb};
+
+/// etcd's limit on the compares, and on the operations of a branch. A nested Txn gets what its parents leave.
+const MAX_OPS: usize = 128;
+/// The limit on all compares and operations of a request, since nesting multiplies the other one.
+const MAX_TOTAL_OPS: usize = 4_096;
+
+/// The stored keys of all branches.
+#[derive(Debug, Default)]
+pub(super) struct Access {
+    /// The keys that the response can reveal.
+    pub reads: Vec<Interval>,
+    pub writes: Vec<Interval>,
+    pub compared: Vec<Interval>,
+    /// Whether the old value of a compared or written key can matter.
+    pub needs_values: bool,
+    /// Whether anything names a range or a past revision.
+    is_wide: bool,
+    operations: usize,
+}
+
+pub(super) fn range(request: &pb::RangeRequest) -> Result<()> {
+    let is_known = SortOrder::try_from(request.sort_order).is_ok() && SortTarget::try_from(request.sort_target).is_ok();
+    require(!request.key.is_empty(), Error::EMPTY_KEY).and(require(is_known, Error::INVALID_SORT))
+}
+
+pub(super) fn txn(request: &pb::TxnRequest) -> Result<Access> {
+    let mut access = Access::default();
+    access.add_txn(request, MAX_OPS)?;
+    if access.writes.len() > 1 {
+        Written::by_txn(request)?;
+    }
+    Ok(access)
+}
+
+impl Access {
+    /// The key of a request that may write, and touches nothing but the present state of that key.
+    pub fn only_key(&self) -> Option<&Bytes> {
+        let key = self.writes.first().filter(|_| !self.is_wide)?.start();
+        self.reads.iter().chain(&self.writes).all(|other| other.start() == key).then_some(key)
+    }
+
+    fn add_txn(&mut self, txn: &pb::TxnRequest, allowed: usize) -> Result<()> {
+        let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+        self.operations += txn.compare.len() + txn.success.len() + txn.failure.len();
+        require(widest <= allowed && self.operations <= MAX_TOTAL_OPS, Error::TOO_MANY_OPS)?;
+        for compare in &txn.compare {
+            let keys = self.keys(&compare.key, &compare.range_end)?;
+            self.needs_values |= compare.target() == CompareTarget::Value;
+            self.compared.extend(keys.clone());
+            self.reads.extend(keys);
+        }
+        txn.success.iter().chain(&txn.failure).try_for_each(|operation| self.add(operation, allowed - widest))
+    }
+
+    fn add(&mut self, operation: &pb::RequestOp, allowed: usize) -> Result<()> {
+        // This is etcd's error for an empty operation.
+        let (keys, reads, writes) = match operation.request.as_ref().ok_or(Error::KEY_NOT_FOUND)? {
+            Request::RequestTxn(txn) => return self.add_txn(txn, allowed),
+            Request::RequestRange(request) => {
+                range(request)?;
+                self.is_wide |= request.revision > 0;
+                (self.keys(&request.key, &request.range_end)?, true, false)
+            }
+            Request::RequestPut(put) => {
+                let keys = self.keys(&put.key, &Bytes::new())?;
+                require(!put.ignore_value || put.value.is_empty(), Error::VALUE_PROVIDED)?;
+                require(!put.ignore_lease || put.lease == 0, Error::LEASE_PROVIDED)?;
+                self.needs_values |= put.ignore_value;
+                (keys, put.prev_kv, true)
+            }
+            Request::RequestDeleteRange(delete) => (self.keys(&delete.key, &delete.range_end)?, delete.prev_kv, true),
+        };
+        self.needs_values |= reads;
+        self.reads.extend(keys.iter().filter(|_| reads).cloned());
+        self.writes.extend(keys.filter(|_| writes));
+        Ok(())
+    }
+
+    fn keys(&mut self, key: &Bytes, range_end: &Bytes) -> Result<Option<Interval>> {
+        self.is_wide |= !range_end.is_empty();
+        require(!key.is_empty(), Error::EMPTY_KEY).map(|()| stored_range(key, range_end))
+    }
+}
+
+/// The writes of some operations. A key that one operation puts may not be written by another that can run with it.
+#[derive(Default)]
+struct Written {
+    puts: BTreeSet<Bytes>,
+    deletes: Vec<Interval>,
+}
+
+impl Written {
+    fn by_txn(txn: &pb::TxnRequest) -> Result<Self> {
+        Ok(Self::by_branch(&txn.success)?.union(Self::by_branch(&txn.failure)?))
+    }
+
+    fn by_branch(operations: &[pb::RequestOp]) -> Result<Self> {
+        operations.iter().try_fold(Self::default(), |earlier, operation| {
+            let mut next = Self::default();
+            match &operation.request {
+                Some(Request::RequestTxn(txn)) => next = Self::by_txn(txn)?,
+                Some(Request::RequestPut(put)) => next.puts = [stored_key(&put.key)].into(),
+                // etcd lets a Txn delete all keys from one on, and also put some of them.
+                Some(Request::RequestDeleteRange(delete)) if delete.range_end != "\0" => {
+                    next.deletes.extend(stored_range(&delete.key, &delete.range_end));
+                }
+                _ => {}
+            }
+            let overlaps =
+                !next.puts.is_disjoint(&earlier.puts) || next.deletes_from(&earlier) || earlier.deletes_from(&next);
+            require(!overlaps, Error::DUPLICATE_KEY).map(|()| earlier.union(next))
+        })
+    }
+
+    fn deletes_from(&self, other: &Self) -> bool {
+        let first_put = |keys: &Interval| other.puts.range::<Bytes, _>(keys.start()..).next();
+        self.deletes.iter().any(|keys| first_put(keys).is_some_and(|key| keys.contains(key)))
+    }
+
+    fn union(mut self, other: Self) -> Self {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
+        self
+    }
+}
+
+fn require(holds: bool, error: Error) -> Result<()> {
+    if holds { Ok(()) } else { Err(error) }
+}
