@@ -63,7 +63,7 @@ impl Error {
 
     /// The error for a failure after a commit, which the client must not take for a refusal.
     pub fn after_commit(self) -> Self {
-        let message = format!("the request was applied, but its response could not be read: {self}");
+        let message = format!("the request was applied, but a later step failed: {self}");
         drover_kv::Error::unknown(Reason::TimeoutIndefinite, message).into()
     }
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tonic::Code;
 
 use crate::kv::{Counts, KeyQueues};
-use crate::{Error, Result, kv, lease, pb};
+use crate::{Error, Result, lease, pb};
 
 /// Patroni rejects a node that reports a lower term than another did.
 pub(crate) const RAFT_TERM: u64 = 1;
@@ -81,14 +81,13 @@ impl Stores {
         }))))
     }
 
-    /// Creates the keyspace, and runs the background tasks whenever it is attached. Never returns.
+    /// Creates the keyspace, and runs the reaper whenever it is attached. Never returns.
     pub async fn maintain(&self) {
         loop {
             match self.current(None).await {
                 Ok(store) => tokio::select! {
                     () = store.attachment.ended() => {}
                     () = lease::reap(Arc::clone(&store)) => {}
-                    () = kv::hold_history(&store) => {}
                 },
                 Err(error) => tracing::debug!(%error, "the etcd keyspace is not served"),
             }

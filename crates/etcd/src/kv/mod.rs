@@ -33,7 +33,7 @@ mod state;
 mod tests;
 mod validate;
 
-pub(crate) use compact::{compact, hold_history};
+pub(crate) use compact::compact;
 pub(crate) use counts::Counts;
 pub(crate) use queues::KeyQueues;
 
