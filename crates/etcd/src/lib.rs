@@ -20,6 +20,7 @@ mod call;
 mod concurrency;
 mod error;
 mod kv;
+mod lease;
 mod store;
 mod view;
 mod watch;

@@ -12,6 +12,8 @@ const HEAD_BYTES: usize = LEASE.len() + size_of::<i64>();
 
 /// The key of the compaction mark.
 pub const MARK_KEY: &[u8] = b"\0\0c";
+/// The key of the clock that times the leases. It holds timestamps of its cluster, so a restore skips it.
+pub const CLOCK_KEY: &[u8] = b"\0\0q";
 
 /// The stored form of a user key. The empty key, which is only valid as a bound, maps like the lowest one.
 pub fn stored_key(key: &Bytes) -> Bytes {

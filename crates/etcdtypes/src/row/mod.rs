@@ -5,6 +5,7 @@
 //! | compaction mark | `00 00 'c'` | format, revision |
 //! | index of a lease's keys | `00 00 'k'`, lease id, stored key | empty |
 //! | lease | `00 00 'l'`, lease id | [`Lease`] |
+//! | clock, while there are leases | `00 00 'q'` | a protobuf message of the reaper |
 //! | renewal of an open lease | `00 00 'r'`, lease id | [`Lease`]; its commit timestamp is the time of the renewal |
 //! | user key `00 rest` | `00 01 rest` | [`Envelope`] |
 //! | any other user key | unchanged | [`Envelope`] |
@@ -20,7 +21,7 @@ mod key;
 mod value;
 
 pub use key::{
-    MARK_KEY, all_user_keys, index_key, index_range, indexed_key, lease_id, lease_key, lease_range, renewal_key,
-    renewal_range, stored_key, stored_range, user_key,
+    CLOCK_KEY, MARK_KEY, all_user_keys, index_key, index_range, indexed_key, lease_id, lease_key, lease_range,
+    renewal_key, renewal_range, stored_key, stored_range, user_key,
 };
 pub use value::{Envelope, Lease, Malformed, decode_mark, encode_mark};

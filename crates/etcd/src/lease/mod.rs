@@ -1,0 +1,68 @@
+//! The Lease service, and expiry.
+//!
+//! # Model
+//!
+//! | state | lease row | renewal row | index rows |
+//! |---|---|---|---|
+//! | open | read by every attach | rewritten by every keep-alive | one for each key |
+//! | closed | refuses attaches | absent | those that are left to delete |
+//!
+//! A revocation (`revoke`) usually deletes everything in one transaction. It closes the lease first if the keys do not
+//! fit, or if attaches keep conflicting with it.
+//!
+//! One node at a time expires leases. Its driver (`reap`) feeds a watch of these rows to the pure `reaper`, which counts
+//! TTLs on a `clock` that stops during outages.
+//!
+//! # Invariants
+//!
+//! - No response reports a lease as missing while one of its keys exists.
+//! - A lease expires only if its renewal row is the one that the reaper has counted from.
+
+mod clock;
+mod grant;
+mod inspect;
+mod keep_alive;
+mod reap;
+mod reaper;
+mod renewal;
+mod revoke;
+
+pub(crate) use grant::grant;
+pub(crate) use inspect::{leases, time_to_live};
+pub(crate) use keep_alive::keep_alive;
+pub(crate) use reap::reap;
+pub(crate) use revoke::{finish_revocation, revoke};
+
+use bytes::Bytes;
+use drover_etcdtypes::row::{Lease, lease_key};
+use drover_front::{Answer, Request};
+use drover_hlc::Timestamp;
+use drover_kv::{Expectation, Outcome, Update, Versioned, WriteKind};
+
+use crate::{Call, Error, Result, View};
+
+/// The memory that a listed key or lease takes besides its bytes.
+const ITEM_BYTES: usize = 128;
+
+async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
+    Ok(view.get(lease_key(id)).await?.map(|row| Lease::decode(row.value)).transpose()?)
+}
+
+/// Reads a row without a call to the oracle.
+async fn read_latest(call: &Call, key: Bytes) -> Result<Option<Versioned>> {
+    match call.execute(Request::Get { key, options: Default::default() }).await? {
+        Answer::Get { version, .. } => Ok(version),
+        _ => Err(Error::unexpected()),
+    }
+}
+
+/// Writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the expectation held.
+async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>) -> Result<Option<Timestamp>> {
+    let update = value.map_or(Update::Delete, |value| Update::Put { value, ttl_ms: None });
+    let kind = WriteKind::CompareAndSet { key, expect, update };
+    match call.execute(Request::Write { kind, options: Default::default() }).await? {
+        Answer::Written(Outcome::Written { commit_ts }) => Ok(Some(commit_ts)),
+        Answer::Written(Outcome::CompareFailed { .. }) => Ok(None),
+        _ => Err(Error::unexpected()),
+    }
+}

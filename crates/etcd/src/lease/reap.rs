@@ -1,0 +1,133 @@
+//! Elects one reaper among the nodes that serve the keyspace, and carries out its decisions.
+//!
+//! The reaper is the last writer of the clock row. Another node takes over once the row stops changing, so expiry depends
+//! on no group's leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_etcdtypes::row::{CLOCK_KEY, lease_range, renewal_range};
+use drover_front::{WatchRequest, WatchUpdates};
+use drover_hlc::Timestamp;
+use drover_keys::escape;
+use drover_kv::{Expectation, Versioned};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::clock::{Clock, HEARTBEAT_MS};
+use super::reaper::{Reaper, Task};
+use super::revoke::expire;
+use super::{finish_revocation, read_latest, swap};
+use crate::{Call, Error, Result, Store};
+
+/// The time between a standby's reads of the clock row.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A standby takes over after this many reads without a new heartbeat.
+const TAKEOVER_POLLS: u32 = 4;
+const CONCURRENT_TASKS: usize = 64;
+/// The timeout for reading all leases, and for revoking one. Either can be far larger than a request.
+const BULK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Expires leases whenever no other node does. Never returns.
+pub(crate) async fn reap(store: Arc<Store>) {
+    let id = rand::random_range(1..=u64::MAX);
+    loop {
+        if let Err(error) = async { run(&store, id, stand_by(&store, id).await?).await }.await {
+            tracing::debug!(%error, "this node cannot expire etcd leases now");
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits until the clock row is absent, abandoned or this node's, and returns its version.
+async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Option<Timestamp>> {
+    let (mut version, mut polls) = (None, 0);
+    while let Some(row) = read_latest(&Call::background(store), CLOCK_KEY.into()).await? {
+        polls = if version.replace(row.commit_ts) == version { polls + 1 } else { 0 };
+        if polls == TAKEOVER_POLLS || Clock::of(&row).reaper == id {
+            return Ok(version);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(None)
+}
+
+/// Runs a reaper until it is deposed, unless the clock row has changed since `version`.
+async fn run(store: &Arc<Store>, id: u64, version: Option<Timestamp>) -> Result<()> {
+    let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, version).await? else { return Ok(()) };
+    let (origin, mut ticks) = (Instant::now(), interval(Duration::from_millis(HEARTBEAT_MS)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut heartbeats, mut tasks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    while !reaper.is_deposed() {
+        while tasks.len() < CONCURRENT_TASKS
+            && let Some((lease, task)) = reaper.take_due()
+        {
+            tasks.push(async move { (lease, task, perform(&bulk_call(store), lease, task).await) });
+        }
+        tokio::select! {
+            update = updates.next() => {
+                let (update, _charge) = update.ok_or(Error::STOPPED)??;
+                let now_ms = u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+                for event in update.events {
+                    observe(&mut reaper, &event.position.key, event.version, now_ms);
+                }
+            }
+            _ = ticks.tick(), if heartbeats.is_empty() => {
+                heartbeats.extend(reaper.heartbeat().map(|(expect, value)| send_heartbeat(store, expect, value)));
+            }
+            Some(()) = heartbeats.next() => {}
+            Some((lease, task, result)) = tasks.next() => if let Err(error) = result {
+                tracing::debug!(%error, lease, "an etcd lease was not revoked; retrying");
+                reaper.retry(lease, task, error == Error::NO_SPACE);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads all leases at one snapshot, and watches their changes from there.
+async fn load(call: &Call, id: u64, version: Option<Timestamp>) -> Result<Option<(Reaper, WatchUpdates)>> {
+    let view = call.now().await?;
+    let clock = view.get(CLOCK_KEY.into()).await?;
+    if clock.as_ref().map(|row| row.commit_ts) != version {
+        return Ok(None);
+    }
+    let (mut reaper, keys) = (Reaper::new(id, clock.as_ref()), lease_range().hull(&renewal_range()));
+    debug_assert!(keys.contains(CLOCK_KEY));
+    view.scan(&keys, false, 0, |rows| {
+        rows.into_iter().for_each(|row| observe(&mut reaper, &row.key, Some(row.version), 0));
+        Ok(())
+    })
+    .await?;
+    let mut request = WatchRequest::range(keys);
+    (request.keyspace, request.after) = (call.store.attachment.id(), Some(view.at));
+    Ok(Some((reaper, call.session.watch(request, call.timeout()).await?)))
+}
+
+fn observe(reaper: &mut Reaper, key: &[u8], row: Option<Versioned>, now_ms: u64) {
+    if let Err(error) = reaper.observe(key, row, now_ms) {
+        tracing::warn!(%error, key = %escape(key), "an etcd lease cannot expire; detach the keyspace and delete the row");
+    }
+}
+
+/// The outcome does not matter, since the reaper counts only the heartbeats that its watch delivers.
+async fn send_heartbeat(store: &Arc<Store>, expect: Expectation, value: Option<Bytes>) {
+    if let Err(error) = swap(&Call::background(store), CLOCK_KEY.into(), expect, value).await {
+        tracing::debug!(%error, "the clock of the etcd leases has stopped");
+    }
+}
+
+async fn perform(call: &Call, lease: i64, task: Task) -> Result<()> {
+    match task {
+        Task::Expire(renewal) => expire(call, lease, renewal.at).await,
+        Task::Finish => finish_revocation(call, lease).await,
+    }
+}
+
+fn bulk_call(store: &Arc<Store>) -> Call {
+    let mut call = Call::background(store);
+    call.deadline = call.deadline.max(Instant::now() + BULK_TIMEOUT);
+    call
+}
