@@ -8,7 +8,7 @@ use drover_keys::Interval;
 
 use super::clock::Clock;
 use super::renewal::Renewal;
-use super::{ITEM_BYTES, finish_revocation};
+use super::{ITEM_BYTES, conceal_keys, finish_revocation};
 use crate::{Call, Result, View, pb};
 
 pub(crate) async fn time_to_live(
@@ -27,7 +27,7 @@ pub(crate) async fn time_to_live(
     let mut keys = Vec::new();
     if request.keys {
         let attached = attached_keys(view, id).await?;
-        call.check(&attached, &[]).await?;
+        call.check(&attached, &[]).await.map_err(conceal_keys)?;
         keys.extend(attached.iter().filter_map(|key| user_key(key.start())));
     }
     Ok(pb::LeaseTimeToLiveResponse { header: view.header(), id, ttl, granted_ttl, keys })

@@ -44,6 +44,11 @@ use crate::{Call, Error, Result, View};
 /// The memory that a listed key or lease takes besides its bytes.
 const ITEM_BYTES: usize = 128;
 
+/// Drops the cause of a denial, since it names one of the lease's keys, which the caller may not see.
+fn conceal_keys(error: Error) -> Error {
+    if error == Error::PERMISSION_DENIED { Error::PERMISSION_DENIED } else { error }
+}
+
 async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
     Ok(view.get(lease_key(id)).await?.map(|row| Lease::decode(row.value)).transpose()?)
 }

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tonic::Code;
 
 use super::inspect::attached_keys;
-use super::{ITEM_BYTES, read_lease, swap};
+use super::{ITEM_BYTES, conceal_keys, read_lease, swap};
 use crate::{Call, Error, Result, View, pb};
 
 /// After this many conflicts, a revocation closes the lease to stop the attaches.
@@ -31,7 +31,7 @@ enum Step {
 }
 
 pub(crate) async fn revoke(call: &Call, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse> {
-    let at = match begin(&call.for_update(), request.id, None).await? {
+    let at = match begin(&call.for_update(), request.id, None).await.map_err(conceal_keys)? {
         (Step::Deleted, at) => at,
         (Step::Closed, _) => finish(call, request.id).await.map_err(Error::after_commit)?,
         (Step::Skipped, _) => return finish(call, request.id).await.and(Err(Error::LEASE_NOT_FOUND)),

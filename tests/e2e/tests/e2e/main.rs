@@ -23,6 +23,7 @@ mod determinism;
 mod disk_full;
 mod drain;
 mod elastic;
+mod etcd;
 mod examples;
 mod handover;
 mod health;

@@ -1,5 +1,8 @@
 //! The etcd v3 front, and what its tests share.
 
+mod expiry;
+mod leases;
+
 use bytes::Bytes;
 use drover_etcdtypes::{Client, pb};
 use drover_keys::NodeId;
@@ -32,7 +35,8 @@ impl Etcd {
 
     /// Waits until every running node with an etcd port answers a read.
     pub async fn wait_serving(&self) {
-        for node in self.cluster.nodes().iter().filter(|node| node.serves_etcd() && node.state() == NodeState::Running) {
+        for node in self.cluster.nodes().iter().filter(|node| node.serves_etcd() && node.state() == NodeState::Running)
+        {
             let client = self.client(node.id().0);
             wait_until("the etcd port to serve", TIMEOUT, async || client.call(range("a")).await).await.unwrap();
         }
