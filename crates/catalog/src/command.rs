@@ -9,7 +9,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 
 use crate::access::{ACCESS_SINCE, AccessCommand};
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
-use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, STEP_SINCE};
+use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, SERVED_SINCE, STEP_SINCE};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
     CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE,
@@ -395,6 +395,7 @@ impl CatalogCommandKind {
             CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
             CatalogCommandKind::Access(_) => Some(ACCESS_SINCE),
             CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
             CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),
             CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::access::{AccessCommand, Edit};
 use crate::job::{HandoverTerms, JobEvent};
-use crate::keyspace::KeyspaceCommand;
+use crate::keyspace::{KeyspaceCommand, ServedCommand};
 use crate::{
     Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
 };
@@ -215,6 +215,7 @@ impl Canonical {
                 self.field(name.as_bytes());
             }
             KeyspaceCommand::SetPolicy { adopt } => self.numbers([5, (*adopt).into()]),
+            KeyspaceCommand::Served(command) => self.served(command),
             // Their replies are not recorded.
             KeyspaceCommand::DrawMarker { .. }
             | KeyspaceCommand::MarkerReserved { .. }
@@ -222,6 +223,30 @@ impl Canonical {
             | KeyspaceCommand::Advance { .. }
             | KeyspaceCommand::Tried { .. }
             | KeyspaceCommand::CompleteBootstrap => {}
+        }
+    }
+
+    /// Omits timestamps, because each retry takes a fresh one.
+    fn served(&mut self, command: &ServedCommand) {
+        match command {
+            ServedCommand::Create { name, protocol, clock: _, importing, history_ms } => {
+                self.numbers([6, (*importing).into(), *history_ms]);
+                self.field(name.as_bytes());
+                self.field(protocol.as_bytes());
+            }
+            ServedCommand::Attach { name, restart, force } => {
+                self.numbers([7, restart.map_or(u64::MAX, |(last, _)| last.cast_unsigned()), (*force).into()]);
+                self.field(name.as_bytes());
+            }
+            ServedCommand::Detach { name } => {
+                self.numbers([8]);
+                self.field(name.as_bytes());
+            }
+            ServedCommand::SetHistory { name, history_ms } => {
+                self.numbers([9, *history_ms]);
+                self.field(name.as_bytes());
+            }
+            ServedCommand::Compacted { .. } => {}
         }
     }
 

@@ -110,7 +110,7 @@ pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, Blo
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
 pub use drover_wire::proto::v1::{
-    Keyspace, KeyspaceBootstrap, KeyspacesStatus, Tries, keyspace::State as KeyspaceState,
+    Keyspace, KeyspaceBootstrap, KeyspacesStatus, Revisions, Served, Tries, keyspace::State as KeyspaceState,
     keyspace_bootstrap::State as KeyspaceBootstrapState,
 };
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
@@ -118,7 +118,7 @@ pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
-pub use keyspace::{AdoptOptions, DEFAULT_KEYSPACE, KeyspaceOptions};
+pub use keyspace::{AdoptOptions, AttachOptions, DEFAULT_KEYSPACE, KeyspaceOptions, ServedOptions};
 pub use lock::{Holder, LockGuard, LockOptions, Observer};
 pub use membership::{CompatAction, NewNode};
 pub use merge::{MergeOptions, MergeProgress};

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::answer::{Answer, Hold};
 use crate::cursor::Cursor;
 use crate::dispatch::{Attempts, Dispatcher};
-use crate::keyspace::{Layout, Scope, needs_current_map, with_user_keys};
+use crate::keyspace::{Layout, Scope, Sender, needs_current_map, with_user_keys};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
 use crate::reads::PointRead;
@@ -184,9 +184,26 @@ impl Coordinator {
         deadline: Instant,
         hold: Hold<'a>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
+        self.handle_from(Sender::Native, request, deadline, hold)
+    }
+
+    /// Like [`Coordinator::handle_within`], for any sender.
+    ///
+    /// # Errors
+    /// Also as [`Coordinator::check_sender`].
+    pub fn handle_from<'a>(
+        self: &'a Arc<Self>,
+        sender: Sender,
+        request: Request,
+        deadline: Instant,
+        hold: Hold<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Error>> {
         let (keyspace, request) = request.into_parts();
+        let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
+        let is_protocol_read = sender != Sender::Native && !writes && !matches!(request, Request::Settle { .. });
         async move {
-            if needs_current_map(&self.routes().peek(), keyspace, &request) {
+            let is_refused = writes && self.check_sender(sender, keyspace).is_err();
+            if is_refused || needs_current_map(&self.routes().peek(), keyspace, &request) {
                 let is_resent = matches!(&request, Request::Commit(commit) if commit.number > 1);
                 let confirmed = Box::pin(self.current_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
@@ -209,7 +226,7 @@ impl Coordinator {
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    self.write(keyspace, kind, idempotency, deadline).await.map(Answer::Written)
+                    self.write(sender, keyspace, kind, idempotency, deadline).await.map(Answer::Written)
                 }
                 Request::Scan(scan) => Box::pin(self.scan(keyspace, scan, deadline, hold)).await,
                 Request::Changes { query, .. } => {
@@ -217,7 +234,7 @@ impl Coordinator {
                 }
                 Request::DeleteRange { interval, cursor, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    Box::pin(self.delete_range(keyspace, &interval, cursor, idempotency, deadline)).await
+                    Box::pin(self.delete_range(sender, keyspace, &interval, cursor, idempotency, deadline)).await
                 }
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
@@ -232,13 +249,15 @@ impl Coordinator {
                     let idempotency = self.idempotency(Some(key_to_settle))?;
                     self.check_position(keyspace, &key)?;
                     let (scope, settle) = (Scope::Keyspace(keyspace), WriteKind::Settle { key });
-                    self.routed_write(scope, settle, idempotency, deadline).await.map(Answer::Settled)
+                    self.routed_write(None, scope, settle, idempotency, deadline).await.map(Answer::Settled)
                 }
                 Request::Commit(commit) => {
-                    Box::pin(self.commit_in(keyspace, commit, deadline)).await.map(Answer::Committed)
+                    Box::pin(self.commit_in(sender, keyspace, commit, deadline)).await.map(Answer::Committed)
                 }
             }
         }
+        // Maps only get newer. If the current one still has the sender's epoch, so had the map of every attempt.
+        .map(move |answer| if is_protocol_read { self.check_sender(sender, keyspace).and(answer) } else { answer })
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
     }

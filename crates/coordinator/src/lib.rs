@@ -52,6 +52,7 @@ mod retry;
 mod route_cache;
 mod routing;
 mod scan;
+mod served;
 mod timestamps;
 pub mod txn;
 pub mod watch;

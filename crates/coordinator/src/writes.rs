@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::cursor::{Cursor, request_hash_in};
 use crate::dispatch::{Attempts, CallError};
-use crate::keyspace::{Layout, Scope, Target};
+use crate::keyspace::{Layout, Scope, Sender, Target};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::reads::PointRead;
 use crate::retry::Repeat;
@@ -24,6 +24,7 @@ use crate::scan::remaining;
 impl Coordinator {
     pub(crate) async fn write(
         &self,
+        sender: Sender,
         keyspace: KeyspaceId,
         kind: WriteKind,
         idempotency: Option<Idempotency>,
@@ -36,7 +37,7 @@ impl Coordinator {
             _ => None,
         };
         let is_recorded = idempotency.is_some();
-        let outcome = self.routed_write(Scope::Keyspace(keyspace), kind, idempotency, deadline).await?;
+        let outcome = self.routed_write(Some(sender), Scope::Keyspace(keyspace), kind, idempotency, deadline).await?;
         match (compared, outcome) {
             // Either the value is empty, or this is a retry served from an idempotency record, which stores no values.
             (Some(key), Outcome::CompareFailed { current: Some(seen) }) if is_recorded && seen.value.is_empty() => {
@@ -71,9 +72,10 @@ impl Coordinator {
     }
 
     /// Runs a validated write, and translates and routes it again after each routing error. A transaction step must be
-    /// idempotent, and only a rollback may name a user key.
+    /// idempotent, and only a rollback may name a user key. What only settles earlier work has no `sender`.
     pub(crate) async fn routed_write(
         &self,
+        sender: Option<Sender>,
         scope: Scope,
         kind: WriteKind,
         idempotency: Option<Idempotency>,
@@ -87,7 +89,8 @@ impl Coordinator {
         loop {
             let routes = self.routes().current();
             let version = routes.version();
-            let target = match (self.target(&routes, scope, &kind, idempotency.as_ref(), deadline).await, parks) {
+            let target = match (self.target(&routes, sender, scope, &kind, idempotency.as_ref(), deadline).await, parks)
+            {
                 (Ok(target), _) => target,
                 (Err(CallError::Failed(error)), _) => return Err(attempts.failed_before_sending(error)),
                 (Err(CallError::Fenced(error)), Some(bytes)) => {
@@ -129,16 +132,20 @@ impl Coordinator {
         }
     }
 
-    /// Decides where an attempt under `routes` goes. [`CallError::Fenced`] means that a switch is paused.
+    /// Decides where an attempt under `routes` goes. [`CallError::Fenced`] means that the keyspace is paused.
     async fn target(
         &self,
         routes: &RouteMap,
+        sender: Option<Sender>,
         scope: Scope,
         kind: &WriteKind,
         idempotency: Option<&Idempotency>,
         deadline: Instant,
     ) -> Result<Target, CallError> {
         let (mut target, location) = Target::new(&Layout::of(routes, scope)?, kind, idempotency)?;
+        if let (Some(sender), Scope::Keyspace(keyspace)) = (sender, scope) {
+            sender.check(routes, keyspace)?;
+        }
         if location.fallback().is_some() || !target.earlier.is_empty() {
             let mut attempts = Attempts::default();
             let mut reader = self.reader(routes, &mut attempts, deadline);
@@ -183,6 +190,7 @@ impl Coordinator {
     /// Runs one batch of a range delete.
     pub(crate) async fn delete_range(
         &self,
+        sender: Sender,
         keyspace: KeyspaceId,
         interval: &Interval,
         cursor: Option<Bytes>,
@@ -204,7 +212,7 @@ impl Coordinator {
             return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.fresh_timestamp(deadline).await? });
         }
         let kind = WriteKind::DeleteRange { interval: rest, resume: None };
-        match self.routed_write(Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {
+        match self.routed_write(Some(sender), Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {
             Outcome::RangeDeleted { commit_ts, deleted, resume } => {
                 Ok(Answer::RangeDeleted { deleted, cursor: resume.map(token), commit_ts })
             }

@@ -30,6 +30,7 @@ pub(crate) enum Keys<'a> {
     Read(&'a [Bytes]),
     ReadRange(&'a Interval),
     Write(&'a [u8]),
+    WriteRange(&'a Interval),
     ReadWrite(&'a [u8]),
     ReadWriteRange(&'a Interval),
     /// Writes the key that a cursor names. No range confines it.
@@ -141,7 +142,7 @@ impl Keys<'_> {
             Keys::Read(keys) => keys.iter().map(Bytes::len).sum(),
             Keys::Write(key) | Keys::ReadWrite(key) => key.len(),
             Keys::WriteAtCursor(cursor) => cursor.len(),
-            Keys::ReadRange(range) | Keys::ReadWriteRange(range) => {
+            Keys::ReadRange(range) | Keys::WriteRange(range) | Keys::ReadWriteRange(range) => {
                 range.start().len() + range.end().as_key().map_or(0, |end| end.len())
             }
             Keys::Commit(mutations, reads) => {

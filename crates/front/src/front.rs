@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_keys::{KeyspaceId, NodeId};
@@ -111,6 +112,7 @@ impl Front {
     /// Admits a request and runs it once. Keeps `charges` until it has ended.
     pub(crate) async fn attempt(
         &self,
+        sender: Sender,
         request: Request,
         disk_use: DiskUse,
         deadline: Instant,
@@ -119,12 +121,12 @@ impl Front {
     ) -> Result<Answer, Error> {
         let permit = self.admit(disk_use)?;
         if !is_commit(&request) {
-            return self.parts.coordinator.handle_within(request, deadline, hold).await;
+            return self.parts.coordinator.handle_from(sender, request, deadline, hold).await;
         }
         // A commit runs to completion, and keeps its permit, even if the client disconnects.
         let coordinator = Arc::clone(&self.parts.coordinator);
         let committing = tokio::spawn(async move {
-            let result = coordinator.handle(request, deadline).await;
+            let result = coordinator.handle_from(sender, request, deadline, &|_| Ok(())).await;
             drop((permit, charges));
             result
         });

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The node owns the [`Ingress`] and the [`Front`]. A protocol gets only a [`Port`]: it parses its messages, and runs
-//! them on a [`Session`], which authorizes, admits, charges, times and counts each one.
+//! them on a [`Session`], which authorizes, admits, charges, times and counts each one. To write a keyspace of its own, it
+//! also gets a [`ServedKeyspace`].
 //!
 //! ```
 //! # use drover_front::{Answer, Credentials, Port, Request};
@@ -24,7 +25,8 @@
 //! # Invariants
 //!
 //! - Nothing leads from a port, a connection or a session back to the front or the coordinator.
-//! - Only authentication creates a [`Caller`], and the node decides whether it is enforced, not the port.
+//! - Only authentication creates a [`Caller`], and the node decides whether it is enforced, not the port. The one
+//!   exception, [`Attachment::background`], reaches only its served keyspace.
 //! - Every use of a session is checked against the latest policy, so it may last as long as its connection.
 //! - The interface has no type of tonic, hyper or protobuf.
 
@@ -39,6 +41,7 @@ mod ingress;
 mod memory;
 mod port;
 mod released;
+mod served;
 mod session;
 mod slots;
 mod watch;
@@ -50,5 +53,6 @@ pub use front::{DISPUTED, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
+pub use served::{Attachment, ServedKeyspace};
 pub use session::{Reply, Session};
 pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};

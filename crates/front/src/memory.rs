@@ -55,6 +55,14 @@ impl Memory {
         self.responses().force(bytes)
     }
 
+    /// Charges a response that the protocol assembles.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if it does not fit now.
+    pub fn try_charge_response(&self, bytes: usize) -> Result<Charge, Error> {
+        self.responses().try_charge(bytes).ok_or_else(|| self.responses().refuse())
+    }
+
     /// Whether a client that sends slowly keeps memory that others need.
     pub fn are_requests_exhausted(&self) -> bool {
         self.requests().is_exhausted()

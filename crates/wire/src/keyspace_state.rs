@@ -1,7 +1,7 @@
 //! Converts the keyspaces of a route map, and a group's keyspace steps, to and from storage messages.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
+use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces, Revisions, Served};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{Change, KeyspaceStep};
@@ -10,6 +10,7 @@ use prost::Message;
 use crate::proto::storage::v1 as pb;
 use crate::proto::storage::v1::keyspace_location::State;
 use crate::proto::storage::v1::keyspace_step::{Backfill, Step, Version};
+use crate::proto::v1;
 use crate::{WireError, decode_range, encode_range};
 
 /// Encodes the keyspaces of a map as a `drover.storage.v1.KeyspaceMap`. It is empty if there never was a keyspace.
@@ -74,6 +75,7 @@ pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
         history_start: keyspace.history_start.raw(),
         switch_ts: keyspace.switch_ts.map(Timestamp::raw),
         records_until: keyspace.records_until.raw(),
+        served: keyspace.served.as_ref().map(encode_served),
     }
 }
 
@@ -98,7 +100,36 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
     keyspace.history_start = Timestamp::from_raw(message.history_start);
     keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);
     keyspace.records_until = Timestamp::from_raw(message.records_until);
+    keyspace.served = message.served.map(decode_served);
     Ok(keyspace)
+}
+
+fn encode_served(served: &Served) -> pb::ServedKeyspace {
+    let Served { protocol, attached, epoch, importing, revisions, history_ms, .. } = served.clone();
+    let revisions = revisions.map(|Revisions { base, origin, step, floor, .. }| pb::served_keyspace::Revisions {
+        base,
+        origin: origin.raw(),
+        step,
+        floor,
+    });
+    pb::ServedKeyspace { protocol, attached, epoch, importing, revisions, history_ms }
+}
+
+fn decode_served(message: pb::ServedKeyspace) -> Served {
+    let revisions =
+        message.revisions.map(|it| Revisions::new(it.base, Timestamp::from_raw(it.origin), it.step, it.floor));
+    let mut served = Served::new(message.protocol, message.attached, revisions);
+    (served.epoch, served.importing, served.history_ms) = (message.epoch, message.importing, message.history_ms);
+    served
+}
+
+/// Decodes the revisions in a listing of keyspaces.
+///
+/// # Errors
+/// If a field is out of range.
+pub fn decode_revisions(message: v1::Revisions) -> Result<Revisions, WireError> {
+    let revisions = Revisions::new(message.base, Timestamp::from_raw(message.origin), message.step, message.floor);
+    revisions.is_valid().then_some(revisions).ok_or(WireError::Malformed("revisions"))
 }
 
 /// Encodes a step with the version of the map that routed it.

@@ -56,8 +56,8 @@ pub use group::{
 };
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
 pub use keyspace_state::{
-    decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces, encode_freed_prefix,
-    encode_keyspace_location, encode_keyspace_step, encode_keyspaces,
+    decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces, decode_revisions,
+    encode_freed_prefix, encode_keyspace_location, encode_keyspace_step, encode_keyspaces,
 };
 pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};

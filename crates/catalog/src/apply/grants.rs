@@ -9,7 +9,7 @@ use super::Evaluator;
 use super::access::{put, unknown};
 use crate::CatalogChange;
 use crate::access::{AccessRow, Edit, Grant};
-use crate::keyspace::{KeyspaceCommand, KeyspaceState, Keyspaces};
+use crate::keyspace::{KeyspaceCommand, KeyspaceState, Keyspaces, ServedCommand};
 
 impl Evaluator<'_> {
     /// Gives the grants of an edit the form in which they are stored, or will be.
@@ -45,9 +45,9 @@ impl Evaluator<'_> {
                 self.rewrite_grants(|grant| (copied(grant, keyspaces).keyspace() != Some(name)).then(|| grant.clone()))
             }
             // Only the revision changes, which makes the nodes fetch the keyspaces again.
-            KeyspaceCommand::Create { .. } | KeyspaceCommand::MarkerReserved { .. } => {
-                self.rewrite_grants(|grant| Some(grant.clone()))
-            }
+            KeyspaceCommand::Create { .. }
+            | KeyspaceCommand::Served(ServedCommand::Create { .. })
+            | KeyspaceCommand::MarkerReserved { .. } => self.rewrite_grants(|grant| Some(grant.clone())),
             _ => Vec::new(),
         }
     }

@@ -60,7 +60,8 @@ impl Evaluator<'_> {
 
     fn advance_floor(&self, to: Timestamp) -> Plan {
         let holds = self.contents.holds.live(self.now).filter(|_| guards::on(Guard::FloorBehindHolds));
-        let held = holds.map(|hold| hold.at).chain(self.contents.keyspaces.held());
+        let histories = self.contents.keyspaces.records.values().filter_map(|record| record.history_held(self.now));
+        let held = holds.map(|hold| hold.at).chain(self.contents.keyspaces.held()).chain(histories);
         let floor = held.fold(to, Timestamp::min).max(self.gc_floor());
         self.hold_plan(floor, CatalogReply::GcFloor(floor), None)
     }

@@ -7,6 +7,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 
+use super::served::check_detached;
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, format_key};
 use crate::job::JobAdjustment;
 use crate::keyspace::{
@@ -15,7 +16,7 @@ use crate::keyspace::{
 };
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
-type Evaluated = Result<Plan, CatalogRefusal>;
+pub(super) type Evaluated = Result<Plan, CatalogRefusal>;
 
 impl Evaluator<'_> {
     pub(super) fn keyspace(&self, command: &KeyspaceCommand) -> Result<Decision, CatalogRefusal> {
@@ -33,6 +34,7 @@ impl Evaluator<'_> {
                 self.set_legacy(registry, self.named_keyspace(name)?, *refuse)?
             }
             KeyspaceCommand::Drop { name } => self.drop_keyspace(registry, self.named_keyspace(name)?)?,
+            KeyspaceCommand::Served(command) => self.served(registry, command)?,
             KeyspaceCommand::SetPolicy { adopt } => {
                 let note = registry_note("keyspace-policy", if *adopt { "adopt: yes" } else { "adopt: no" });
                 self.put_registry(Registry { adopt: *adopt, ..registry }, note)
@@ -94,6 +96,21 @@ impl Evaluator<'_> {
         if let Some(other) = self.contents.routes.keyspaces().iter().find(overlaps) {
             return refuse(format!("the prefix overlaps keyspace {:?} {}", other.name, with_prefix(other)));
         }
+        let mut record = self.new_keyspace(&mut registry, name, prefix)?;
+        if prefix.is_some() && adopt.unwrap_or(registry.adopt) {
+            self.start_adoption(&mut registry, &mut record);
+        }
+        let note = note("create-keyspace", &record, &with_prefix(&record.keyspace));
+        Ok(self.put_keyspace(registry, record, note))
+    }
+
+    /// Allocates an id.
+    pub(super) fn new_keyspace(
+        &self,
+        registry: &mut Registry,
+        name: &str,
+        prefix: Option<&Bytes>,
+    ) -> Result<KeyspaceRecord, CatalogRefusal> {
         if self.contents.keyspaces.records.len() >= MAX_KEYSPACES || registry.last_id == u32::MAX {
             return refuse(format!("the limit of {MAX_KEYSPACES} keyspaces is reached, so one must be dropped first"));
         }
@@ -101,11 +118,7 @@ impl Evaluator<'_> {
         let state = if prefix.is_some() { KeyspaceState::Alias } else { KeyspaceState::Complete };
         let mut record = KeyspaceRecord::new(Keyspace::new(registry.last_id, name.to_owned(), prefix.cloned(), state));
         record.progressed_at = self.now;
-        if prefix.is_some() && adopt.unwrap_or(registry.adopt) {
-            self.start_adoption(&mut registry, &mut record);
-        }
-        let note = note("create-keyspace", &record, &with_prefix(&record.keyspace));
-        Ok(self.put_keyspace(registry, record, note))
+        Ok(record)
     }
 
     fn adopt(&self, mut registry: Registry, mut record: KeyspaceRecord, limits: &JobAdjustment) -> Evaluated {
@@ -144,6 +157,7 @@ impl Evaluator<'_> {
         if state == KeyspaceState::Dropping {
             return Ok(self.put_keyspace(registry, record, None));
         }
+        check_detached(&record)?;
         if state != KeyspaceState::Alias {
             check_complete(&record, "be dropped")?;
             if record.keyspace.prefix.is_some() && !record.keyspace.refuse {
@@ -188,6 +202,10 @@ impl Evaluator<'_> {
                     let oldest = Timestamp::new(self.now, u16::MAX).min(next.keyspace.legacy_since);
                     registry.free(FreedPrefix::new(oldest, prefix, Some(KeyspaceId(id)), *records_until));
                 }
+                if let Some(revisions) = next.keyspace.served.as_ref().and_then(|served| served.revisions) {
+                    let last = revisions.revision(Timestamp::new(self.now, u16::MAX));
+                    registry.last_revision = registry.last_revision.max(last);
+                }
                 self.remove_keyspace(registry, next, note)
             }
             _ => self.put_keyspace(registry, next, note),
@@ -200,7 +218,7 @@ impl Evaluator<'_> {
         self.put_registry(registry, registry_note("keyspace-bootstrap", "complete"))
     }
 
-    fn named_keyspace(&self, name: &str) -> Result<KeyspaceRecord, CatalogRefusal> {
+    pub(super) fn named_keyspace(&self, name: &str) -> Result<KeyspaceRecord, CatalogRefusal> {
         match self.contents.keyspaces.records.values().find(|record| record.keyspace.name == name) {
             Some(record) => Ok(KeyspaceRecord::clone(record)),
             None => refuse(format!("there is no keyspace {name:?} (see `drover keyspace list`)")),
@@ -212,7 +230,12 @@ impl Evaluator<'_> {
     }
 
     /// Stores a record, in a new version of the map if its keyspace has changed.
-    fn put_keyspace(&self, mut registry: Registry, mut record: KeyspaceRecord, note: Option<AuditNote>) -> Plan {
+    pub(super) fn put_keyspace(
+        &self,
+        mut registry: Registry,
+        mut record: KeyspaceRecord,
+        note: Option<AuditNote>,
+    ) -> Plan {
         let before = self.contents.keyspaces.records.get(&record.keyspace.id);
         if before.is_none_or(|before| before.keyspace != record.keyspace) {
             (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
@@ -223,6 +246,9 @@ impl Evaluator<'_> {
         // A first floor that was chosen later would lie above the hold.
         if record.holds_gc && self.contents.holds.floor.is_none() {
             plan = plan.put(CatalogRow::GcFloor(record.keyspace.history_start));
+        }
+        if record.history_held(self.now).is_some() && self.contents.holds.floor.is_none() {
+            plan = plan.put(CatalogRow::GcFloor(self.gc_floor()));
         }
         plan.put(CatalogRow::Keyspace(record))
     }
@@ -250,11 +276,11 @@ impl Evaluator<'_> {
     }
 }
 
-fn refuse<T>(why: String) -> Result<T, CatalogRefusal> {
+pub(super) fn refuse<T>(why: String) -> Result<T, CatalogRefusal> {
     Err(CatalogRefusal::Keyspace { why })
 }
 
-fn stale() -> CatalogRefusal {
+pub(super) fn stale() -> CatalogRefusal {
     CatalogRefusal::StalePlan { changed: "a keyspace".to_owned() }
 }
 
@@ -265,7 +291,7 @@ fn check_has_prefix(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord) -> Result<
     }
 }
 
-fn check_not_dropping(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord) -> Result<(), CatalogRefusal> {
+pub(super) fn check_not_dropping(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord) -> Result<(), CatalogRefusal> {
     match keyspace.state {
         KeyspaceState::Dropping => refuse(format!("keyspace {:?} is being dropped", keyspace.name)),
         _ => Ok(()),
@@ -289,7 +315,11 @@ fn with_prefix(keyspace: &Keyspace) -> String {
         .map_or("without a prefix".to_owned(), |prefix| format!("with prefix {}", format_key(prefix)))
 }
 
-fn note(action: &'static str, KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, details: &str) -> Option<AuditNote> {
+pub(super) fn note(
+    action: &'static str,
+    KeyspaceRecord { keyspace, .. }: &KeyspaceRecord,
+    details: &str,
+) -> Option<AuditNote> {
     let details = format!("{}, {details}", keyspace.state.name());
     Some(AuditNote { action, subject: format!("keyspace {}", keyspace.name), details })
 }

@@ -16,6 +16,7 @@ mod nodes;
 mod placement;
 mod planned;
 mod routes;
+mod served;
 #[cfg(test)]
 pub(crate) mod tests;
 

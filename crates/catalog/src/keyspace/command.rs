@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_hlc::{Step, Timestamp};
 use drover_keys::{CatalogVersion, Marker};
 
-use super::CopyCursor;
+use super::{CopyCursor, ServedCommand};
 
 /// Maximum length of [`super::Tries::last_error`].
 pub const MAX_ERROR_BYTES: usize = 512;
@@ -12,7 +12,7 @@ const MAX_NAME_BYTES: usize = 63;
 const MAX_PREFIX_BYTES: usize = 256;
 const MAX_PAUSE_MS: u64 = 60_000;
 
-/// Changes the registry. Operators send the first five commands, and nodes the others.
+/// Changes the registry. Operators send the first five commands and most `Served` ones, and nodes the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyspaceCommand {
     /// Creates a keyspace, unless it exists with this prefix. `adopt` overrides the policy.
@@ -37,6 +37,8 @@ pub enum KeyspaceCommand {
     Tried { id: Option<u32>, error: Option<String> },
     /// Runs the bootstrap copy, if it is due.
     CompleteBootstrap,
+    /// Changes a served keyspace.
+    Served(ServedCommand),
 }
 
 /// The result of a [`super::DriverStep`].
@@ -60,7 +62,8 @@ pub enum KeyspaceEvent {
     Verified,
     /// The fallback has no versions, and both sides refuse maps from before completion.
     Purged,
-    /// Both sides have refused maps from before the last [`KeyspaceCommand::SetLegacy`] since this timestamp.
+    /// Both sides have refused maps from before the last [`KeyspaceCommand::SetLegacy`], attach or detach since
+    /// this timestamp.
     LegacyEnforced(Timestamp),
     /// The primary has no versions, and both sides refuse maps from before the drop. Holds the value for
     /// [`super::FreedPrefix::records_until`].
@@ -70,6 +73,9 @@ pub enum KeyspaceEvent {
 impl KeyspaceCommand {
     /// Whether the driver sends the command. It observes the catalog instead of relying on replies.
     pub(crate) fn is_internal(&self) -> bool {
+        if let Self::Served(command) = self {
+            return command.is_internal();
+        }
         !matches!(
             self,
             Self::Create { .. }
@@ -95,6 +101,7 @@ impl KeyspaceCommand {
             Self::Tried { error: Some(error), .. } if error.len() > MAX_ERROR_BYTES => {
                 Err(format!("the error has {} bytes; at most {MAX_ERROR_BYTES} are allowed", error.len()))
             }
+            Self::Served(command) => command.check(),
             Self::SetPolicy { .. } | Self::Advance { .. } | Self::Tried { .. } | Self::CompleteBootstrap => Ok(()),
         }
     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, KeyspaceId, Marker};
 
-use super::FreedPrefix;
 use super::command::{check_name, check_prefix};
+use super::{FreedPrefix, Served};
 
 /// Where the keys of a keyspace are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -59,8 +59,8 @@ pub struct Keyspace {
     pub state: KeyspaceState,
     /// Whether requests for the prefix are refused instead of forwarded.
     pub refuse: bool,
-    /// Every node has followed `refuse` since this timestamp. After a change, it is the maximum until the groups refuse
-    /// older maps.
+    /// Every node has followed `refuse` and [`Served::attached`] since this timestamp. After a change, it is the maximum
+    /// until the groups refuse older maps.
     pub legacy_since: Timestamp,
     /// The map version of its last change.
     pub version: CatalogVersion,
@@ -70,6 +70,8 @@ pub struct Keyspace {
     pub switch_ts: Option<Timestamp>,
     /// No write with a higher `not_after` was ever recorded in the fallback.
     pub records_until: Timestamp,
+    /// The protocol that serves it, if any.
+    pub served: Option<Served>,
 }
 
 impl Keyspace {
@@ -86,6 +88,7 @@ impl Keyspace {
             history_start: Timestamp::ZERO,
             switch_ts: None,
             records_until: Timestamp::ZERO,
+            served: None,
         }
     }
 
@@ -94,7 +97,7 @@ impl Keyspace {
         self.prefix.as_deref().map(Interval::under)
     }
 
-    /// Whether a node may still follow the previous value of `refuse`.
+    /// Whether a node may still follow the previous value of `refuse` or [`Served::attached`].
     pub fn is_legacy_pending(&self) -> bool {
         self.legacy_since == Timestamp::MAX
     }
@@ -103,6 +106,10 @@ impl Keyspace {
         check_name(&self.name)?;
         self.prefix.as_deref().map_or(Ok(()), check_prefix)?;
         let (has_prefix, has_switched) = (self.prefix.is_some(), self.switch_ts.is_some());
+        self.served.as_ref().map_or(Ok(()), Served::validate)?;
+        if has_prefix && self.served.is_some() {
+            return Err(format!("keyspace {} is served and has a prefix", self.id));
+        }
         let is_consistent = match self.state {
             KeyspaceState::Alias | KeyspaceState::Switching | KeyspaceState::Paused => has_prefix && !has_switched,
             KeyspaceState::Copying => has_prefix && has_switched,

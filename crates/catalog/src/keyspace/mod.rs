@@ -13,11 +13,14 @@
 //! - Names are unique, and ids are never reused. No prefix overlaps another one or the marker.
 //! - The switch is final, and applies only in the pause that its driver observed.
 //! - The garbage collection floor stays at an adoption's `history_start` until its fallback is purged.
+//! - A [`Served`] keyspace has no prefix, and keeps its protocol. Its revisions never repeat, even after a drop.
 
 mod command;
 mod freed;
 mod map;
 mod record;
+mod revisions;
+mod served;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +34,8 @@ pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_n
 pub use self::freed::FreedPrefix;
 pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
+pub use self::revisions::Revisions;
+pub use self::served::{SERVED_SINCE, Served, ServedCommand};
 use crate::{Catalog, CatalogRow, Version};
 
 /// The version that added keyspaces.
@@ -65,6 +70,8 @@ pub struct Registry {
     pub freed: Vec<FreedPrefix>,
     /// The step of the oracle's timestamps. Once set, it never changes.
     pub timestamp_step: Option<Step>,
+    /// No dropped keyspace has issued a higher revision.
+    pub last_revision: i64,
 }
 
 impl Registry {

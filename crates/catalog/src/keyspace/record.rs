@@ -55,6 +55,8 @@ pub struct KeyspaceRecord {
     pub progressed_at: PhysicalMs,
     /// The driver's attempts.
     pub tries: Tries,
+    /// The protocol of a served keyspace reads no snapshot below this timestamp.
+    pub compacted_before: Timestamp,
 }
 
 /// What the driver does next for a keyspace.
@@ -72,7 +74,8 @@ pub enum DriverStep {
     Verify,
     /// Deletes the fallback's versions and releases the hold.
     Purge,
-    /// Makes the groups refuse maps from before the prefix was refused or forwarded again.
+    /// Makes the groups refuse maps from before the prefix was refused or forwarded again, or the keyspace was
+    /// attached or detached.
     EnforceLegacy,
     /// Deletes the primary's versions and the keyspace.
     Remove,
@@ -87,6 +90,12 @@ impl KeyspaceRecord {
         self.holds_gc && now >= self.progressed_at.saturating_add_ms(Self::STALLED_AFTER_MS)
     }
 
+    /// The oldest snapshot that the option `history` keeps at `now`, if it is on.
+    pub(crate) fn history_held(&self, now: PhysicalMs) -> Option<Timestamp> {
+        let served = self.keyspace.served.as_ref().filter(|served| served.history_ms > 0)?;
+        Some(Timestamp::new(now.saturating_sub_ms(served.history_ms), 0).max(self.compacted_before))
+    }
+
     /// Creates a record without an adoption.
     pub fn new(keyspace: Keyspace) -> Self {
         Self {
@@ -99,6 +108,7 @@ impl KeyspaceRecord {
             rows: 0,
             progressed_at: PhysicalMs::default(),
             tries: Tries::default(),
+            compacted_before: Timestamp::ZERO,
         }
     }
 

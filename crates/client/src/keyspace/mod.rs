@@ -5,6 +5,7 @@
 
 mod admin;
 mod locations;
+mod served;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ pub use admin::{AdoptOptions, KeyspaceOptions};
 use bytes::Bytes;
 use drover_kv::{Error, Reason};
 pub(crate) use locations::Locations;
+pub use served::{AttachOptions, ServedOptions};
 
 use crate::drive::PendingCall;
 use crate::request::set_keyspace;

@@ -11,6 +11,7 @@
 //! - Groups know nothing of keyspaces, and refuse only by map version. An operation therefore carries the version of
 //!   the map that translated it. Only the steps that end a transaction attempt may use a newer one.
 //! - While a switch is paused, nothing but those steps is sent to the prefix.
+//! - The map that translates a write also decides whether its [`Sender`] may write the keyspace.
 //! - Only `dual` and `freshness` do I/O.
 
 mod dual;
@@ -19,6 +20,7 @@ mod layout;
 mod location;
 pub(crate) mod merge;
 mod reverse;
+mod sender;
 mod stored;
 mod target;
 mod window;
@@ -29,6 +31,7 @@ pub(crate) use layout::Scope;
 pub(crate) use location::within_one_route;
 pub use location::{Location, Span};
 pub(crate) use reverse::{to_user_keys, with_user_keys};
+pub use sender::Sender;
 pub(crate) use stored::{StoredCommit, StoredSize};
 pub(crate) use target::Target;
 pub use window::Window;

@@ -164,7 +164,7 @@ impl Coordinator {
         let crash = TxnCrash::of(&step);
         reached(crash.point(Moment::Unsent)).await;
         let kind = drover_kv::WriteKind::Txn(Box::new(step));
-        let outcome = self.routed_write(scope, kind, None, deadline).await?;
+        let outcome = self.routed_write(None, scope, kind, None, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(outcome)
     }

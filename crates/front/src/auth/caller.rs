@@ -16,6 +16,7 @@ use super::operation::Operation;
 use super::ownership::Owner;
 use super::permissions::{Permissions, UNLIMITED};
 use super::policy::{Principal, decide, unproven};
+use crate::served::Binding;
 
 /// How long a request that the policy does not allow waits for a newer one.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +27,10 @@ const STREAM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The credentials of a request, which every check evaluates against the node's latest policy.
 #[derive(Clone)]
-pub struct Caller(Option<Arc<Known>>);
+pub struct Caller {
+    known: Option<Arc<Known>>,
+    binding: Option<Binding>,
+}
 
 /// A caller's name and rights.
 #[derive(Debug, Clone, Default)]
@@ -53,12 +57,25 @@ struct Known {
 
 impl Caller {
     pub(super) fn new(principal: Principal, authority: Option<Arc<Authority>>, remote: Option<SocketAddr>) -> Self {
-        Self(Some(Arc::new(Known { principal, authority, remote })))
+        Self { known: Some(Arc::new(Known { principal, authority, remote })), binding: None }
     }
 
     /// A caller without credentials, on a node that does not enforce.
     pub(crate) fn anonymous() -> Self {
-        Self(None)
+        Self { known: None, binding: None }
+    }
+
+    /// The same caller, confined to a served keyspace.
+    pub(crate) fn bound(&self, binding: Binding) -> Self {
+        Self { known: self.known.clone(), binding: Some(binding) }
+    }
+
+    pub(crate) fn binding(&self) -> Option<&Binding> {
+        self.binding.as_ref()
+    }
+
+    fn confine<'a>(&self, footprint: Footprint<'a>) -> Result<Footprint<'a>, Error> {
+        self.binding().map_or(Ok(footprint), |binding| binding.confine(footprint))
     }
 
     /// Whether the caller presented a node certificate.
@@ -72,7 +89,7 @@ impl Caller {
     }
 
     fn principal(&self) -> Option<&Principal> {
-        self.0.as_ref().map(|known| &known.principal)
+        self.known.as_ref().map(|known| &known.principal)
     }
 
     /// The owner of the caller's idempotency keys and transaction ids.
@@ -86,7 +103,7 @@ impl Caller {
     }
 
     fn enforced(&self) -> Option<(&Known, &Authority)> {
-        let known = self.0.as_deref()?;
+        let known = self.known.as_deref()?;
         Some((known, known.authority.as_deref()?))
     }
 
@@ -105,7 +122,7 @@ impl Caller {
     /// # Errors
     /// A denial, or `UNAVAILABLE` without a current policy. Definite.
     pub async fn require(&self, operation: Operation) -> Result<(), Error> {
-        self.authorize_unread(Footprint::Operation(operation)).await
+        self.authorize_unread(self.confine(Footprint::Operation(operation))?).await
     }
 
     /// Like [`Caller::authorize`], for a call whose body is not read yet.
@@ -123,6 +140,7 @@ impl Caller {
     /// # Errors
     /// A denial, or `UNAVAILABLE` without a current policy. Definite.
     pub(crate) async fn authorize(&self, footprint: Footprint<'_>, deadline: std::time::Instant) -> Result<(), Error> {
+        let footprint = self.confine(footprint)?;
         if self.check(footprint, |_| ()).is_ok() {
             return Ok(());
         }
@@ -141,6 +159,7 @@ impl Caller {
 
     /// Checks with the policy at hand that the caller may still do `footprint`.
     pub(crate) fn recheck(&self, footprint: Footprint<'_>) -> Result<(), Error> {
+        let footprint = self.confine(footprint)?;
         self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
     }
 
@@ -152,7 +171,7 @@ impl Caller {
 
     /// Completes when the caller may no longer run `operation`.
     pub async fn revoked(&self, operation: Operation) -> Error {
-        if !self.is_revocable() {
+        if !self.is_revocable() && self.binding.is_none() {
             return std::future::pending().await;
         }
         loop {

@@ -34,6 +34,10 @@ impl Operation {
         Self { name, any_of: Some(any_of) }
     }
 
+    pub(crate) fn needs_privilege(self) -> bool {
+        self.any_of.is_some()
+    }
+
     /// The error completes "the user may not".
     pub(super) fn check(self, permissions: &Permissions) -> Result<(), String> {
         let lacking = self.any_of.filter(|any_of| !any_of.iter().any(|privilege| permissions.has(*privilege)));

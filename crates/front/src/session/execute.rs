@@ -58,7 +58,7 @@ impl Session {
             (Err(error), _) => Err(error),
             (Ok(_keys), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
             (Ok(keys), None) => {
-                let answer = front.attempt(request, disk, deadline, &|_| Ok(()), (received, keys)).await;
+                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), (received, keys)).await;
                 answer.map(|answer| Reply { answer, charge: None })
             }
         };
@@ -81,7 +81,7 @@ impl Session {
         loop {
             reservation.ready(deadline).await?;
             let hold = |bytes| if bytes > SMALL_BYTES { reservation.hold(RESPONSE_BYTES + bytes) } else { Ok(()) };
-            let answer = match self.front()?.attempt(request.clone(), disk, deadline, &hold, ()).await {
+            let answer = match self.front()?.attempt(self.sender(), request.clone(), disk, deadline, &hold, ()).await {
                 Err(_) if reservation.must_repeat() => continue,
                 result => result?,
             };

@@ -4,7 +4,7 @@
 //!
 //! A [`Session`] is a caller and the memory of its connection. It has no other state, so its calls may run
 //! concurrently. `execute` runs requests, `txn` has the other steps of a transaction, `backend` connects both to the
-//! transaction runner, and `crate::watch` has the watches.
+//! transaction runner, `served` has what a bound session adds, and `crate::watch` has the watches.
 //!
 //! # Invariants
 //!
@@ -15,6 +15,7 @@
 
 mod backend;
 mod execute;
+mod served;
 mod txn;
 
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub use execute::Reply;
 
 use crate::{Caller, Front, Memory};
 
-/// A caller's access to the data. Only [`Connection::authenticate`](crate::Connection::authenticate) creates one.
+/// A caller's access to the data. Only [`Connection::authenticate`](crate::Connection::authenticate) and an
+/// [`Attachment`](crate::Attachment) create one.
 ///
 /// A protocol cannot make up a caller:
 ///

@@ -11,6 +11,7 @@ use super::Session;
 use crate::Front;
 use crate::auth::Footprint;
 use crate::describe::Keys;
+use crate::served::INTERNAL_ROWS;
 
 impl Session {
     /// Returns a timestamp that is later than every acknowledged write.
@@ -103,7 +104,8 @@ impl Session {
         self.caller.authorize(Footprint::Reservation(keyspace, wanted.intervals()), deadline).await?;
         // A reader must not be able to hold off writers.
         let (permissions, mut ranges) = (self.caller.permissions()?, wanted.intervals().to_vec());
-        ranges.retain(|range| permissions.keys.of(keyspace).write.covers(range));
+        let is_internal = |range: &_| self.caller.binding().is_some() && INTERNAL_ROWS.covers(range);
+        ranges.retain(|range| is_internal(range) || permissions.keys.of(keyspace).write.covers(range));
         let is_whole = ranges.len() == wanted.intervals().len();
         let allowed = Reservation::new(self.stored(wanted.id()), ranges, wanted.lease());
         Ok(self.redact(front.coordinator().reserve_in(keyspace, allowed, deadline).await)? && is_whole)

@@ -69,6 +69,10 @@ impl<'a> Steps<'a> {
             DriverStep::Purge => self.purge(&self.fallback()?).await.map(|()| KeyspaceEvent::Purged)?,
             DriverStep::EnforceLegacy => {
                 self.refuse_old_maps().await?;
+                if self.record.keyspace.served.is_some() {
+                    // A transaction of the previous writers may still commit the keys that it has locked.
+                    self.requests.drain(&self.primary, Timestamp::MAX).await?;
+                }
                 KeyspaceEvent::LegacyEnforced(self.driver.fresh_timestamp().await?)
             }
             DriverStep::Remove => {

@@ -107,6 +107,10 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Keyspaces/SetPolicy", OPERATOR),
     ("/drover.v1.Keyspaces/SetLegacy", ADMIN),
     ("/drover.v1.Keyspaces/Drop", ADMIN),
+    ("/drover.v1.Keyspaces/CreateServed", ADMIN),
+    ("/drover.v1.Keyspaces/Attach", ADMIN),
+    ("/drover.v1.Keyspaces/Detach", ADMIN),
+    ("/drover.v1.Keyspaces/SetHistory", ADMIN),
     // Users, roles and tokens.
     ("/drover.v1.Auth/WhoAmI", User),
     ("/drover.v1.Auth/ListAccess", AnyOf(&[Admin, Backup])),

@@ -222,6 +222,10 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         46 => is_keyspace_change::<v1::SetKeyspaceLegacyRequest>(bytes),
         47 => is_keyspace_change::<v1::DropKeyspaceRequest>(bytes),
         48 => is_keyspace_change::<v1::SetKeyspacePolicyRequest>(bytes),
+        49 => is_keyspace_change::<v1::CreateServedKeyspaceRequest>(bytes),
+        50 => is_keyspace_change::<v1::AttachKeyspaceRequest>(bytes),
+        51 => is_keyspace_change::<v1::DetachKeyspaceRequest>(bytes),
+        52 => is_keyspace_change::<v1::SetKeyspaceHistoryRequest>(bytes),
         _ => false,
     }
 }
@@ -408,6 +412,16 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::SetKeyspaceLegacyRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::DropKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::SetKeyspacePolicyRequest { request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::CreateServedKeyspaceRequest {
+            name: "app".into(),
+            protocol: "etcd".into(),
+            request_id: id(),
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        v1::AttachKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::DetachKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::SetKeyspaceHistoryRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

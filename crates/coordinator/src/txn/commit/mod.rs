@@ -35,7 +35,7 @@ use rand::Rng;
 
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
-use crate::keyspace::{Layout, StoredCommit};
+use crate::keyspace::{Layout, Sender, StoredCommit};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
@@ -74,6 +74,7 @@ impl From<Error> for Ended {
 /// What the route keys of an attempt were translated from.
 #[derive(Clone)]
 struct Origin {
+    sender: Sender,
     keyspace: KeyspaceId,
     /// The primary as a user key.
     primary: Bytes,
@@ -100,11 +101,12 @@ impl Coordinator {
     /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
     /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
-        self.commit_in(KeyspaceId::DEFAULT, request, deadline).await
+        self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, deadline).await
     }
 
     pub(crate) async fn commit_in(
         self: &Arc<Self>,
+        sender: Sender,
         keyspace: KeyspaceId,
         request: CommitRequest,
         deadline: Instant,
@@ -120,11 +122,12 @@ impl Coordinator {
         if request.mutations.is_empty() {
             return self.routes_with(keyspace, deadline).await.map(|_| request.start_ts);
         }
-        self.commit_with_retries(keyspace, &request, deadline).await
+        self.commit_with_retries(sender, keyspace, &request, deadline).await
     }
 
     async fn commit_with_retries(
         self: &Arc<Self>,
+        sender: Sender,
         keyspace: KeyspaceId,
         request: &CommitRequest,
         deadline: Instant,
@@ -138,9 +141,10 @@ impl Coordinator {
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
         loop {
-            let (routes, stored) = self.translate(keyspace, request, &mut park_state, &mut attempts, deadline).await?;
+            let (routes, stored) =
+                self.translate(sender, keyspace, request, &mut park_state, &mut attempts, deadline).await?;
             let primary = request.mutations[0].key.clone();
-            let origin = Origin { keyspace, primary, keyspaces_version: routes.keyspaces().version() };
+            let origin = Origin { sender, keyspace, primary, keyspaces_version: routes.keyspaces().version() };
             let request = &*stored.request;
             let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
@@ -197,6 +201,7 @@ impl Coordinator {
     /// Translates a transaction by the current map. Parks it while a switch of its keys is paused.
     async fn translate<'r>(
         &self,
+        sender: Sender,
         keyspace: KeyspaceId,
         request: &'r CommitRequest,
         park_state: &mut ParkState,
@@ -205,7 +210,8 @@ impl Coordinator {
     ) -> Result<(Arc<RouteMap>, StoredCommit<'r>), Error> {
         loop {
             let routes = self.routes().current();
-            match Layout::new(&routes, keyspace).and_then(|layout| StoredCommit::new(&layout, request, self.limits())) {
+            let layout = sender.check(&routes, keyspace).and_then(|()| Layout::new(&routes, keyspace));
+            match layout.and_then(|layout| StoredCommit::new(&layout, request, self.limits())) {
                 Ok(stored) => return Ok((routes, stored)),
                 Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
                 Err(error) => return Err(attempts.failed_before_sending(error)),

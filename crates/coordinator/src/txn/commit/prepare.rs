@@ -13,11 +13,16 @@ use drover_wire::GroupReply;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::Sender;
 use crate::parking::{Interest, ParkState};
 use crate::retry::Repeat;
 use crate::txn::held::Held;
 use crate::txn::plan::Plan;
 use crate::txn::resolve::Resolution;
+
+/// A dead coordinator's locks stall keys and watches for this long. The clients of other protocols give up sooner than
+/// Drover's: Patroni after 10 s.
+const PROTOCOL_LOCK_TTL_MS: u64 = 2_000;
 
 impl CommitAttempt<'_> {
     /// Locks all written keys and returns the earliest expiry among their current values, if any. Except on the very
@@ -78,7 +83,7 @@ impl CommitAttempt<'_> {
             start_ts: self.request.start_ts,
             primary: self.primary().clone(),
             fingerprint: self.fingerprint,
-            ttl_ms: self.coordinator.lock_ttl_ms(),
+            ttl_ms: self.lock_ttl_ms(),
             supersedes,
             mutations: mutations.to_vec(),
         };
@@ -147,14 +152,25 @@ impl CommitAttempt<'_> {
         }
     }
 
+    fn lock_ttl_ms(&self) -> u64 {
+        match self.origin.sender {
+            Sender::Native => self.coordinator.lock_ttl_ms(),
+            Sender::Protocol { .. } => self.coordinator.lock_ttl_ms().min(PROTOCOL_LOCK_TTL_MS),
+        }
+    }
+
     /// Keeps the lock on the primary alive.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn heartbeats(&self) -> std::convert::Infallible {
-        let ttl_ms = self.coordinator.lock_ttl_ms();
+        let ttl_ms = self.lock_ttl_ms();
+        let period = Duration::from_millis(ttl_ms / 3);
+        let mut next = Instant::now() + period;
         loop {
-            tokio::time::sleep(Duration::from_millis(ttl_ms / 3)).await;
+            tokio::time::sleep_until(next.into()).await;
+            // The period includes the heartbeat's own time, so the lock outlasts one that is lost.
+            next = Instant::now() + period;
             let heartbeat = TxnHeartbeat { txn: self.txn, primary: self.primary().clone(), ttl_ms };
-            let deadline = self.deadline.min(Instant::now() + Duration::from_millis(ttl_ms / 3));
+            let deadline = self.deadline.min(next);
             if let Err(error) = self.coordinator.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
                 tracing::info!(txn = %self.txn, %error, "transaction heartbeat failed");
             }

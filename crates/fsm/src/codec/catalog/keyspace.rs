@@ -12,6 +12,7 @@ use pb::advance_keyspace::{Copied, Event, Plain, Removed, Switch};
 use pb::keyspace_command::{Adopt, Command, CompleteBootstrap, Create, SetLegacy, Tried};
 
 use super::parts::{missing, time};
+use super::served;
 
 pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
     let command = match command.clone() {
@@ -20,6 +21,7 @@ pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
             Command::Adopt(Adopt { name, max_pause_ms, max_bytes_per_second })
         }
         KeyspaceCommand::SetLegacy { name, refuse } => Command::SetLegacy(SetLegacy { name, refuse }),
+        KeyspaceCommand::Served(command) => Command::Served(served::encode_command(command)),
         KeyspaceCommand::Drop { name } => Command::Drop(name),
         KeyspaceCommand::SetPolicy { adopt } => Command::SetPolicy(adopt),
         KeyspaceCommand::DrawMarker { marker } => Command::DrawMarker(marker),
@@ -41,6 +43,7 @@ pub(super) fn decode_command(command: pb::KeyspaceCommand) -> Result<KeyspaceCom
             KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second }
         }
         Command::SetLegacy(SetLegacy { name, refuse }) => KeyspaceCommand::SetLegacy { name, refuse },
+        Command::Served(command) => KeyspaceCommand::Served(served::decode_command(command)?),
         Command::Drop(name) => KeyspaceCommand::Drop { name },
         Command::SetPolicy(adopt) => KeyspaceCommand::SetPolicy { adopt },
         Command::DrawMarker(marker) => KeyspaceCommand::DrawMarker { marker },
@@ -122,6 +125,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         marker: registry.marker.clone(),
         is_reserved: registry.is_reserved,
         last_id: registry.last_id,
+        last_revision: registry.last_revision,
         adopt: registry.adopt,
         freed: registry.freed.iter().map(encode_freed_prefix).collect(),
         timestamp_step: registry.timestamp_step.map(Step::get),
@@ -137,6 +141,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.marker = message.marker;
     registry.is_reserved = message.is_reserved;
     registry.last_id = message.last_id;
+    registry.last_revision = message.last_revision;
     registry.adopt = message.adopt;
     registry.freed = message.freed.into_iter().map(decode_freed_prefix).collect();
     registry.timestamp_step = message.timestamp_step.map(decode_step).transpose()?;
@@ -156,6 +161,7 @@ pub(super) fn encode(record: &KeyspaceRecord) -> pb::CatalogKeyspace {
         cursor: record.cursor.clone().map(encode_cursor),
         is_copied: record.is_copied,
         rows: record.rows,
+        compacted_before: record.compacted_before.raw(),
         progressed_at_ms: record.progressed_at.unix_ms(),
         tries: Some(encode_tries(&record.tries)),
     }
@@ -171,6 +177,7 @@ pub(super) fn decode(message: pb::CatalogKeyspace) -> Result<Arc<KeyspaceRecord>
     record.cursor = message.cursor.map(decode_cursor);
     record.is_copied = message.is_copied;
     record.rows = message.rows;
+    record.compacted_before = Timestamp::from_raw(message.compacted_before);
     record.progressed_at = time(message.progressed_at_ms)?;
     record.tries = decode_tries(message.tries)?;
     Ok(Arc::new(record))

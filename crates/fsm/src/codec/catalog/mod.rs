@@ -13,6 +13,7 @@ mod parts;
 mod placement;
 mod reply;
 pub mod row;
+mod served;
 #[cfg(test)]
 mod strategies;
 

@@ -9,7 +9,8 @@ use drover_catalog::job::{
     JobPause, JobPhase, SplitJob,
 };
 use drover_catalog::keyspace::{
-    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry,
+    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry, Revisions, Served,
+    ServedCommand,
 };
 use drover_catalog::*;
 use drover_hlc::{PhysicalMs, Timestamp};
@@ -158,6 +159,19 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Event::Purged,
             Event::Removed(at),
         ];
+        let served = [
+            ServedCommand::Create {
+                name: name.clone(),
+                protocol: "p".to_owned(),
+                clock: on.then_some((n, at)),
+                importing: !on,
+                history_ms: m / 2,
+            },
+            ServedCommand::Attach { name: name.clone(), restart: on.then_some((n.cast_signed(), at)), force: !on },
+            ServedCommand::Detach { name: name.clone() },
+            ServedCommand::SetHistory { name: name.clone(), history_ms: n },
+            ServedCommand::Compacted { id, before: at },
+        ];
         let mut all = vec![
             Command::Create { name: name.clone(), prefix: on.then(|| key.clone()), adopt: Some(on) },
             Command::Adopt { name: name.clone(), max_pause_ms: Some(m), max_bytes_per_second: on.then_some(0) },
@@ -169,6 +183,7 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Command::Tried { id: on.then_some(id), error: Some(name) },
             Command::CompleteBootstrap,
         ];
+        all.extend(served.map(Command::Served));
         all.extend(events.map(|event| Command::Advance { id, version: CatalogVersion(n), event }));
         proptest::sample::select(all)
     })
@@ -188,6 +203,10 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
         registry.timestamp_step = drover_hlc::Step::new(1 << (id % 16));
         let [oldest, until, ..] = n.map(Timestamp::from_raw);
+        let mut served = Served::new("p".to_owned(), flags[0], Some(Revisions::new(2, oldest, n[2], 3)));
+        (served.importing, served.epoch, served.history_ms) = (flags[1], n[1], n[3]);
+        (record.keyspace.served, record.compacted_before) = (flags[2].then_some(served), until);
+        registry.last_revision = n[2].cast_signed();
         registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));
         vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]
     })

@@ -1,7 +1,8 @@
-//! Converts requests to catalog commands.
+//! Converts requests to catalog commands. The coordinator fills in their timestamps.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::KeyspaceCommand;
+use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
+use drover_hlc::Timestamp;
 use drover_wire::proto::v1;
 
 pub struct Change {
@@ -50,5 +51,43 @@ impl From<v1::SetKeyspacePolicyRequest> for Change {
     fn from(request: v1::SetKeyspacePolicyRequest) -> Self {
         let command = KeyspaceCommand::SetPolicy { adopt: request.adopt };
         Self { request_id: request.request_id, actor: request.actor, command }
+    }
+}
+
+impl From<v1::CreateServedKeyspaceRequest> for Change {
+    fn from(request: v1::CreateServedKeyspaceRequest) -> Self {
+        let command = ServedCommand::Create {
+            name: request.name,
+            protocol: request.protocol,
+            clock: request.step.map(|step| (step, Timestamp::ZERO)),
+            importing: true,
+            history_ms: request.history_ms,
+        };
+        Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
+    }
+}
+
+impl From<v1::AttachKeyspaceRequest> for Change {
+    fn from(request: v1::AttachKeyspaceRequest) -> Self {
+        let command = ServedCommand::Attach {
+            name: request.name,
+            restart: request.revisions_above.map(|last| (last, Timestamp::ZERO)),
+            force: request.force,
+        };
+        Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
+    }
+}
+
+impl From<v1::DetachKeyspaceRequest> for Change {
+    fn from(request: v1::DetachKeyspaceRequest) -> Self {
+        let command = ServedCommand::Detach { name: request.name };
+        Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
+    }
+}
+
+impl From<v1::SetKeyspaceHistoryRequest> for Change {
+    fn from(request: v1::SetKeyspaceHistoryRequest) -> Self {
+        let command = ServedCommand::SetHistory { name: request.name, history_ms: request.history_ms };
+        Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
     }
 }

@@ -29,6 +29,26 @@ impl Keyspaces for KeyspacesService {
         respond(self.change(request.into_inner().into(), deadline).await)
     }
 
+    async fn create_served(&self, request: Request<v1::CreateServedKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn attach(&self, request: Request<v1::AttachKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn detach(&self, request: Request<v1::DetachKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn set_history(&self, request: Request<v1::SetKeyspaceHistoryRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
     async fn set_policy(&self, request: Request<v1::SetKeyspacePolicyRequest>) -> Reply<v1::KeyspacesStatus> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         respond(self.change_policy(request.into_inner().into(), deadline).await)

@@ -1,4 +1,4 @@
-//! `drover.v1.Keyspaces`: creates, adopts, drops and describes keyspaces.
+//! `drover.v1.Keyspaces`: creates, adopts, attaches, drops and describes keyspaces.
 //!
 //! # Model
 //!
@@ -35,21 +35,31 @@ pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
 impl KeyspacesService {
     async fn propose(&self, change: Change, deadline: Instant) -> Result<CatalogReply, Error> {
-        let (id, kind) = (request_id(&change.request_id)?, CatalogCommandKind::Keyspace(change.command));
-        // A leader of release 0.2 could not decode the command.
-        self.0.coordinator().check_history(deadline).await?;
-        self.0.change_catalog(id, actor(change.actor), kind, deadline).await
+        let (id, actor, coordinator) = (request_id(&change.request_id)?, actor(change.actor), self.0.coordinator());
+        let kind = match change.command {
+            KeyspaceCommand::Served(command) => {
+                self.0.check_serving()?;
+                coordinator.prepare_served(id, actor.clone(), command, deadline).await?
+            }
+            // A leader of release 0.2 could not decode the command.
+            command => coordinator.check_history(deadline).await.map(|()| CatalogCommandKind::Keyspace(command))?,
+        };
+        self.0.change_catalog(id, actor, kind, deadline).await
     }
 
     pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
-        let sets_legacy = matches!(change.command, KeyspaceCommand::SetLegacy { .. });
+        let awaits_all = matches!(change.command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
         let record = match self.propose(change, deadline).await? {
             CatalogReply::Keyspace(record) => record,
             other => return Err(unexpected_reply(&other)),
         };
-        let map = self.map_with(&record, sets_legacy, deadline).await.map_err(after_change)?;
+        let map = self.map_with(&record, awaits_all, deadline).await.map_err(after_change)?;
         let now = self.0.coordinator().fresh_timestamp(deadline).await.map_err(after_change)?;
-        Ok(status::progress(&record, map.keyspaces(), now.physical()))
+        let mut keyspace = status::progress(&record, map.keyspaces(), now.physical());
+        if let Some(served) = keyspace.served.as_mut().filter(|_| awaits_all) {
+            served.pending = false;
+        }
+        Ok(keyspace)
     }
 
     pub async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
@@ -58,16 +68,16 @@ impl KeyspacesService {
     }
 
     /// Waits until this node routes by `record` or a later state. A cluster's first keyspace also needs the marker.
-    /// With `awaits_legacy`, also waits until all nodes agree on whether the prefix is forwarded.
+    /// With `awaits_all`, also waits until all nodes agree on whether the prefix is forwarded, or the keyspace attached.
     async fn map_with(
         &self,
         record: &KeyspaceRecord,
-        awaits_legacy: bool,
+        awaits_all: bool,
         deadline: Instant,
     ) -> Result<Arc<RouteMap>, Error> {
         let (cache, keyspace) = (self.0.coordinator().routes(), &record.keyspace);
         let is_ready = |map: &Map| {
-            map.get(keyspace.id).is_none_or(|found| map.is_reserved() && !(awaits_legacy && found.is_legacy_pending()))
+            map.get(keyspace.id).is_none_or(|found| map.is_reserved() && !(awaits_all && found.is_legacy_pending()))
         };
         loop {
             let map = cache.current();

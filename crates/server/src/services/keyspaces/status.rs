@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState, Keyspaces, Registry, Tries};
+use drover_catalog::keyspace::{
+    Keyspace, KeyspaceRecord, KeyspaceState, Keyspaces, Registry, Revisions, Served, Tries,
+};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_wire::proto::v1::keyspace_bootstrap::State as Phase;
 use drover_wire::proto::v1::{self, keyspace::State};
@@ -30,8 +32,20 @@ pub fn location(keyspace: &Keyspace, map: &Keyspaces) -> v1::Keyspace {
         refuse: keyspace.refuse,
         switch_ts: keyspace.switch_ts.map_or(0, Timestamp::raw),
         route_prefix: primary.map(|keys| keys.start().clone()).unwrap_or_default(),
+        served: served(keyspace),
         ..Default::default()
     }
+}
+
+fn served(keyspace: &Keyspace) -> Option<v1::Served> {
+    let Served { protocol, attached, importing, revisions, history_ms, .. } = keyspace.served.clone()?;
+    let revisions = revisions.map(|Revisions { base, origin, step, floor, .. }| v1::Revisions {
+        base,
+        origin: origin.raw(),
+        step,
+        floor,
+    });
+    Some(v1::Served { protocol, attached, pending: keyspace.is_legacy_pending(), importing, revisions, history_ms })
 }
 
 pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1::Keyspace {

@@ -23,9 +23,13 @@ pub fn cases() -> Vec<Case> {
         holds_gc: true,
         max_pause_ms: 5,
         max_bytes_per_second: 6,
+        served: None,
     };
     let keyspaces = || (2..=5).map(|state| Keyspace { state, ..Default::default() }).collect();
     let bootstrap = Some(KeyspaceBootstrap { state: 1, tries: tries() });
+    let revisions = Some(Revisions { base: 1, origin: 2, step: 3, floor: 4 });
+    let served =
+        Served { protocol: "p".into(), attached: true, pending: true, importing: true, revisions, history_ms: 6 };
     vec![
         case("Keyspace/all", keyspace),
         case(
@@ -58,6 +62,38 @@ pub fn cases() -> Vec<Case> {
         case(
             "SetKeyspaceLegacyRequest/all",
             SetKeyspaceLegacyRequest { name: name(), refuse: true, request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case("Keyspace/served", Keyspace { served: Some(served), ..Default::default() }),
+        case(
+            "CreateServedKeyspaceRequest/all",
+            CreateServedKeyspaceRequest {
+                name: name(),
+                protocol: "p".into(),
+                step: Some(2),
+                history_ms: 3,
+                request_id: id(),
+                actor: actor(),
+                timeout_ms,
+            },
+        ),
+        case(
+            "AttachKeyspaceRequest/all",
+            AttachKeyspaceRequest {
+                name: name(),
+                revisions_above: Some(0),
+                force: true,
+                request_id: id(),
+                actor: actor(),
+                timeout_ms,
+            },
+        ),
+        case(
+            "DetachKeyspaceRequest/all",
+            DetachKeyspaceRequest { name: name(), request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case(
+            "SetKeyspaceHistoryRequest/all",
+            SetKeyspaceHistoryRequest { name: name(), history_ms: 3, request_id: id(), actor: actor(), timeout_ms },
         ),
         case("GetKeyspaceRequest/all", GetKeyspaceRequest { name: name(), with_sizes: true, timeout_ms }),
         case(

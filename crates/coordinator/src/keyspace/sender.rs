@@ -1,0 +1,58 @@
+//! Who may write a keyspace, according to one route map.
+
+use drover_catalog::RouteMap;
+use drover_catalog::keyspace::{Keyspace, Served};
+use drover_keys::KeyspaceId;
+use drover_kv::{Error, Reason};
+
+/// The side from which a request comes. At most one side may write a served keyspace at any time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sender {
+    /// A client of Drover's own API.
+    Native,
+    /// A protocol's port, which saw the keyspace attached in this [`Served::epoch`].
+    Protocol { epoch: u64 },
+}
+
+impl Sender {
+    /// Checks that the sender may write `keyspace`. A protocol needs the same right to read it.
+    pub(crate) fn check(self, routes: &RouteMap, keyspace: KeyspaceId) -> Result<(), Error> {
+        let found = routes.keyspaces().get(keyspace.0).and_then(|found| Some((found, found.served.as_ref()?)));
+        match (self, found) {
+            (Self::Native, None) => Ok(()),
+            (Self::Native, Some((keyspace, served))) if served.attached => Err(attached(keyspace, served)),
+            (Self::Protocol { .. }, None) => Err(replaced()),
+            (Self::Protocol { .. }, Some((keyspace, served))) if !served.attached => Err(detached(keyspace, served)),
+            (Self::Protocol { epoch }, Some((_, served))) if epoch != served.epoch => Err(replaced()),
+            // A stale node may still serve the other side.
+            (_, Some((keyspace, _))) if keyspace.is_legacy_pending() => Err(pending(keyspace)),
+            (_, Some(_)) => Ok(()),
+        }
+    }
+}
+
+fn attached(Keyspace { name, .. }: &Keyspace, Served { protocol, .. }: &Served) -> Error {
+    let message = format!(
+        "keyspace {name:?} accepts writes only from {protocol} clients; nothing was changed; use the {protocol} port, \
+         work on a copy from `drover restore --to-keyspace`, or run `drover keyspace detach {name}`"
+    );
+    Error::definite(Reason::FailedPrecondition, message)
+}
+
+fn detached(Keyspace { name, .. }: &Keyspace, served: &Served) -> Error {
+    let advice = match served.importing {
+        true => "wait for its import or restore to finish".to_owned(),
+        false => format!("run `drover keyspace attach {name}`"),
+    };
+    Error::definite(Reason::FailedPrecondition, format!("keyspace {name:?} is detached; nothing was changed; {advice}"))
+}
+
+fn replaced() -> Error {
+    Error::definite(Reason::Unavailable, "the keyspace was detached during the request; nothing was changed; retry")
+}
+
+fn pending(Keyspace { name, .. }: &Keyspace) -> Error {
+    let message = format!("keyspace {name:?} is being attached or detached; nothing was changed; retry");
+    Error::definite(Reason::RouteFenced, message)
+}

@@ -1,0 +1,77 @@
+//! Creates served keyspaces, and tells a protocol whether it may use one.
+
+use std::time::Instant;
+
+use drover_catalog::keyspace::{KeyspaceCommand, SERVED_SINCE, ServedCommand};
+use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId};
+use drover_keys::KeyspaceId;
+use drover_kv::{Error, Reason};
+use drover_wire::CatalogPart;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use crate::coordinator::Coordinator;
+use crate::keyspace::Sender;
+
+impl Coordinator {
+    /// Checks by the cached route map that `sender` may write `keyspace`.
+    ///
+    /// # Errors
+    /// `ROUTE_FENCED` if it must wait for a newer map. All errors are definite.
+    pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), Error> {
+        sender.check(&self.routes().peek(), keyspace)
+    }
+
+    /// Checks that the cluster version allows a command, and fills in its timestamp. A keyspace with revisions also sets
+    /// the oracle's step, which is permanent, unless the catalog would refuse the command.
+    ///
+    /// # Errors
+    /// The catalog's refusal, or if it or the oracle is unavailable. The command has not been proposed.
+    pub fn prepare_served(
+        &self,
+        id: RequestId,
+        actor: String,
+        mut command: ServedCommand,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<CatalogCommandKind, Error>> {
+        let kind = |command| CatalogCommandKind::Keyspace(KeyspaceCommand::Served(command));
+        async move {
+            self.check_served_version(deadline).await?;
+            let unprepared = kind(command.clone());
+            match &mut command {
+                ServedCommand::Create { clock: Some(clock), .. } => {
+                    self.dry_run_catalog(id, actor, unprepared, deadline).await?;
+                    *clock = self.enforce_step(clock.0, deadline).await?;
+                }
+                ServedCommand::Attach { restart: Some((_, origin)), .. } => {
+                    *origin = self.fresh_timestamp(deadline).await?
+                }
+                _ => {}
+            }
+            Ok(kind(command))
+        }
+        .boxed()
+    }
+
+    /// A leader of an earlier release could not decode the command, and so could not explain its refusal.
+    async fn check_served_version(&self, deadline: Instant) -> Result<(), Error> {
+        let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+            Some(CatalogRow::Meta(meta)) => meta.cluster_version,
+            _ => None,
+        };
+        match version {
+            Some(version) if version >= SERVED_SINCE => Ok(()),
+            Some(version) => {
+                let message = format!(
+                    "served keyspaces need cluster version {SERVED_SINCE}, but it is {version}; nothing was changed; \
+                     upgrade all nodes, and run `drover compat unfreeze` if the version is frozen"
+                );
+                Err(Error::definite(Reason::FailedPrecondition, message))
+            }
+            None => {
+                let message = "the cluster version is not known yet; nothing was changed; retry";
+                Err(Error::definite(Reason::Unavailable, message))
+            }
+        }
+    }
+}

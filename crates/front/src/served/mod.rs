@@ -1,0 +1,149 @@
+//! A protocol's access to the keyspace that it serves (`docs/internals/design/0024-served-keyspaces.md`).
+//!
+//! # Model
+//!
+//! The node gives a protocol a [`ServedKeyspace`], which is a name. While a keyspace of that name is attached, it yields
+//! an [`Attachment`], which binds sessions. Only a bound session may write the keyspace.
+//!
+//! # Invariants
+//!
+//! - A bound session reaches no other keyspace, and stops working when its attachment ends.
+//! - A bound session has its caller's rights, and also the protocol's internal rows, which start with `00 00`.
+//! - A protocol is refused only by a route map that was current during the call.
+
+mod attachment;
+mod binding;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub use attachment::Attachment;
+pub(crate) use binding::{Binding, INTERNAL_ROWS};
+use drover_catalog::keyspace::{KeyspaceState, ServedCommand};
+use drover_catalog::{RequestId, RouteMap};
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+
+use crate::{Front, Ingress};
+
+/// The right to serve the keyspace of one name.
+pub struct ServedKeyspace {
+    ingress: Arc<Ingress>,
+    name: String,
+    protocol: &'static str,
+    step: Option<u64>,
+    latest: RwLock<Option<Attachment>>,
+    /// Keeps a burst of first requests from proposing a creation each.
+    creating: tokio::sync::Mutex<()>,
+}
+
+/// What a route map says of the name.
+enum Found {
+    Attached(Attachment),
+    Free,
+    /// The driver is reserving the marker, attaching the keyspace or removing it.
+    Changing,
+}
+
+impl Ingress {
+    /// Lets `protocol` serve the keyspace `name`. If the protocol has revisions, `step` is the timestamp step for a
+    /// cluster that has none yet. Nothing is stored before the first [`ServedKeyspace::attachment`].
+    pub fn serve(self: &Arc<Self>, name: &str, protocol: &'static str, step: Option<u64>) -> ServedKeyspace {
+        let (latest, creating) = Default::default();
+        ServedKeyspace { ingress: Arc::clone(self), name: name.to_owned(), protocol, step, latest, creating }
+    }
+}
+
+impl ServedKeyspace {
+    /// Returns the current attachment, without I/O if there is one. Creates the keyspace if the name is free.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` below cluster version 0.4, or if the keyspace is detached or not this protocol's. Other
+    /// errors are temporary. All are definite.
+    pub async fn attachment(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
+        let latest = self.latest.read().clone();
+        match latest.filter(|latest| !latest.has_ended()) {
+            Some(attachment) => Ok(attachment),
+            None => self.attach(timeout).await.map_err(Error::for_read),
+        }
+    }
+
+    fn attach(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Attachment, Error>> {
+        async move {
+            let front = self.ingress.front()?;
+            let (coordinator, deadline) = (front.coordinator(), front.deadline(0, timeout));
+            loop {
+                let routes = coordinator.current_routes(deadline).await?;
+                match self.find(front, &routes)? {
+                    Found::Attached(attachment) => return Ok(self.keep(attachment)),
+                    Found::Free => self.create(front, deadline).await?,
+                    Found::Changing if coordinator.routes().newer_than(routes.version(), deadline).await => {}
+                    Found::Changing => return Err(self.not_ready()),
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn find(&self, front: &Arc<Front>, routes: &RouteMap) -> Result<Found, Error> {
+        let Self { name, protocol, .. } = self;
+        let Some(keyspace) = routes.keyspaces().named(name) else { return Ok(Found::Free) };
+        if keyspace.state == KeyspaceState::Dropping || !routes.keyspaces().is_reserved() {
+            return Ok(Found::Changing);
+        }
+        let served = keyspace.served.as_ref().filter(|served| served.revisions.is_some() == self.step.is_some());
+        let Some(served) = served.filter(|served| served.protocol == *protocol) else {
+            let message = format!(
+                "keyspace {name:?} was not created for {protocol}; nothing was changed; name another one in the \
+                 setting {protocol}.keyspace"
+            );
+            return Err(Error::definite(Reason::FailedPrecondition, message));
+        };
+        let attachment = Attachment::new(&self.ingress, front, keyspace.id, served.clone());
+        match attachment.check() {
+            Ok(()) => Ok(Found::Attached(attachment)),
+            Err(error) if error.reason == Reason::FailedPrecondition => Err(error),
+            Err(_) => Ok(Found::Changing),
+        }
+    }
+
+    /// Makes concurrent callers share one attachment, and so one memory pool for background work.
+    fn keep(&self, attachment: Attachment) -> Attachment {
+        let mut latest = self.latest.write();
+        latest.take_if(|latest| latest.has_ended());
+        latest.get_or_insert(attachment).clone()
+    }
+
+    /// Each step is idempotent, so any node completes a creation that another one began.
+    async fn create(&self, front: &Front, deadline: Instant) -> Result<(), Error> {
+        front.check_serving()?;
+        let _turn =
+            tokio::time::timeout_at(deadline.into(), self.creating.lock()).await.map_err(|_| self.not_ready())?;
+        if front.coordinator().routes().current().keyspaces().named(&self.name).is_some() {
+            return Ok(());
+        }
+        let (name, protocol) = (self.name.clone(), self.protocol.to_owned());
+        let clock = self.step.map(|step| (step, Timestamp::ZERO));
+        let command = ServedCommand::Create { name, protocol, clock, importing: false, history_ms: 0 };
+        propose(front, self.protocol, command, deadline).await?;
+        front.coordinator().current_routes(deadline).await.map(drop)
+    }
+
+    fn not_ready(&self) -> Error {
+        let message = format!(
+            "keyspace {:?} is being created, attached or dropped; nothing was changed; retry, or check `drover \
+             keyspace status`",
+            self.name
+        );
+        Error::definite(Reason::Unavailable, message)
+    }
+}
+
+async fn propose(front: &Front, protocol: &str, command: ServedCommand, deadline: Instant) -> Result<(), Error> {
+    let actor = format!("{protocol} port");
+    let kind = front.coordinator().prepare_served(RequestId::default(), actor.clone(), command, deadline).await?;
+    front.change_catalog(RequestId::default(), actor, kind, deadline).await.map(drop)
+}

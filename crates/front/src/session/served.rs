@@ -1,0 +1,56 @@
+//! What a session offers once it is bound to a served keyspace.
+
+use std::time::Duration;
+
+use drover_coordinator::keyspace::Sender;
+use drover_keys::{Interval, KeyspaceId};
+use drover_kv::Error;
+
+use super::Session;
+use crate::Caller;
+use crate::auth::Footprint;
+use crate::describe::Keys;
+
+impl Session {
+    /// A session in which a write grant also allows reading, because a protocol reads a row to update it. Call
+    /// [`Session::check`] before showing such a row to the client. A session that is not bound gains nothing.
+    #[must_use]
+    pub fn for_update(&self) -> Session {
+        Session::new(self.caller_with(true), self.memory.clone())
+    }
+
+    /// Checks that the caller may read all of `reads` and write all of `writes`. Reading needs a read grant, even after
+    /// [`Session::for_update`].
+    ///
+    /// # Errors
+    /// A denial, `UNAVAILABLE` without a current policy, or the end of the attachment. Definite.
+    pub async fn check(
+        &self,
+        keyspace: KeyspaceId,
+        reads: &[Interval],
+        writes: &[Interval],
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let (caller, deadline) = (self.caller_with(false), self.front()?.deadline(0, timeout));
+        if reads.is_empty() && writes.is_empty() {
+            return caller.authorize(Footprint::Nothing, deadline).await;
+        }
+        for range in reads {
+            caller.authorize(Footprint::Keys(keyspace, Keys::ReadRange(range)), deadline).await?;
+        }
+        for range in writes {
+            caller.authorize(Footprint::Keys(keyspace, Keys::WriteRange(range)), deadline).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        self.caller.binding().map_or(Sender::Native, |binding| binding.attachment.sender())
+    }
+
+    fn caller_with(&self, for_update: bool) -> Caller {
+        let Some(mut binding) = self.caller.binding().cloned() else { return self.caller.clone() };
+        binding.for_update = for_update;
+        self.caller.bound(binding)
+    }
+}
