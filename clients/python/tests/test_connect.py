@@ -111,9 +111,8 @@ def test_a_client_never_fails_over_to_another_cluster(db, cluster, tmp_path):
             assert client.get("k") == pinned
 
 
-def test_a_grant_that_covers_a_lock_covers_its_queue(secure):
+def test_a_grant_that_covers_a_lock_is_enough_to_wait_and_to_lock_again(secure):
     with secure.connect(user="shop") as db:
-        db.put(b"orders/\0drover-waiter/0", "")
-        with db.lock("orders/", ttl=3000), pytest.raises(drover.LockBusyError):
-            db.lock("orders/", wait=0.5)
-        assert db.get(b"orders/\0drover-waiter/0") is None
+        for _ in range(2):
+            with db.lock("orders/", ttl=3000), pytest.raises(drover.LockBusyError):
+                db.lock("orders/", wait=0.2)

@@ -1,15 +1,15 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import islice
+from types import SimpleNamespace
 
 import pytest
 
 from cluster import TIMEOUT, wait_for
-from drover import ConflictError, DefiniteError, Holder, LockBusyError, LockLostError, _claim, _lock
+from drover import ConflictError, DefiniteError, Holder, LockBusyError, LockLostError, _claim, _lock, _turn
 from proxy import deliver, lose_request, lose_response, refuse
 
 TTL = 3000
-QUEUE = b"l\0drover-waiter/"
 RECORD = b"drover-lock/1 000000000000000000000000000000ab 65537 db1:80"
 
 
@@ -139,51 +139,34 @@ def test_an_interrupted_waiter_warns_and_raises_if_it_cannot_read_the_lock(proxi
     assert "b'l' is interrupted" in caplog.text
 
 
-def take_turn(db):
-    with db.lock("l", ttl=TTL, wait=TIMEOUT) as lock:
-        return lock.token
+def test_a_holder_that_locks_again_leaves_a_turn_to_others(db, monkeypatch):
+    db.lock("l", ttl=TTL).release()
+    monkeypatch.setattr(_turn, "YIELD", TIMEOUT)
+    monkeypatch.setattr(_lock, "time", SimpleNamespace(sleep=lambda _: db.put("l", RECORD)))
+    with pytest.raises(LockBusyError, match="went to another client"):
+        db.lock("l", ttl=TTL, wait=0)
 
 
-def test_waiters_of_both_clients_go_in_order_before_a_holder_that_locks_again(db, cluster, monkeypatch):
-    monkeypatch.setattr(_lock, "GRACE", TIMEOUT)
-    first = db.lock("l", ttl=TTL)
-    command = ("lock", "l", f"--ttl={TTL}s", "--", "printenv", "DROVER_FENCING_TOKEN")
-    with ThreadPoolExecutor() as threads:
-        with first:
-            waiters = [threads.submit(lambda: int(cluster.cli(*command)))]
-            wait_for(lambda: db.count(QUEUE) == 1)
-            for _ in range(3):
-                waiters.append(threads.submit(take_turn, db))
-                wait_for(lambda: db.count(QUEUE) == len(waiters))
-        again = take_turn(db)
-    tokens = [*(waiter.result() for waiter in waiters), again]
-    assert tokens == sorted(tokens)
+@pytest.mark.parametrize(
+    ("acquired_ms", "now_ms", "is_due"), [(399, 400, True), (499, 799, True), (500, 799, False), (500, 800, True)]
+)
+def test_a_lock_is_yielded_once_per_period(acquired_ms, now_ms, is_due):
+    assert _turn.is_due(acquired_ms << 16, now_ms << 16) == is_due
 
 
-def test_dead_waiters_are_evicted_even_by_a_single_try(db):
-    for arrival in range(3):
-        db.put(QUEUE + b"%024x" % arrival, "")
-    with db.lock("l", ttl=TTL, wait=0):
-        assert db.count(QUEUE) == 0
+def test_a_waiter_writes_nothing(db):
+    with db.lock("l", ttl=TTL), db.watch(prefix="l") as events:
+        with pytest.raises(LockBusyError):
+            db.lock("l", ttl=TTL, wait=0.3)
+        db.put("last", "")
+        assert next(events).key == b"last"
 
 
-def test_an_evicted_waiter_returns_to_its_place_and_leaves_at_its_turn(db):
-    db.put("l", RECORD)
-    with ThreadPoolExecutor() as threads:
-        waiter = threads.submit(take_turn, db)
-        wait_for(lambda: db.count(QUEUE))
-        (ticket,) = db.scan(QUEUE)
-        db.delete(ticket.key)
-        db.put("l", RECORD)
-        wait_for(lambda: db.get_entry(ticket.key))
-        db.delete("l")
-        waiter.result()
-    wait_for(lambda: db.count("l") == 0)
-
-
-def test_a_name_without_space_for_a_ticket_is_still_a_lock(db):
-    with db.lock("l" * 4096, ttl=TTL), pytest.raises(LockBusyError):
-        db.lock("l" * 4096, wait=0.2)
+def test_a_key_that_just_held_another_value_can_be_locked(db):
+    db.put("l", "other")
+    db.delete("l")
+    with db.lock("l", ttl=TTL, wait=0) as lock:
+        assert db.holder("l").token == lock.token
 
 
 def test_an_unreferenced_lock_warns_and_is_still_renewed(db, skip):

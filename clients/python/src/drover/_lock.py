@@ -3,15 +3,15 @@
 import functools
 import logging
 import math
+import random
 import time
 import warnings
 import weakref
 
-from . import _holder
+from . import _holder, _turn
 from ._claim import Claim, now
 from ._errors import DroverError, LockBusyError
 from ._session import Session
-from ._ticket import GRACE, REFRESH, Ticket
 from ._transaction import Transaction
 from ._types import TICKS_PER_SECOND, Duration, to_seconds
 from ._watch import Watch
@@ -21,6 +21,10 @@ _log = logging.getLogger("drover")
 
 # The shortest TTL whose last third covers a failover's jump of cluster time, at the default `oracle.ceiling_ahead_ms`.
 _FAILOVER_TTL = 9
+# The most seconds between two reads by a waiter. Cluster time can jump past an expiry.
+_MAX_POLL = 20
+# Waiters spread their attempts over this many seconds, so that the fastest does not always win.
+_MAX_JITTER = 0.025
 
 
 class Lock:
@@ -73,40 +77,29 @@ def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float
         _warn_once_of_short_ttl(ttl)
     deadline = now() + wait
     (entry,), read_ts = session.get_many([name])
-    ticket = Ticket(session, name, read_ts)
-    try:
-        while True:
-            holder, is_last = _holder.decode(entry), now() >= deadline
-            if holder and is_last:
-                raise _busy(name, f"is held with token {holder.token}")
-            position = ticket.position(read_ts)
-            if position.needs_write and (holder or not position.is_first) and not is_last:
-                ticket.write()
-            if entry:
-                expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
-                _changes(session, name, read_ts, min(expires_in, REFRESH, deadline - now()))
-            # The grace may outlast the caller's wait, so that a dead waiter never makes a vacant lock look busy.
-            elif position.is_first or not _changes(session, name, read_ts, GRACE):
-                if not position.is_first:
-                    ticket.evict_earlier()
-                if (claim := Claim(session, name, value, ttl)).try_acquire():
-                    return Lock(claim)
-            if is_last:
-                raise _busy(name, "went to another client")
-            (entry,), read_ts = session.get_many([name])
-    finally:
-        ticket.leave()
+    if not entry and _turn.must_yield(session, name, read_ts):
+        time.sleep(_turn.YIELD)
+    while True:
+        holder, is_last = _holder.decode(entry), now() >= deadline
+        if not holder and (claim := Claim(session, name, value, ttl)).try_acquire():
+            return Lock(claim)
+        if is_last:
+            raise _busy(name, f"is held with token {holder.token}" if holder else "went to another client")
+        if entry:
+            expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
+            _wait_for_write(session, name, read_ts, min(expires_in, _MAX_POLL, deadline - now()))
+            time.sleep(random.uniform(0, _MAX_JITTER))
+        (entry,), read_ts = session.get_many([name])
 
 
-def _changes(session: Session, name: bytes, after: int, limit: float) -> bool:
-    """Waits up to `limit` seconds for a write to the key above `after`, and returns whether it saw one."""
+def _wait_for_write(session: Session, name: bytes, after: int, limit: float) -> None:
+    """Waits up to `limit` seconds for a write to the key above `after`."""
     with Watch(session, WatchCreate(key=name, after_ts=after)) as watch:
         until = time.monotonic() + limit
         while not watch.poll(max(min(until - time.monotonic(), 1), 0.01)):
             # A watch reconnects forever, whereas the next request raises if the cluster stays unavailable.
             if watch.interruption or time.monotonic() >= until:
-                return False
-    return True
+                return
 
 
 def _busy(name: bytes, state: str) -> LockBusyError:

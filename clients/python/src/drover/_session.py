@@ -16,7 +16,8 @@ from .v1 import kv_pb2 as kv
 from .v1 import txn_pb2 as txn
 
 _Write = kv.PutRequest | kv.DeleteRequest | kv.CompareAndSetRequest | kv.DeleteRangeRequest
-_WithOptions = _Write | kv.GetRequest | kv.BatchGetRequest | kv.ScanRequest | kv.SettleRequest
+_Read = kv.GetRequest | kv.LatestCommitTsRequest | kv.BatchGetRequest | kv.ScanRequest
+_WithOptions = _Write | _Read | kv.SettleRequest
 _TxnRequest = kv.TxnCommitRequest | txn.TxnBeginRequest | txn.TxnAbortRequest | txn.ReserveRequest
 _Request = _WithOptions | _TxnRequest | keyspaces.GetKeyspaceRequest
 
@@ -71,6 +72,11 @@ class Session:
     def get(self, key: bytes, at: int = 0) -> Entry | None:
         response = self.call("Kv/Get", kv.GetRequest(key=key, options=self._options(at)), kv.GetResponse)
         return to_entry(key, response.version) if response.HasField("version") else None
+
+    def latest_commit_ts(self, key: bytes) -> int:
+        """The timestamp of the key's last write or deletion, or 0 if none is known."""
+        request = kv.LatestCommitTsRequest(key=key, options=self._options(0))
+        return self.call("Kv/LatestCommitTs", request, kv.LatestCommitTsResponse).commit_ts
 
     def get_many(self, keys: list[bytes], at: int = 0) -> tuple[list[Entry | None], int]:
         """Returns the entries and the snapshot timestamp."""

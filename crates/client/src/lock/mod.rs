@@ -12,7 +12,7 @@ mod lease;
 mod observer;
 mod options;
 pub(crate) mod record;
-mod ticket;
+mod turn;
 mod waiter;
 
 use std::time::Duration;
@@ -34,8 +34,8 @@ use crate::Client;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Waits for the lock in the key `name`, and holds it with a TTL of 15 s. Waiters take turns in order of
-    /// arrival. Locks are not reentrant.
+    /// Waits for the lock in the key `name`, and holds it with a TTL of 15 s. Waiters have no order, but a holder
+    /// that locks again cannot starve them. Locks are not reentrant.
     ///
     /// # Errors
     /// See [`Client::lock_with`].

@@ -34,8 +34,8 @@ impl LockOptions {
         Self { ttl, ..self }
     }
 
-    /// Limits the wait for other holders. Zero tries once. A vacant lock is left to earlier waiters for up to a second,
-    /// even past this limit. Default: no limit.
+    /// Limits the wait for other holders. Zero tries once. A lock that was just released may be left to its waiters
+    /// for 100 ms, even past this limit. Default: no limit.
     #[must_use]
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait, ..self }

@@ -1,4 +1,4 @@
-//! One call that acquires a lock: it queues, waits for its turn, and creates the lock's key.
+//! One call that acquires a lock: it waits for a vacancy, and creates the lock's key.
 
 use std::time::Duration;
 
@@ -10,31 +10,33 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::claim::Claim;
 use super::lease::{Lease, uptime};
-use super::ticket::{GRACE, REFRESH, Ticket};
+use super::turn::{YIELD, must_yield};
 use super::{Holder, LockGuard, LockOptions, RETRY_DELAY, between};
 use crate::retry::is_temporary;
 use crate::{Client, Watch, WatchQuery};
 
 /// The shortest wait for an expiry. Cluster time can stand still after a failover.
 const EXPIRY_POLL: Duration = Duration::from_millis(50);
+/// The longest wait between two reads. Cluster time can jump past an expiry.
+const MAX_POLL: Duration = Duration::from_secs(20);
+/// Waiters spread their attempts over this time, so that the fastest does not always win.
+const MAX_JITTER: Duration = Duration::from_millis(25);
 
 pub(super) struct Waiter {
     client: Client,
     name: Bytes,
     options: LockOptions,
     began: Instant,
-    /// Set by the first read, whose timestamp is the place in the queue.
-    ticket: Option<Ticket>,
     has_waited: bool,
 }
 
 impl Waiter {
     pub fn new(client: Client, name: Bytes, options: LockOptions) -> Self {
-        Self { client, name, options, began: Instant::now(), ticket: None, has_waited: false }
+        Self { client, name, options, began: Instant::now(), has_waited: false }
     }
 
     pub async fn acquire(mut self) -> Result<Option<LockGuard>, Error> {
-        let result = loop {
+        loop {
             // When the wait runs out, a last round tells a held lock from an unreachable cluster.
             let left = self.left();
             match self.round(left).await {
@@ -43,47 +45,32 @@ impl Waiter {
                     tracing::debug!(%error, "a lock was not acquired; retrying");
                     sleep(RETRY_DELAY).await;
                 }
-                done => break done,
+                done => return done,
             }
-        };
-        if let Some(ticket) = self.ticket {
-            ticket.leave().await;
         }
-        result
     }
 
     fn left(&self) -> Duration {
         self.options.wait.saturating_sub(self.began.elapsed())
     }
 
-    /// Reads the lock and its queue, then takes the lock or waits for it to change.
+    /// Reads the lock, then takes it or waits for it to change.
     async fn round(&mut self, left: Duration) -> Result<Option<LockGuard>, Error> {
         let (version, now) = self.client.read_lock(&self.name).await?;
-        let is_held = version.as_ref().map(|version| Holder::of(&self.name, version)).transpose()?.is_some();
-        if is_held && left.is_zero() {
-            return Ok(None);
+        let Some(version) = version else {
+            if !self.has_waited && must_yield(&self.client, &self.name, now).await? {
+                sleep(YIELD).await;
+            }
+            return self.attempt().await.inspect(|_| self.has_waited = true);
+        };
+        Holder::of(&self.name, &version)?;
+        if !left.is_zero() {
+            self.has_waited = true;
+            let expiry = version.expire_at.map_or(MAX_POLL, |at| between(now, at).clamp(EXPIRY_POLL, MAX_POLL));
+            wait_for_write(&self.client, &self.name, now, expiry.min(self.left())).await?;
+            sleep(MAX_JITTER.mul_f64(rand::random()).min(self.left())).await;
         }
-        self.has_waited |= is_held;
-        let ticket = self.ticket.get_or_insert_with(|| Ticket::new(self.client.clone(), &self.name, now));
-        let position = ticket.position(now).await?;
-        if !is_held && position.is_first {
-            return self.attempt().await;
-        }
-        self.has_waited = true;
-        if position.needs_write && !left.is_zero() {
-            ticket.write().await;
-        }
-        if let Some(version) = version {
-            let expiry = version.expire_at.map_or(REFRESH, |at| between(now, at).clamp(EXPIRY_POLL, REFRESH));
-            changes(&self.client, &self.name, now, expiry.min(self.left())).await?;
-            return Ok(None);
-        }
-        // This may outlast the caller's wait, so that a dead waiter never makes a vacant lock look busy.
-        if changes(&self.client, &self.name, now, GRACE).await? {
-            return Ok(None);
-        }
-        ticket.evict_earlier().await;
-        self.attempt().await
+        Ok(None)
     }
 
     /// The task outlives a cancelled caller, and then drops its guard, which releases the lock.
@@ -93,12 +80,12 @@ impl Waiter {
     }
 }
 
-/// Waits up to `limit` for a write to the key above `after`, and returns whether there may have been one.
-async fn changes(client: &Client, key: &Bytes, after: Timestamp, limit: Duration) -> Result<bool, Error> {
+/// Waits up to `limit` for a write to the key above `after`.
+async fn wait_for_write(client: &Client, key: &Bytes, after: Timestamp, limit: Duration) -> Result<(), Error> {
     let mut watch = Watch::new(client.clone(), WatchQuery::new(Interval::point(key.clone())).after(after));
     match timeout(limit, watch.next()).await {
         Ok(Err(error)) if error.reason != Reason::SnapshotTooOld => Err(error),
-        ended => Ok(ended.is_ok()),
+        _ => Ok(()),
     }
 }
 

@@ -31,7 +31,7 @@ impl Key {
             Call::BatchGet(_) => {
                 Answer::BatchGet(BatchGetResponse { versions: vec![MaybeVersion { version }], read_ts })
             }
-            Call::Scan(_) => Answer::Scan(ScanResponse { read_ts, ..ScanResponse::default() }),
+            Call::LatestCommitTs(_) => Answer::LatestCommitTs(LatestCommitTsResponse { commit_ts: 0 }),
             Call::Settle(_) => {
                 let verdict = settle_response::Verdict::Applied.into();
                 Answer::Settle(SettleResponse { verdict, succeeded: true, commit_ts: self.now })

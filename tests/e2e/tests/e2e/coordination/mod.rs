@@ -2,8 +2,8 @@
 
 mod keyspaces;
 mod locks;
-mod queue;
 mod readme;
+mod turns;
 mod watches;
 
 use std::process::Stdio;
