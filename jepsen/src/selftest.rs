@@ -694,6 +694,9 @@ mod tests {
         Guard::FirstFloorIsRecent,
         Guard::SafePointBehindFloor,
         Guard::ChangesKeptFromStart,
+        // No mutant sets a timestamp step.
+        Guard::StepInOracle,
+        Guard::StepInBatch,
         // No mutant runs a watch.
         Guard::WatchWaitsForLocks,
         Guard::WatchWaitsForAllParts,

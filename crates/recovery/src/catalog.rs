@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_catalog::access::AccessRow;
-use drover_catalog::keyspace::KEYSPACES_SINCE;
+use drover_catalog::keyspace::{KEYSPACES_SINCE, SERVED_SINCE};
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
     RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version,
@@ -82,7 +82,8 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
 /// Without a surviving catalog, the cluster version is unknown until all nodes have registered.
 fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
     // Keyspaces prove a version that an old catalog may not have reached.
-    let proven = (plan.keyspace_map.version().0 > 0).then_some(KEYSPACES_SINCE);
+    let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(SERVED_SINCE);
+    let proven = (plan.keyspace_map.version().0 > 0).then_some(KEYSPACES_SINCE).max(served);
     Meta {
         settings: old.map_or_else(CatalogSettings::default, |old| old.settings),
         bootstrap: old.map_or(0, |old| old.bootstrap),

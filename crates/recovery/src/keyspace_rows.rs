@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drover_catalog::access::Grant;
 use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState};
 use drover_catalog::{Catalog, CatalogRow};
-use drover_hlc::Timestamp;
+use drover_hlc::{Step, Timestamp};
 
 use crate::plan::{self, Plan};
 
@@ -19,6 +19,9 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
         (map.version(), map.marker().cloned(), map.is_reserved());
     registry.freed = map.freed().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
+    // The catalog may be lost, or older than the step.
+    let revisions = map.iter().find_map(|keyspace| keyspace.served.as_ref()?.revisions);
+    registry.timestamp_step = registry.timestamp_step.or_else(|| Step::new(revisions?.step));
     // The grants may be older than an adoption, and repeating the bootstrap copy is harmless.
     registry.bootstrap_pending |= map.prefixed().any(|keyspace| keyspace.state != KeyspaceState::Alias);
 

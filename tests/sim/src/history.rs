@@ -98,6 +98,8 @@ pub enum EventKind {
     MoveChange(String),
     /// A client requested adding or removing a replica.
     MembershipChange(String),
+    /// The cluster confirmed this timestamp step.
+    StepSet(u64),
 }
 
 /// A client event with its simulated start and end times.

@@ -397,3 +397,21 @@ proptest! {
         prop_assert_eq!(got, expect);
     }
 }
+
+#[tokio::test]
+async fn scans_without_values_find_the_same_keys_and_timestamps() {
+    let mut writes: Vec<_> = (1..=9).map(|n| at(n, put("c", "many versions"))).collect();
+    let expiring = drover_kv::WriteKind::Put { key: key("e"), value: key("v"), ttl_ms: Some(1) };
+    writes.extend([at(10, put("d", "v")), at(11, expiring), at(12, delete("d"))]);
+    let (_dir, machine) = filled(writes).await;
+    let scan = |request| machine.handle.scan(&request, V1).unwrap();
+    for (read_ts, count) in [(2, 1), (8, 1), (11, 3), (12, 2), (1 << 20, 1)] {
+        for reverse in [false, true] {
+            let request = ScanRequest { reverse, ..request(interval("a", "p"), read_ts) };
+            let mut expected = scan(request.clone());
+            expected.entries.iter_mut().for_each(|entry| entry.version.value.clear());
+            assert_eq!(scan(ScanRequest { keys_only: true, ..request.clone() }), expected);
+            assert_eq!(scan(ScanRequest { count_only: true, ..request }).count, count);
+        }
+    }
+}

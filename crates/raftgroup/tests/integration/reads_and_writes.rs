@@ -93,6 +93,28 @@ async fn a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
     fixture.close().await;
 }
 
+/// Readers share the newest timestamp, which may belong to a write in flight.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_at_the_timestamp_of_a_pending_write_includes_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
+    let shared = fixture.put("a", "old").await.unwrap().raw() + 100;
+    fixture.script.hold();
+    fixture.script.advance_to(shared);
+    let requests = fixture.script.requests();
+    let mut write = Box::pin(fixture.put("a", "new"));
+    assert!(write.as_mut().now_or_never().is_none());
+    fixture.script.wait_for_request(requests).await;
+    assert_eq!(fixture.get("b", Some(shared)).await.unwrap().0, None);
+    let mut read = Box::pin(fixture.get("a", Some(shared)));
+    assert!(waits(&fixture, &mut read, "b").await);
+    fixture.script.release();
+    let (written, seen): (_, Read) = tokio::join!(write, read);
+    assert_eq!(written.unwrap().raw(), shared);
+    assert_eq!(seen.unwrap().0.as_deref(), Some("new"));
+    fixture.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
     let dir = tempfile::tempdir().unwrap();

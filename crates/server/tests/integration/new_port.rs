@@ -129,6 +129,37 @@ async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_step_limits_the_rate_of_fresh_timestamps_and_readers_share_the_newest() {
+    let node = Node::start().await;
+    let (coordinator, began) = (node.front.coordinator(), Instant::now());
+    let deadline = began + TIMEOUT;
+    assert_eq!(outcome(coordinator.enforce_step(500, deadline).await), "INVALID_ARGUMENT");
+    for wanted in [4_096, 16] {
+        let (step, origin) = coordinator.enforce_step(wanted, deadline).await.unwrap();
+        assert_eq!((step, origin.raw() % 4_096), (4_096, 0));
+    }
+
+    // One second's worth.
+    let mut last = Timestamp::ZERO;
+    for _ in 0..16_000 {
+        last = coordinator.fresh_timestamp(deadline).await.unwrap();
+    }
+    assert!(began.elapsed() > Duration::from_millis(950));
+
+    // The node's own tasks take timestamps too.
+    let ada = session(&node.ingress, "ada").await;
+    loop {
+        let newest = ada.newest_timestamp(None).await.unwrap();
+        assert!(newest >= last && newest.raw().is_multiple_of(4_096) && Instant::now() < deadline);
+        if std::mem::replace(&mut last, newest) == newest {
+            break;
+        }
+    }
+    assert!(ada.timestamp(None).await.unwrap() > last);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_grants() {
     let node = Node::start().await;
     let connection = node.ingress.port("new", 1, 0).connect().await.unwrap();

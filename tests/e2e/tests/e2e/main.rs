@@ -62,6 +62,7 @@ mod space;
 mod stale_catalog;
 mod start;
 mod statistics;
+mod timestamp_step;
 mod tls;
 mod transactions;
 mod transactions_bad_input;

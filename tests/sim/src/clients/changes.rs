@@ -1,7 +1,9 @@
-//! Range moves and membership changes that run concurrently with the workloads.
+//! Range moves, membership changes and the choice of a timestamp step, which run concurrently with the workloads.
 
 use anyhow::Result;
-use drover_client::{GroupId, Interval, JobAction, JobId, MoveRequest, MoveWhat, NodeId, ReplicaState, RouteId};
+use drover_client::{
+    GroupId, Interval, JobAction, JobId, MoveRequest, MoveWhat, NodeId, ReplicaState, RouteId, ServedOptions,
+};
 use drover_keys::End;
 use rand::Rng;
 
@@ -51,6 +53,21 @@ impl Worker {
                 Err(error) => format!("move request failed: {:?}", error.reason),
             };
             self.record(began, EventKind::MoveChange(summary));
+        }
+        Ok(())
+    }
+
+    /// Sets a timestamp step at a random time, by creating a keyspace with revisions.
+    pub(super) async fn set_step(&mut self) -> Result<()> {
+        let step: u64 = [16, 512, 4_096][self.random.random_range(0..3usize)];
+        self.pause(15_000).await;
+        while self.should_continue() {
+            let (began, options) = (now(), ServedOptions::new("etcd").step(step));
+            if self.client.create_served_keyspace("etcd", options, "sim").await.is_ok() {
+                self.record(began, EventKind::StepSet(step));
+                break;
+            }
+            self.pause(1_000).await;
         }
         Ok(())
     }

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use drover_checkers::history::{Completion, Span, from_spans};
 use drover_checkers::timestamps;
 use serde_json::Value;
@@ -5,9 +7,13 @@ use serde_json::Value;
 use super::{Property, Tick};
 use crate::history::{EventKind, Outcome};
 
-/// Commit timestamps are unique and follow real time.
+/// Commit timestamps are unique, follow real time, and are multiples of the step once it is set.
 #[derive(Default)]
-pub struct Timestamps(Vec<Span>);
+pub struct Timestamps {
+    commits: Vec<Span>,
+    /// The step, and when it was confirmed.
+    step: Option<(u64, Duration)>,
+}
 
 impl Property for Timestamps {
     fn name(&self) -> &'static str {
@@ -16,18 +22,24 @@ impl Property for Timestamps {
 
     fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
+            if let EventKind::StepSet(step) = event.kind {
+                self.step = Some((step, event.ended));
+            }
             let (EventKind::WriteFinished { outcome: Outcome::Done(at), .. }
             | EventKind::Transferred(Outcome::Done(at))) = &event.kind
             else {
                 continue;
             };
+            if self.step.is_some_and(|(step, since)| event.began > since && !at.raw().is_multiple_of(step)) {
+                return Err(format!("the commit timestamp is not a multiple of the step: {event}"));
+            }
             let completion = Completion { ts: Some(at.raw()), ..Completion::ok(Value::Null) };
-            self.0.push(Span { times: [event.began, event.ended], request: Value::Null, completion });
+            self.commits.push(Span { times: [event.began, event.ended], request: Value::Null, completion });
         }
         Ok(())
     }
 
     fn check_final(&self) -> Result<(), String> {
-        timestamps::check(&from_spans("write", &self.0)).into_result()
+        timestamps::check(&from_spans("write", &self.commits)).into_result()
     }
 }

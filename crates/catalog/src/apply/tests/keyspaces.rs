@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
+use drover_hlc::{Step, Timestamp};
 use drover_keys::Marker;
 use proptest::prelude::*;
 
@@ -224,6 +224,21 @@ fn nothing_is_logged_below_the_cluster_version() {
         let refusal = world.catalog.check_loggable(&Kind::Keyspace(command.clone())).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
         assert_eq!(world.keyspace(command), Err(refusal));
+    }
+}
+
+#[test]
+fn the_timestamp_step_needs_its_cluster_version_and_never_changes() {
+    let mut world = World::new();
+    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 3))).unwrap()));
+    world.stabilize();
+    let refusal = world.catalog.check_loggable(&Kind::Keyspace(Command::SetTimestampStep(Step::MAX)));
+    assert!(matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+
+    let mut world = World::stable();
+    for (step, changed) in [(Step::MAX, true), (Step::ONE, false)] {
+        assert_eq!(world.keyspace(Command::SetTimestampStep(step)), Ok(CatalogReply::Done { changed }));
+        assert_eq!(world.catalog.keyspace_registry().unwrap().timestamp_step, Some(Step::MAX));
     }
 }
 

@@ -1,6 +1,6 @@
 use drover_catalog::access::{AccessRow, Grant};
 use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
-use drover_catalog::keyspace::{FreedPrefix, KEYSPACES_SINCE, Keyspace, Keyspaces};
+use drover_catalog::keyspace::{FreedPrefix, KEYSPACES_SINCE, Keyspace, Keyspaces, Revisions, Served};
 use drover_catalog::{Catalog, CatalogRow};
 use drover_keys::{End, Interval, KeyspaceId, Marker};
 
@@ -70,6 +70,16 @@ fn the_rows_correct_the_known_state_and_every_doubt_is_reported() {
         assert!(catalog.at_least(KEYSPACES_SINCE) && plan.catalog_version.0 > 9);
         assert_eq!(Plan::decode(&plan.encode()).unwrap(), plan);
     }
+}
+
+#[test]
+fn the_timestamp_step_outlives_the_catalog() {
+    let mut keyspace = Keyspace::new(1, "etcd".into(), None, Complete);
+    keyspace.served = Some(Served::new("etcd".into(), true, Some(Revisions::new(1, Timestamp::from_raw(16), 16, 0))));
+    let map = Keyspaces::new(CatalogVersion(9), Some(marker().as_bytes().to_vec().into()), true, [keyspace]);
+    let catalog = rebuild(&Catalog::default(), &plan(&[survivor(map, "liI")], OPTIONS).unwrap()).unwrap();
+    assert_eq!(catalog.keyspace_registry().unwrap().timestamp_step, drover_hlc::Step::new(16));
+    assert!(catalog.at_least(drover_catalog::keyspace::STEP_SINCE));
 }
 
 #[test]

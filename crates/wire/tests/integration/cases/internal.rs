@@ -113,6 +113,10 @@ fn calls() -> Vec<Case> {
             "LinkFrame/timestamp_request_passed_on",
             Body::TimestampRequest(TimestampRequest { count: 4, pass_on: true }),
         ),
+        link(
+            "LinkFrame/timestamp_step",
+            Body::TimestampResponse(TimestampResponse { step: Some(16), body: Some(first.clone()) }),
+        ),
         link("LinkFrame/timestamp_first", Body::TimestampResponse(TimestampResponse { step: None, body: Some(first) })),
         link("LinkFrame/timestamp_error", Body::TimestampResponse(TimestampResponse { step: None, body: Some(error) })),
         link("LinkFrame/raft_append", raft_call(RequestBody::Append(append()))),
