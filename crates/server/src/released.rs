@@ -62,7 +62,8 @@ pub mod auth {
                 false => drover_front::Authority::new(info.enforces),
             };
             // The program checks the transport itself.
-            let info = ConnectionInfo { is_tls: true, ..info.clone() };
+            let mut info = info.clone();
+            info.is_tls = true;
             Ok(Caller(Some(authority.authenticate(credentials(&info, headers)).await?)))
         }
     }

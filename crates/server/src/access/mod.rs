@@ -22,9 +22,5 @@ use crate::tls::ConnectionInfo;
 
 /// The credentials of an HTTP or gRPC request.
 pub fn credentials<'a>(info: &'a ConnectionInfo, headers: &'a HeaderMap) -> Credentials<'a> {
-    let connection = match info.is_tls {
-        true => Credentials::tls(info.remote, info.subject.as_ref()),
-        false => Credentials::plaintext(info.remote),
-    };
-    connection.with_authorization(headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
+    info.credentials().with_authorization(headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
 }

@@ -13,7 +13,8 @@ use crate::tls::ConnectionInfo;
 pub fn http_input(bytes: &[u8]) -> bool {
     let values = bytes.split(|byte| *byte == b'\n').filter_map(|line| HeaderValue::from_bytes(line).ok());
     let headers: HeaderMap = [header::HOST, header::ORIGIN].into_iter().zip(values).collect();
-    let info = ConnectionInfo { remote: None, is_tls: true, subject: None, enforces: true };
+    let mut info = ConnectionInfo::default();
+    (info.is_tls, info.enforces) = (true, true);
     let known = OriginPolicy::default().check(&info, &headers, &["*.example".to_owned()]);
     let actor = String::from_utf8_lossy(bytes).into_owned();
     let event = failed_attempt::decode(AuditEvent { actor, action: "read-compat".to_owned(), ..Default::default() });

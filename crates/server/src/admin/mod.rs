@@ -41,6 +41,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use drover_front::{Authority, Connection, Ingress};
 use drover_metrics::Metrics;
+use drover_socket::accept;
 use drover_tls::Protocol;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -57,7 +58,7 @@ use error::ApiError;
 use probes::Probes;
 
 use crate::connections::ConnectionLimits;
-use crate::listen::{ListenError, accept, listen};
+use crate::listen::{ListenError, listen};
 pub use crate::status::{Check, Readiness, ReadinessReport, ReadinessSlot};
 use crate::tls::NodeTls;
 
@@ -148,7 +149,7 @@ async fn serve_connection(
     stopping: CancellationToken,
 ) {
     let accepted = tokio::select! {
-        accepted = tokio::time::timeout(IDLE_TIMEOUT, tls.accept(stream, Protocol::Http)) => accepted,
+        accepted = tokio::time::timeout(IDLE_TIMEOUT, tls.acceptor.accept(stream, Protocol::Http)) => accepted,
         () = slot.replaced() => return,
         () = stopping.cancelled() => return,
     };

@@ -76,7 +76,9 @@ mod tests {
     use super::*;
 
     fn from(remote: &str, is_tls: bool, enforces: bool) -> ConnectionInfo {
-        ConnectionInfo { remote: remote.parse().ok(), is_tls, subject: None, enforces }
+        let mut info = ConnectionInfo::default();
+        (info.remote, info.is_tls, info.enforces) = (remote.parse().ok(), is_tls, enforces);
+        info
     }
 
     fn headers(pairs: &[(&str, &str)]) -> HeaderMap {

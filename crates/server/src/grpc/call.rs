@@ -1,9 +1,9 @@
 //! Serves one call: checks its cluster, applies its deadline, authorizes it, and routes it to a service.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_kv::{Error, Reason};
+use drover_socket::{Outbound, grpc};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1::{GetRequest, PutRequest};
 use hyper::body::Incoming;
@@ -16,22 +16,17 @@ use tower::ServiceExt;
 use super::connection::{Connection, Slot};
 use super::direct::DirectCall;
 use super::inbound::Messages;
-use super::outbound::{self, Outbound};
+use super::outbound;
 use super::peer::is_internal;
-use super::protocol_refusal;
 use crate::access::admit;
 use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
-
-/// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
-/// leaves a sixteenth instead, since the call may have waited behind uploads before its headers arrived.
-const MAX_MARGIN: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
     request: Request<Incoming>,
     slot: Arc<Slot>,
 ) -> Response<Outbound> {
-    if let Some(refusal) = protocol_refusal(&request) {
+    if let Some(refusal) = grpc::protocol_refusal(&request, unread::malformed) {
         return refusal;
     }
     within_deadline(&connection, request, &slot).await.unwrap_or_else(Status::into_http)
@@ -45,11 +40,9 @@ async fn within_deadline(
     let mut head = tonic::Request::new(());
     *head.metadata_mut() = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
     check_cluster_header(connection.server.cluster, head.metadata())?;
-    // The service times out first, since only it knows whether anything changed. The client's own timer comes last.
-    let backstop = grpc_timeout(head.metadata()).map(|timeout| {
-        let margin = (timeout / 5).min(MAX_MARGIN.max(timeout / 16));
-        head.set_timeout(timeout - margin);
-        timeout - margin / 2
+    let backstop = grpc_timeout(head.metadata()).map(grpc::stagger).map(|(service, backstop)| {
+        head.set_timeout(service);
+        backstop
     });
     *request.headers_mut() = head.into_parts().0.into_headers();
     let routed = std::pin::pin!(route(connection, request, slot));
@@ -71,7 +64,7 @@ async fn route(
         // Links charge each forwarded operation, and replication has its own limits.
         return Ok(generated(connection, Request::from_parts(head, Body::new(body))).await.map(outbound::uncharged));
     }
-    let messages = Messages::new(Arc::clone(connection), body, &admitted);
+    let messages = Messages::new(connection, body, &admitted);
     if let Some(session) = &admitted.session {
         let direct = |headers, messages| DirectCall {
             connection,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drover_front::{Answer, Request, Session};
 use drover_kv::Error;
+use drover_socket::Outbound;
 use drover_wire::{WireError, error_to_status};
 use futures::TryStreamExt;
 use hyper::Response;
@@ -14,7 +15,7 @@ use tonic::Status;
 
 use super::connection::Connection;
 use super::inbound::Messages;
-use super::outbound::{self, Outbound};
+use super::outbound;
 use crate::services::{multiplex, unread, watch};
 
 /// An admitted call whose messages are still unread.

@@ -4,7 +4,7 @@
 //!
 //! It drives hyper itself, because tonic's server can neither treat peers and clients differently nor leave deadlines
 //! to the services. `connection` serves one socket and `call` one HTTP/2 stream. `inbound` and `outbound` charge the
-//! messages.
+//! messages through `drover_socket`.
 //!
 //! # Invariants
 //!
@@ -13,31 +13,26 @@
 
 mod call;
 mod connection;
-mod cork;
 mod direct;
 mod inbound;
 mod outbound;
 mod peer;
-mod protocol;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_config::Config;
 use drover_front::{Front, Ingress, Port};
 use drover_keys::ClusterId;
-use drover_transport::{MAX_PENDING_RESETS, Tuning};
+use drover_socket::{HttpSettings, accept};
+use drover_transport::Tuning;
 use futures::StreamExt;
-use hyper::server::conn::http2;
-use hyper_util::rt::TokioExecutor;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 pub use peer::is_from_peer;
-pub use protocol::protocol_refusal;
 
 use crate::connections::ConnectionLimits;
-use crate::listen::{Incoming, accept};
+use crate::listen::Incoming;
 use crate::tls::NodeTls;
 use connection::Socket;
 
@@ -48,11 +43,8 @@ pub struct GrpcServer {
     front: Arc<Front>,
     tls: Arc<NodeTls>,
     port: Port,
-    http2: http2::Builder<TokioExecutor>,
+    http: HttpSettings,
     message_bytes: usize,
-    stream_window_bytes: usize,
-    handshake_timeout: Duration,
-    slow_client_timeout: Duration,
 }
 
 impl GrpcServer {
@@ -66,17 +58,10 @@ impl GrpcServer {
         tls: Arc<NodeTls>,
     ) -> Arc<Self> {
         let server = &config.server;
-        let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
-        let mut http2 = http2::Builder::new(TokioExecutor::new());
-        http2
-            .initial_stream_window_size(tuning.stream_window_bytes)
-            .initial_connection_window_size(window.max(tuning.stream_window_bytes.saturating_mul(4)))
-            .max_concurrent_streams(u32::try_from(server.http2_max_streams).unwrap_or(u32::MAX))
+        let mut http = HttpSettings::new(server, tuning.stream_window_bytes);
+        http.http2
             .keep_alive_interval(server.http2_keepalive_interval)
-            .keep_alive_timeout(server.http2_keepalive_timeout)
-            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-            // Data that was in flight when a request was refused counts as such an error.
-            .max_local_error_reset_streams(None);
+            .keep_alive_timeout(server.http2_keepalive_timeout);
         let limits = ConnectionLimits::of_process();
         let clients = limits.clients.min(usize::try_from(server.max_connections).unwrap_or(usize::MAX));
         Arc::new(Self {
@@ -85,11 +70,8 @@ impl GrpcServer {
             front,
             tls,
             port: ingress.port("grpc", clients, limits.reserved),
-            http2,
+            http,
             message_bytes: config.message_bytes(),
-            stream_window_bytes: tuning.stream_window_bytes as usize,
-            handshake_timeout: server.handshake_timeout,
-            slow_client_timeout: server.slow_client_timeout,
         })
     }
 

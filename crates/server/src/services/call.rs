@@ -97,23 +97,9 @@ pub fn timeout_of<M>(request: &Request<M>, timeout_ms: u32) -> Option<Duration> 
     requested.into_iter().chain(grpc_timeout(request.metadata())).min()
 }
 
-/// Parses the `grpc-timeout` header. Ignores a header that does not follow the gRPC syntax.
+/// The gRPC timeout of a request.
 pub fn grpc_timeout(metadata: &tonic::metadata::MetadataMap) -> Option<Duration> {
-    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    if !(1..=8).contains(&digits.len()) || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
-    }
-    let n: u64 = digits.parse().ok()?;
-    Some(match unit {
-        "H" => Duration::from_secs(n * 3_600),
-        "M" => Duration::from_secs(n * 60),
-        "S" => Duration::from_secs(n),
-        "m" => Duration::from_millis(n),
-        "u" => Duration::from_micros(n),
-        "n" => Duration::from_nanos(n),
-        _ => return None,
-    })
+    drover_socket::grpc::timeout(metadata.as_ref())
 }
 
 #[cfg(test)]

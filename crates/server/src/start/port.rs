@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use drover_front::Connection;
 use drover_kv::Reason;
+use drover_socket::accept;
+use drover_socket::grpc::protocol_refusal;
 use drover_tls::Protocol;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::{CLUSTER_HEADER, error_to_status};
@@ -23,9 +25,10 @@ use tower::ServiceExt;
 use super::waiting::Waiting;
 use crate::access::admit;
 use crate::connections::ConnectionLimits;
-use crate::grpc::{is_from_peer, protocol_refusal};
-use crate::listen::{Incoming, accept};
+use crate::grpc::is_from_peer;
+use crate::listen::Incoming;
 use crate::node::{Ports, set_health};
+use crate::services::unread::malformed;
 use crate::tls::ConnectionInfo;
 
 /// The largest request. None of the available calls has a payload.
@@ -60,7 +63,7 @@ async fn connection(
     ended: CancellationToken,
 ) {
     let accepted = tokio::select! {
-        accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, waiting.tls.accept(stream, Protocol::Grpc)) => accepted,
+        accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, waiting.tls.acceptor.accept(stream, Protocol::Grpc)) => accepted,
         () = slot.replaced() => return,
     };
     // `accept` logs a refusal.
@@ -92,7 +95,7 @@ async fn call(
     if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
         return Ok(error_to_status(&error).into_http());
     }
-    if let Some(refusal) = protocol_refusal(&request) {
+    if let Some(refusal) = protocol_refusal(&request, malformed) {
         return Ok(refusal);
     }
     request.extensions_mut().insert(info);

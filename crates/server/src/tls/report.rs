@@ -1,7 +1,6 @@
 //! Reports a node's TLS state in its status, log and metrics.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use drover_config::TlsStage;
@@ -53,7 +52,7 @@ impl NodeTls {
     pub(crate) fn report(self: &Arc<Self>, metrics: &Metrics, stop: CancellationToken) {
         let tls = Arc::clone(self);
         metrics.on_scrape(move |metrics| {
-            follow_total(&metrics.tls.refusals, tls.refusals.load(Ordering::Relaxed));
+            follow_total(&metrics.tls.refusals, tls.acceptor.refusals());
             if let Some(certificates) = &tls.certificates {
                 metrics.tls.observe(&certificates.summary());
             }

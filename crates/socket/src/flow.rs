@@ -1,0 +1,88 @@
+//! The memory and the pace of one connection.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_front::budget::Charge;
+use drover_front::{Connection, Memory, Received};
+use drover_kv::Error;
+use tokio::sync::Semaphore;
+
+use crate::outbound::Progress;
+use crate::{Chunk, HttpSettings};
+
+/// A client is slow if it transfers less than this per `server.slow_client_timeout_ms`.
+pub(super) const MIN_PROGRESS_BYTES: usize = 256 << 10;
+/// Streams per connection that may wait for request memory. The connection's flow control window is four times a
+/// stream's, so their unread data cannot block the requests that they wait for.
+const WAITING_STREAMS: usize = 2;
+
+/// What the bodies of one connection share. It may outlive the socket, since it does not hold the slot.
+pub struct Flow {
+    pub(super) memory: Memory,
+    pub(super) slow_client_timeout: Duration,
+    stream_window_bytes: usize,
+    progress: Arc<Progress>,
+    waiting_streams: Semaphore,
+}
+
+impl Flow {
+    /// Creates the flow of the connection that holds `slot`.
+    pub fn new(slot: &Connection, settings: &HttpSettings) -> Arc<Self> {
+        Arc::new(Self {
+            memory: slot.memory().clone(),
+            slow_client_timeout: settings.slow_client_timeout,
+            stream_window_bytes: settings.stream_window_bytes,
+            progress: Arc::default(),
+            waiting_streams: Semaphore::new(WAITING_STREAMS),
+        })
+    }
+
+    /// Wraps response bytes that `charges` cover.
+    pub fn chunk(&self, bytes: Bytes, charges: Vec<Charge>) -> Chunk {
+        Chunk::new(&self.progress, bytes, charges)
+    }
+
+    /// Wraps response bytes, and charges them without waiting unless they are `reserved`.
+    pub fn charge(&self, bytes: Bytes, reserved: Option<Charge>) -> Chunk {
+        let charge = reserved.unwrap_or_else(|| self.memory.charge_response(bytes.len()));
+        self.chunk(bytes, vec![charge])
+    }
+
+    pub(super) async fn receive(&self, bytes: usize, may_wait: bool) -> Result<Received, Error> {
+        match may_wait.then(|| self.waiting_streams.try_acquire()) {
+            Some(Ok(_waiting)) => self.memory.receive_or_wait(bytes, self.stream_window_bytes).await,
+            Some(Err(_)) | None => self.memory.receive(bytes),
+        }
+    }
+
+    /// Runs a connection until it ends, or until others need its slot or its memory.
+    pub async fn supervise(&self, slot: &Connection, serving: impl Future<Output = io::Result<()>>) {
+        tokio::select! {
+            biased;
+            () = slot.replaced() => {}
+            ended = serving => {
+                if let Err(error) = ended {
+                    tracing::debug!(%error, "a connection failed");
+                }
+            }
+            () = self.blocks_others() => {
+                tracing::info!("closing the connection of a client that does not read, because memory is exhausted");
+                slot.record_close("slow_client");
+            }
+        }
+    }
+
+    /// Completes when the client has stopped reading and the node needs the memory of its responses.
+    async fn blocks_others(&self) {
+        loop {
+            let due = self.progress.due();
+            tokio::time::sleep(self.slow_client_timeout).await;
+            if self.progress.sent() < due && self.memory.are_responses_exhausted() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs hyper's servers on one connection.
+
+use std::convert::Infallible;
+use std::io::{self, Cursor};
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use drover_config::Server;
+use drover_transport::MAX_PENDING_RESETS;
+use futures::FutureExt;
+use futures::future::{BoxFuture, NeverError};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio_util::sync::CancellationToken;
+
+use crate::Outbound;
+use crate::cork::Cork;
+
+/// The bytes that open every HTTP/2 connection.
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Limits the head of an HTTP/1 request, which the memory budget does not see.
+const HTTP1_BUFFER_BYTES: usize = 64 << 10;
+
+/// A socket, after any TLS handshake.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
+
+/// Responds to the requests of one connection.
+pub trait Service: Send + 'static {
+    /// Starts a request. The future is dropped if the client cancels it.
+    fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>>;
+}
+
+struct Adapter(Box<dyn Service>);
+
+impl hyper::service::Service<Request<Incoming>> for Adapter {
+    type Response = Response<Outbound>;
+    type Error = Infallible;
+    type Future = NeverError<BoxFuture<'static, Self::Response>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        self.0.call(request).never_error()
+    }
+}
+
+/// The `[server]` settings, as connections use them.
+pub struct HttpSettings {
+    /// Sends no pings, and accepts any number.
+    pub http2: http2::Builder<TokioExecutor>,
+    /// The time that a client has to start speaking HTTP.
+    pub handshake_timeout: Duration,
+    pub(super) slow_client_timeout: Duration,
+    pub(super) stream_window_bytes: usize,
+}
+
+impl HttpSettings {
+    /// Reads the settings. The port chooses the `stream_window`, because peers need a larger one than clients.
+    pub fn new(server: &Server, stream_window: u32) -> Self {
+        let clamp = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        let window = clamp(server.http2_connection_window_bytes.0);
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
+        http2
+            .initial_stream_window_size(stream_window)
+            .initial_connection_window_size(window.max(stream_window.saturating_mul(4)))
+            .max_concurrent_streams(clamp(server.http2_max_streams))
+            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+            // Data that was in flight when a request was refused counts as such an error.
+            .max_local_error_reset_streams(None);
+        Self {
+            http2,
+            handshake_timeout: server.handshake_timeout,
+            slow_client_timeout: server.slow_client_timeout,
+            stream_window_bytes: stream_window as usize,
+        }
+    }
+}
+
+/// The protocol of a connection.
+#[non_exhaustive]
+pub enum Version {
+    /// HTTP/1.0 or 1.1. An idle connection stays open, because closing it would race with the client's next write.
+    Http1,
+    /// HTTP/2.
+    Http2(http2::Builder<TokioExecutor>),
+}
+
+/// Waits until the client's first bytes show whether it speaks HTTP/2. The returned stream still yields them.
+///
+/// # Errors
+/// If the connection fails or ends before that.
+pub async fn sniff_http2(stream: impl Duplex) -> io::Result<(Box<dyn Duplex>, bool)> {
+    let ((mut reader, writer), mut start) = (tokio::io::split(stream), Vec::with_capacity(PREFACE.len()));
+    while start.len() < PREFACE.len() && PREFACE.starts_with(&start) {
+        if reader.read_buf(&mut start).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let is_http2 = start.starts_with(PREFACE);
+    Ok((Box::new(tokio::io::join(Cursor::new(start).chain(reader), writer)), is_http2))
+}
+
+/// Serves a connection until either side closes it. After `stop` it only finishes the requests in flight.
+pub fn serve_http(
+    stream: Box<dyn Duplex>,
+    version: Version,
+    service: Box<dyn Service>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    let cork = Cork::new(stream);
+    let (io, service) = (TokioIo::new(cork.clone()), Adapter(service));
+    match version {
+        Version::Http1 => {
+            let mut http1 = http1::Builder::new();
+            http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(true);
+            drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed()
+        }
+        Version::Http2(http2) => {
+            drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed()
+        }
+    }
+}
+
+async fn drive<C: Future<Output = hyper::Result<()>>>(
+    cork: Cork<impl Duplex>,
+    connection: C,
+    shut_down: fn(Pin<&mut C>),
+    stop: CancellationToken,
+) -> io::Result<()> {
+    let mut connection = pin!(connection);
+    tokio::select! {
+        biased;
+        ended = cork.drive(connection.as_mut()) => return ended?.map_err(io::Error::other),
+        () = stop.cancelled() => {}
+    }
+    shut_down(connection.as_mut());
+    cork.drive(connection).await?.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn sniffing_loses_no_byte_and_does_not_wait_for_more_than_a_short_request() {
+        for (sent, expect) in [(&PREFACE[..], true), (b"POST / HTTP/1.0\r\n\r\n", false)] {
+            let ((near, mut far), mut read) = (duplex(1), vec![0; sent.len()]);
+            let sniffing = async {
+                let (mut stream, is_http2) = sniff_http2(near).await?;
+                stream.read_exact(&mut read).await.map(|_| is_http2)
+            };
+            assert_eq!(tokio::try_join!(sniffing, far.write_all(sent)).unwrap().0, expect);
+            assert_eq!(read, sent);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Reads the messages of a request body, charging each before it is in memory.
+//!
+//! Waiting saves no memory, because HTTP/2 buffers a whole window of an unread stream. A message that does not fit is
+//! therefore refused unread. Only an established stream may wait, and it is charged for its window meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use drover_front::Received;
+use drover_kv::{Error, Reason};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::Flow;
+use crate::flow::MIN_PROGRESS_BYTES;
+use crate::grpc::HEADER_BYTES;
+
+/// How long a client may keep sending a body that nothing reads.
+const LINGER: Duration = Duration::from_secs(10);
+const TRUNCATED: ReadError = ReadError::Malformed("the stream ends inside it");
+
+/// Why a message was not read. Each port must map every cause, so the list is exhaustive.
+#[derive(Debug)]
+pub enum ReadError {
+    /// The framing is wrong.
+    Malformed(&'static str),
+    /// The message has at least `bytes`.
+    Oversized {
+        /// The declared size, or the size so far.
+        bytes: usize,
+        /// The largest allowed size.
+        limit: usize,
+    },
+    /// The node lacks the memory.
+    Overloaded(Error),
+    /// The connection failed, or the client cancelled the request.
+    Broken(hyper::Error),
+}
+
+/// The body of a request.
+pub struct Inbound {
+    flow: Arc<Flow>,
+    /// `None` after its end.
+    body: Option<Incoming>,
+    /// Received bytes that are not part of a message yet.
+    unread: Bytes,
+    may_wait: bool,
+    lingers: bool,
+}
+
+impl Inbound {
+    /// Wraps a body without reading it.
+    pub fn new(flow: Arc<Flow>, body: Incoming) -> Self {
+        Self { flow, body: Some(body), unread: Bytes::new(), may_wait: false, lingers: false }
+    }
+
+    /// Discards the rest of the body after a drop. Otherwise HTTP/1 closes the connection, and a client that is still
+    /// sending never sees the response.
+    pub fn linger(&mut self) {
+        self.lingers = true;
+    }
+
+    /// Lets further gRPC messages wait for memory.
+    pub fn allow_waiting(&mut self) {
+        self.may_wait = true;
+    }
+
+    /// Reads the next gRPC message, including its header.
+    ///
+    /// # Errors
+    /// The body is then unusable.
+    pub async fn next_grpc(&mut self, limit: usize) -> Result<Option<(Vec<u8>, Received)>, ReadError> {
+        if !self.has_data().await? {
+            return Ok(None);
+        }
+        let mut message = Vec::new();
+        self.fill(&mut message, HEADER_BYTES).await?;
+        if message[0] != 0 {
+            return Err(ReadError::Malformed("compression is not supported"));
+        }
+        let bytes = (&message[1..]).get_u32() as usize;
+        if bytes > limit {
+            return Err(ReadError::Oversized { bytes, limit });
+        }
+        let total = HEADER_BYTES + bytes;
+        let charge = self.flow.receive(total, self.may_wait).await.map_err(ReadError::Overloaded)?;
+        message.reserve_exact(bytes);
+        while message.len() < total {
+            let due = total.min(message.len() + MIN_PROGRESS_BYTES);
+            match timeout(self.flow.slow_client_timeout, self.fill(&mut message, due)).await {
+                Ok(filled) => filled?,
+                Err(_) => self.tolerate_slowness()?,
+            }
+        }
+        Ok(Some((message, charge)))
+    }
+
+    /// Skips white space, and reads a message that has no length. `end_in` sees each of its parts once, and returns how
+    /// much of the last part belongs to it.
+    ///
+    /// # Errors
+    /// The body is then unusable.
+    pub async fn next_text<E: From<ReadError>>(
+        &mut self,
+        limit: usize,
+        mut end_in: impl FnMut(&[u8]) -> Result<Option<usize>, E>,
+    ) -> Result<Option<(Vec<u8>, Received)>, E> {
+        while self.unread.first().is_none_or(u8::is_ascii_whitespace) {
+            if !self.has_data().await? {
+                return Ok(None);
+            }
+            self.unread.advance(self.unread.len() - self.unread.trim_ascii_start().len());
+        }
+        let (mut message, mut charge) = (Vec::new(), None);
+        let (mut due, mut deadline) = (0, Instant::now());
+        loop {
+            let end = end_in(&self.unread)?;
+            let part = self.unread.split_to(end.unwrap_or(self.unread.len()));
+            let bytes = message.len() + part.len();
+            if bytes > limit {
+                return Err(ReadError::Oversized { bytes, limit }.into());
+            }
+            if bytes > message.capacity() {
+                let capacity = (2 * message.capacity()).clamp(bytes, limit);
+                // A message must not be refused because of its own charge.
+                drop(charge.take());
+                charge = Some(self.flow.memory.receive(capacity).map_err(ReadError::Overloaded)?);
+                message.reserve_exact(capacity - message.len());
+            }
+            message.extend_from_slice(&part);
+            if end.is_some() {
+                return Ok(charge.map(|charge| (message, charge)));
+            }
+            if bytes >= due {
+                (due, deadline) = (bytes + MIN_PROGRESS_BYTES, Instant::now() + self.flow.slow_client_timeout);
+            }
+            match timeout_at(deadline, self.has_data()).await {
+                Ok(has_data) => has_data?.then_some(()).ok_or(TRUNCATED)?,
+                Err(_) => {
+                    self.tolerate_slowness()?;
+                    due = 0;
+                }
+            }
+        }
+    }
+
+    fn tolerate_slowness(&self) -> Result<(), ReadError> {
+        if !self.flow.memory.are_requests_exhausted() {
+            return Ok(());
+        }
+        let message = "the request arrived too slowly while this node needed its memory \
+                       (server.slow_client_timeout_ms); nothing was changed, try again later";
+        Err(ReadError::Overloaded(Error::definite(Reason::Overloaded, message)))
+    }
+
+    /// Extends `message` to `length` bytes. Loses nothing if it is cancelled.
+    async fn fill(&mut self, message: &mut Vec<u8>, length: usize) -> Result<(), ReadError> {
+        while message.len() < length {
+            if !self.has_data().await? {
+                return Err(TRUNCATED);
+            }
+            message.extend_from_slice(&self.unread.split_to(self.unread.len().min(length - message.len())));
+        }
+        Ok(())
+    }
+
+    /// Waits for more bytes. Returns false at the end of the stream.
+    async fn has_data(&mut self) -> Result<bool, ReadError> {
+        while self.unread.is_empty() {
+            let Some(body) = &mut self.body else { return Ok(false) };
+            match body.frame().await {
+                Some(frame) => self.unread = frame.map_err(ReadError::Broken)?.into_data().unwrap_or_default(),
+                None => self.body = None,
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Drop for Inbound {
+    fn drop(&mut self) {
+        if let Some(mut body) = self.body.take_if(|body| self.lingers && !body.is_end_stream())
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(timeout(LINGER, async move { while let Some(Ok(_)) = body.frame().await {} }));
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a node's ports share between a socket and their own protocol.
+//!
+//! # Model
+//!
+//! Any protocol gets its sockets from [`accept`], and its TLS from an [`Acceptor`]. One that runs over HTTP then calls
+//! [`serve_http`]. The connection's [`Flow`] charges its bodies, [`Inbound`] and [`Outbound`], and [`grpc`] has that
+//! protocol's framing and headers.
+//!
+//! # Invariants
+//!
+//! - A request is charged from the moment its length is known, and a response until the socket has taken it.
+//! - A slow client is refused or disconnected only while others need its memory.
+//! - Services and streams are boxed, so hyper's servers are compiled once for all ports.
+//! - Nothing here knows a method, or how a protocol reports an error.
+
+mod acceptor;
+mod cork;
+mod flow;
+pub mod grpc;
+mod http;
+mod inbound;
+mod outbound;
+mod tcp;
+
+pub use acceptor::{Acceptor, ConnectionInfo};
+pub use flow::Flow;
+pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};
+pub use inbound::{Inbound, ReadError};
+pub use outbound::{Chunk, Outbound};
+pub use tcp::accept;
