@@ -47,6 +47,9 @@ errors! {
     TOO_MANY_REQUESTS: ResourceExhausted, "too many requests";
     NO_SPACE: ResourceExhausted, "mvcc: database space exceeded";
     PERMISSION_DENIED: PermissionDenied, "permission denied";
+    NO_USER: InvalidArgument, "user name is empty";
+    AUTH_FAILED: InvalidArgument, "authentication failed, invalid user ID or password";
+    AUTH_NOT_ENABLED: FailedPrecondition, "authentication is not enabled";
     INVALID_TOKEN: Unauthenticated, "invalid auth token";
 }
 

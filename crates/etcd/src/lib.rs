@@ -16,14 +16,26 @@
 //! - A response shows the keyspace exactly at a revision. One that does not fit in memory is an error, never shorter.
 //! - A write with an unknown outcome is never repeated, and is reported as a timeout.
 
+mod auth;
 mod call;
+mod cluster;
 mod concurrency;
 mod error;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
+mod gateway;
 mod kv;
 mod lease;
+mod port;
+mod schema;
 mod store;
 mod view;
 mod watch;
+
+pub use cluster::Cluster;
+pub use drover_etcdtypes::pb::Member;
+pub use port::{PROTOCOL, Server};
 
 use call::{Call, Requests, Responses};
 use drover_etcdtypes::pb;

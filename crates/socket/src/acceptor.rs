@@ -65,11 +65,6 @@ impl Acceptor {
         Arc::new(Self { certificates, enforces, ..Self::default() })
     }
 
-    /// Whether every caller must authenticate.
-    pub fn enforces(&self) -> bool {
-        self.enforces
-    }
-
     /// The number of refused handshakes and plaintext requests.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)

@@ -1,0 +1,58 @@
+//! etcd's authentication with Drover's users. A password is a Drover token, and so is the token that it buys.
+
+use drover_front::{Connection, Session};
+use drover_socket::ConnectionInfo;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+
+use crate::port::Node;
+use crate::{Call, Error, Result, pb};
+
+/// Identifies the caller by its token, or else by its certificate.
+pub(crate) async fn session(connection: &Connection, info: &ConnectionInfo, headers: &HeaderMap) -> Result<Session> {
+    // Libraries send an empty token after `authentication is not enabled`.
+    let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION)).filter(|token| !token.is_empty());
+    let credentials = match token.map(|token| token.as_bytes()) {
+        Some(header) if header.contains(&b' ') => info.credentials().with_authorization(Some(header)),
+        Some(token) => info.credentials().with_token(token),
+        None => info.credentials(),
+    };
+    connection.authenticate(credentials).await.map_err(|error| match (token, &info.subject) {
+        (Some(_), _) => error.into(),
+        (None, Some(_)) => reword(error, Error::PERMISSION_DENIED),
+        (None, None) => reword(error, Error::NO_USER),
+    })
+}
+
+/// Ignores the call's own token, which a client that authenticates again may still send.
+pub(crate) async fn authenticate(
+    node: &Node,
+    connection: &Connection,
+    info: &ConnectionInfo,
+    request: pb::AuthenticateRequest,
+) -> Result<pb::AuthenticateResponse> {
+    if !node.enforces {
+        return Err(Error::AUTH_NOT_ENABLED);
+    }
+    let token = request.password.trim_ascii();
+    let session = connection.authenticate(info.credentials().with_token(token.as_bytes())).await;
+    let session = session.map_err(|error| reword(error, Error::AUTH_FAILED))?;
+    if session.caller().name() != Some(&request.name) {
+        return Err(Error::AUTH_FAILED);
+    }
+    let call = Call::new(node.stores.current(None).await?, &session, None);
+    Ok(pb::AuthenticateResponse { header: call.header().await?, token: token.to_owned() })
+}
+
+pub(crate) async fn status(node: &Node, call: &Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
+    // etcd's own users never change here, so their revision stays the first.
+    Ok(pb::AuthStatusResponse { header: call.header().await?, enabled: node.enforces, auth_revision: 1 })
+}
+
+/// Reports refused credentials as `wording`, since a client answers `invalid auth token` by authenticating again.
+fn reword(cause: drover_kv::Error, wording: Error) -> Error {
+    match Error::from(cause) {
+        error if error == Error::INVALID_TOKEN => Error { cause: error.cause, ..wording },
+        error => error,
+    }
+}

@@ -1,0 +1,156 @@
+//! Runs one call, in either encoding.
+
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_front::Operation;
+use drover_socket::grpc;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use hyper::HeaderMap;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::connection::Connection;
+use super::methods::Handler;
+use super::reader::{PUBLIC_BYTES, Reader};
+use super::{Endpoint, Node};
+use crate::schema::decode;
+use crate::{Call, Error, Responses, Result, auth};
+
+/// The responses of a call, each encoded after its gRPC header.
+pub(crate) enum Reply {
+    One(Bytes),
+    Stream(Responses<Bytes>),
+}
+
+/// Runs and counts a call.
+pub(super) async fn run(
+    connection: &Connection,
+    endpoint: &Endpoint,
+    headers: &HeaderMap,
+    body: Reader,
+) -> Result<Reply> {
+    let open = endpoint.metrics.start();
+    let count = move |error: &Error| open.fail(&format!("{:?}", error.code));
+    match handle(connection, endpoint, headers, body).await.inspect_err(&count)? {
+        Reply::Stream(responses) => Ok(Reply::Stream(responses.inspect_err(count).boxed())),
+        reply => Ok(reply),
+    }
+}
+
+async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMap, body: Reader) -> Result<Reply> {
+    let Connection { server, slot, info, .. } = connection;
+    server.acceptor.check_transport(info, "an https:// endpoint and the cluster's ca.crt")?;
+    let head = Head { connection, node: server.node()?, headers, timeout: grpc::timeout(headers) };
+    let read = |body: Reader, limit| body.into_one(endpoint.request, limit, slot.memory());
+    match endpoint.method.handler {
+        Handler::Unary(handler) => {
+            let (timeout, backstop) = head.timeout.map(grpc::stagger).unzip();
+            let running = pin!(async {
+                let call = head.admit(timeout).await?;
+                let (request, _charge) = read(body, server.message_bytes).await?;
+                handler(head.node, &call, request)?.await.map(Reply::One)
+            });
+            match backstop {
+                Some(backstop) => tokio::time::timeout(backstop, running).await.unwrap_or(Err(Error::TIMED_OUT)),
+                None => running.await,
+            }
+        }
+        Handler::Waiting(handler) => {
+            let call = head.admit(None).await?;
+            let (request, _charge) = read(body, server.message_bytes).await?;
+            tokio::select! {
+                biased;
+                response = handler(head.node, &call, request)? => response.map(Reply::One),
+                error = head.interrupted(&call) => Err(error),
+            }
+        }
+        Handler::Following(handler) => {
+            let call = head.admit(None).await?;
+            let (request, _charge) = read(body, server.message_bytes).await?;
+            Ok(until(head.interrupted(&call), handler(call, request)?))
+        }
+        Handler::Streaming(handler) => {
+            let call = head.admit(None).await?;
+            Ok(until(head.interrupted(&call), handler(call, body.into_stream(endpoint.request))))
+        }
+        Handler::Authenticate => {
+            let (request, _charge) = read(body, PUBLIC_BYTES).await?;
+            let response = Box::pin(auth::authenticate(head.node, slot, info, decode(&request)?)).await?;
+            Ok(Reply::One(grpc::encode(&response)))
+        }
+    }
+}
+
+/// What is known of a call before its body.
+struct Head<'a> {
+    connection: &'a Connection,
+    node: &'a Arc<Node>,
+    headers: &'a HeaderMap,
+    timeout: Option<Duration>,
+}
+
+impl Head<'_> {
+    async fn admit(&self, timeout: Option<Duration>) -> Result<Call> {
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        let remaining = || deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let session = auth::session(&self.connection.slot, &self.connection.info, self.headers).await?;
+        if self.node.is_leaderless() && self.requires_leader() {
+            return Err(Error::NO_LEADER);
+        }
+        Ok(Call::new(self.node.stores.current(remaining()).await?, &session, remaining()))
+    }
+
+    fn requires_leader(&self) -> bool {
+        ["hasleader", "grpc-metadata-hasleader"]
+            .into_iter()
+            .filter_map(|name| self.headers.get(name))
+            .any(|value| value == "true")
+    }
+
+    /// Completes when a lasting call must end. Clients resume a stream after `Unavailable`.
+    fn interrupted(&self, call: &Call) -> BoxFuture<'static, Error> {
+        let (node, stopping) = (Arc::clone(self.node), self.connection.server.stopping.child_token());
+        let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());
+        let (requires_leader, timeout) = (self.requires_leader(), self.timeout);
+        let expired = async move {
+            match timeout {
+                Some(timeout) => sleep(timeout).await,
+                None => pending().await,
+            }
+        };
+        async move {
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => Error::STOPPED,
+                () = store.attachment.ended() => {
+                    Error::new(Code::Unavailable, "etcdserver: the keyspace was detached; see `drover keyspace list`")
+                }
+                () = node.leader_lost(), if requires_leader => Error::NO_LEADER,
+                () = expired => Error::new(Code::DeadlineExceeded, "context deadline exceeded"),
+                error = caller.revoked(Operation::AUTHENTICATED) => error.into(),
+            }
+        }
+        .boxed()
+    }
+}
+
+/// Ends `responses` after their first error, or with that of `interrupted`.
+fn until(interrupted: BoxFuture<'static, Error>, responses: Responses<Bytes>) -> Reply {
+    let mut open = Some((interrupted, responses));
+    let responses = stream::poll_fn(move |cx| {
+        let Some((interrupted, responses)) = &mut open else { return Poll::Ready(None) };
+        let next = match interrupted.poll_unpin(cx) {
+            Poll::Ready(error) => Some(Err(error)),
+            Poll::Pending => std::task::ready!(responses.poll_next_unpin(cx)),
+        };
+        open.take_if(|_| !matches!(next, Some(Ok(_))));
+        Poll::Ready(next)
+    });
+    Reply::Stream(responses.boxed())
+}

@@ -1,0 +1,146 @@
+//! The port: gRPC, the JSON gateway and the probes on one socket.
+//!
+//! # Model
+//!
+//! `connection` serves one socket and routes its requests by the table in `methods`. `dispatch` runs one call: it
+//! authenticates, reads the messages through a `reader`, and calls the handler. Messages pass through as encoded
+//! protobuf, which `grpc` frames and the gateway translates, so both encodings share every check.
+//!
+//! # Invariants
+//!
+//! - A call is authenticated before any of its body is read. Only `Authenticate` and health checks send one without
+//!   credentials, of at most 1 KiB.
+//! - A request is measured before it is decoded, and charged for its decoded size until its call ends.
+//! - A call that can last ends with its attachment, its caller's credentials, or the node.
+
+mod connection;
+mod dispatch;
+mod grpc;
+pub(crate) mod methods;
+mod node;
+mod probes;
+mod reader;
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use drover_config::Config;
+use drover_front::{Port, ServedKeyspace};
+use drover_metrics::{MethodMetrics, Metrics};
+use drover_socket::{Acceptor, HttpSettings, accept};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::Code;
+
+use crate::schema::Schema;
+use crate::{Cluster, Error, Result};
+pub(crate) use dispatch::Reply;
+use methods::{METHODS, Method};
+pub(crate) use node::Node;
+
+/// The protocol's name in the catalog and in metrics.
+pub const PROTOCOL: &str = "etcd";
+/// Allowance for the parts of a request that are not written, such as its compares.
+const OVERHEAD_BYTES: usize = 1 << 20;
+/// How long a stopping node waits for its connections to close.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The etcd port of a node.
+pub struct Server {
+    acceptor: Arc<Acceptor>,
+    http: HttpSettings,
+    metrics: Arc<Metrics>,
+    message_bytes: usize,
+    grpc: HashMap<&'static str, Route>,
+    gateway: HashMap<&'static str, Route>,
+    node: OnceLock<Arc<Node>>,
+    stopping: CancellationToken,
+    connections: TaskTracker,
+}
+
+/// A supported method, or what to use instead.
+type Route = Result<Arc<Endpoint>>;
+
+/// A method, with all that its calls would otherwise look up.
+struct Endpoint {
+    method: &'static Method,
+    request: &'static Schema,
+    response: &'static Schema,
+    metrics: Arc<MethodMetrics>,
+}
+
+impl Server {
+    /// Starts to accept connections. Until [`Server::open`], calls learn that the node is starting.
+    pub fn start(
+        config: &Config,
+        listener: TcpListener,
+        port: Port,
+        acceptor: Arc<Acceptor>,
+        metrics: Arc<Metrics>,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let (mut grpc, mut gateway) = (HashMap::new(), HashMap::new());
+        for row in METHODS {
+            let route = row.method().map(|method| {
+                let (request, response) = method.schemas();
+                Arc::new(Endpoint {
+                    method,
+                    request,
+                    response,
+                    metrics: metrics.protocols.method(PROTOCOL, row.name()),
+                })
+            });
+            gateway.extend(row.gateway.iter().map(|path| (*path, route.clone())));
+            grpc.insert(row.grpc, route);
+        }
+        let stream_window = u32::try_from(config.server.http2_stream_window_bytes.0).unwrap_or(u32::MAX);
+        let server = Arc::new(Self {
+            acceptor,
+            http: HttpSettings::new(&config.server, stream_window),
+            metrics,
+            message_bytes: config.request_limits().batch_bytes + OVERHEAD_BYTES,
+            grpc,
+            gateway,
+            node: OnceLock::new(),
+            stopping: stop.child_token(),
+            connections: TaskTracker::new(),
+        });
+        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).listen(listener, port)));
+        server
+    }
+
+    async fn listen(self: Arc<Self>, listener: TcpListener, port: Port) {
+        loop {
+            let socket = accept(&listener).await;
+            if let Some(slot) = port.connect().await {
+                self.connections.spawn(connection::serve(Arc::clone(&self), socket, slot));
+            }
+        }
+    }
+
+    /// Serves `keyspace`, and runs its background tasks. `config` must have the node's ids.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn open(&self, config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) {
+        let node = Arc::new(Node::new(config, keyspace, cluster));
+        assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
+        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(node.run()));
+    }
+
+    /// Sends the clients to other nodes, and waits briefly for their calls in flight. Call it before the node refuses
+    /// requests: a call consists of several, and etcd's clients do not retry a write.
+    pub async fn drain(&self) {
+        self.stopping.cancel();
+        self.connections.close();
+        // A client that does not read keeps its connection open.
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+    }
+
+    fn node(&self) -> Result<&Arc<Node>> {
+        let message = "etcdserver: this node is starting, or waits for `drover init`; nothing was changed";
+        self.node.get().ok_or_else(|| Error::new(Code::Unavailable, message))
+    }
+}
