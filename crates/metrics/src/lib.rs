@@ -21,6 +21,7 @@ mod released;
 mod replica;
 mod requests;
 mod seconds;
+mod served;
 mod tls;
 pub mod traffic;
 mod watch;
@@ -59,6 +60,8 @@ pub struct Metrics {
     pub jobs: JobMetrics,
     /// Garbage collection holds.
     pub holds: holds::HoldMetrics,
+    /// Served keyspaces.
+    pub served: served::ServedMetrics,
     /// Watches.
     pub watch: watch::WatchMetrics,
     /// The authorization point.
@@ -199,6 +202,7 @@ impl Metrics {
             planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
             holds: holds::HoldMetrics::register(&families),
+            served: served::ServedMetrics::register(&families),
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
             groups: families.gauges("drover_group_info", "1 for each group that should have a leader", &["group"]),

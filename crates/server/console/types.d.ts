@@ -36,12 +36,15 @@ type Group = {
   replicas: { node_id: number; state: string }[];
 };
 type Tries = { attempts: number; last_attempt_unix_ms: number | null; last_error: string | null };
+type Served = { protocol: string; state: string; history_ms: number };
 type Keyspace = {
   keyspace_id: number;
   name: string;
   state: string;
   prefix: string | null;
   legacy: string | null;
+  served: Served | null;
+  route_prefix: string | null;
   approximate_bytes: number | null;
   cursor: string | null;
   rows: number;

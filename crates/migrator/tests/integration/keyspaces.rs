@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_catalog::job::{JobOptions, JobPhase};
-use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState};
+use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, ServedCommand};
 use drover_catalog::{Catalog, CatalogCommandKind, RouteMap};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, Interval, Marker};
@@ -221,4 +221,32 @@ async fn a_marker_with_a_key_is_drawn_again_and_an_empty_prefix_skips_the_copy()
     assert_ne!(fixture.map().keyspaces().marker(), Some(&taken));
     assert!(catalog.audit().any(|event| event.details.starts_with("complete, switched")));
     assert_eq!(fixture.versions(Interval::prefix("a")).await.len(), 2, "the prefix itself stays in `default`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_detach_waits_for_a_prepared_transaction_and_fences_older_maps() {
+    let fixture = Fixture::new(Duration::ZERO).await;
+    let create =
+        ServedCommand::Create { name: "a".into(), protocol: "p".into(), clock: None, importing: false, history_ms: 0 };
+    fixture.keyspace(KeyspaceCommand::Served(create)).await;
+    let _driver = fixture.drive(small_chunks());
+    fixture.until(|catalog| catalog.keyspace_registry().unwrap().is_reserved).await;
+    let (attached, key) =
+        (fixture.map().version(), |key: u8| Bytes::from([fixture.primary().start(), &[key][..]].concat()));
+
+    let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
+    let start_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
+    let mutations = vec![Mutation { key: key(1), update: Update::Delete }];
+    let prepare =
+        TxnPrepare { txn, start_ts, primary: key(1), fingerprint: 1, ttl_ms: 60_000, supersedes: false, mutations };
+    fixture.write(WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare))), attached).await.unwrap();
+    fixture.keyspace(KeyspaceCommand::Served(ServedCommand::Detach { name: "a".into() })).await;
+    let early = tokio::time::timeout(Duration::from_millis(300), fixture.record(|record| !record.has_work())).await;
+    assert!(early.is_err(), "the detach did not wait");
+
+    let commit_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
+    let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 1, keys: vec![key(1)], remote: Vec::new() };
+    fixture.write(WriteKind::Txn(Box::new(TxnWrite::Decide(decide))), fixture.map().version()).await.unwrap();
+    assert!(fixture.record(|record| !record.has_work()).await.keyspace.legacy_since > commit_ts);
+    assert_eq!(fixture.write(put(key(2), None), attached).await.unwrap_err().reason, Reason::StaleRoute);
 }

@@ -10,6 +10,7 @@ use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
 use super::{Problem, ProblemKind as Kind, balance_summary, fixes};
+use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
 const MAX_LAG_ENTRIES: u64 = 1_000;
@@ -179,6 +180,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     if observed.failed_jobs.is_none() {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
     }
+    warnings.extend(observed.keyspaces.iter().flatten().filter_map(not_attached));
     if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {
         warnings.push("adoptions were not checked; run `drover keyspace status`".to_owned());
     }
@@ -186,6 +188,18 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         warnings.push(format!("this machine's clock is {offset} the cluster's; correct the one that is wrong"));
     }
     warnings
+}
+
+fn not_attached(keyspace: &Keyspace) -> Option<String> {
+    let (name, served) = (&keyspace.name, keyspace.served.as_ref().filter(|_| keyspace.state() != State::Dropping)?);
+    let state = ServedState::from(served);
+    let advice = match state {
+        ServedState::Attached => return None,
+        ServedState::Detached => format!("run `drover keyspace attach {name}`"),
+        ServedState::Importing => "finish its import or restore".to_owned(),
+        ServedState::Attaching | ServedState::Detaching => format!("run `drover keyspace status {name}`"),
+    };
+    Some(format!("keyspace {name} is {} and refuses {} clients; {advice}", state.name(), served.protocol))
 }
 
 /// "node 1" or "nodes 1, 2".

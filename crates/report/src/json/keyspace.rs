@@ -30,6 +30,77 @@ impl Legacy {
     }
 }
 
+/// The protocol whose ports serve a keyspace.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Served {
+    protocol: String,
+    state: ServedState,
+    /// How long uncompacted versions are kept from garbage collection. Zero keeps none.
+    history_ms: u64,
+    revisions: Option<Revisions>,
+}
+
+impl From<&v1::Served> for Served {
+    fn from(served: &v1::Served) -> Self {
+        let revisions = served.revisions.map(|v1::Revisions { base, origin, step, floor }| Revisions {
+            base: base.to_string(),
+            origin: origin.to_string(),
+            step,
+            floor: floor.to_string(),
+        });
+        Self { protocol: served.protocol.clone(), state: served.into(), history_ms: served.history_ms, revisions }
+    }
+}
+
+/// The protocol's ports serve a keyspace only while it is `attached`.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ServedState {
+    Attached,
+    Detaching,
+    Detached,
+    Importing,
+    Attaching,
+}
+
+impl ServedState {
+    /// The serialized name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Attached => "attached",
+            Self::Detaching => "detaching",
+            Self::Detached => "detached",
+            Self::Importing => "importing",
+            Self::Attaching => "attaching",
+        }
+    }
+}
+
+impl From<&v1::Served> for ServedState {
+    fn from(served: &v1::Served) -> Self {
+        match (served.attached, served.pending) {
+            (true, true) => Self::Attaching,
+            (true, false) => Self::Attached,
+            (false, true) => Self::Detaching,
+            (false, false) if served.importing => Self::Importing,
+            (false, false) => Self::Detached,
+        }
+    }
+}
+
+/// The revision of a commit timestamp is `base + (timestamp - origin) / step`.
+#[derive(Debug, Serialize, ToSchema)]
+struct Revisions {
+    base: String,
+    /// A timestamp as a 64-bit integer.
+    origin: String,
+    step: u64,
+    /// Lower revisions are compacted.
+    floor: String,
+}
+
 /// The conversion of grants on adopted prefixes into grants on their keyspaces.
 #[derive(Debug, Serialize, ToSchema)]
 #[non_exhaustive]

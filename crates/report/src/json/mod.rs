@@ -15,7 +15,7 @@ pub use balance::{Explanation, Plan};
 pub use cluster::{AuditEvent, ReplicaStatus, group_state};
 use drover_wire::proto::v1;
 pub use job::{Progress, Refusal};
-pub use keyspace::{Bootstrap, Legacy, Tries};
+pub use keyspace::{Bootstrap, Legacy, Served, ServedState, Tries};
 use serde::Serialize;
 use serde_json::{Value, json};
 

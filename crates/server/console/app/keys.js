@@ -1,4 +1,6 @@
-// Compares keys. The API escapes them, and escaped text does not sort like its bytes.
+// Compares and labels keys. The API escapes them, and escaped text does not sort like its bytes.
+
+import { keyspaces } from "./data.js";
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\\": "\\", n: "\n", r: "\r", t: "\t", 0: "\0" };
@@ -25,4 +27,27 @@ export function contains(range, key) {
 /** @param {KeyRange} one @param {KeyRange} other */
 export function overlap(one, other) {
   return isBelowEnd(one.start, other) && isBelowEnd(other.start, one);
+}
+
+/** The lowest raw key above all that have a prefix. @param {string} prefix */
+function successor(prefix) {
+  return raw(prefix).replace(/([^\xff])\xff*$/, (_, last) => String.fromCharCode(last.charCodeAt(0) + 1));
+}
+
+/** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */
+export function keyLabel(key) {
+  // Only such keys make a page poll the keyspaces.
+  const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
+  const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
+  if (owner) return `[${owner.name}]${key.slice(owner.route_prefix?.length)}`;
+  const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
+  return ended ? `[end of ${ended.name}]` : key;
+}
+
+/** The route key of `[shop]cart/1`. Any other text stays as it is. @param {string} label */
+export function routeKey(label) {
+  const owner = label.startsWith("[") && keyspaces.value?.keyspaces.find(({ name }) => label.startsWith(`[${name}]`));
+  if (!owner) return label;
+  const prefix = ["alias", "switching"].includes(owner.state) ? owner.prefix : owner.route_prefix;
+  return (prefix ?? "") + label.slice(owner.name.length + 2);
 }

@@ -37,7 +37,10 @@ function list(value) {
 }
 
 /** @param {Keyspace} keyspace */
-function stateBadge({ state, stalled }) {
+function stateBadge({ state, stalled, served }) {
+  if (served && state !== "dropping") {
+    return badge(`${capitalize(served.state)} · ${served.protocol}`, served.state === "attached" ? "good" : "warn");
+  }
   if (stalled) return badge(`${capitalize(state)} · stalled`, "bad");
   return badge(capitalize(state), { alias: "", complete: "good", dropping: "warn" }[state] ?? "info");
 }

@@ -3,7 +3,7 @@
 import { hotRanges, measuredRoutes, routes } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { bytes, rate } from "../app/format.js";
-import { contains } from "../app/keys.js";
+import { contains, routeKey } from "../app/keys.js";
 import { explainButton } from "../parts/explain.js";
 import { keyMap } from "../parts/key-map.js";
 import { moveButton } from "../parts/route.js";
@@ -33,7 +33,8 @@ export function routesPage() {
 function routeTable() {
   const [all, rank] = [measuredRoutes(), ORDERS[state.order]];
   const peak = all.reduce((most, range) => Math.max(most, range.recent_load ?? 0), 0);
-  const found = all.filter(({ route }) => route.start.startsWith(state.query) || contains(route, state.query));
+  const query = routeKey(state.query);
+  const found = all.filter(({ route }) => route.start.startsWith(query) || contains(route, query));
   return pagedTable(
     state,
     found.sort((a, b) => rank(b) - rank(a)),

@@ -4,7 +4,7 @@
 import { groups, hotRanges, liveJobs, measuredRoutes, routes } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { bytes, count, rate, total } from "../app/format.js";
-import { overlap } from "../app/keys.js";
+import { overlap, keyLabel } from "../app/keys.js";
 import { openRoute } from "./route.js";
 import { card, key } from "./widgets.js";
 
@@ -111,7 +111,7 @@ function lane(id, index) {
 function cell({ members, load, style }, peak, isFirst) {
   const [{ route }, isSingle] = [members[0], members.length === 1];
   const name = isSingle ? `Route ${route.route_id}` : count(members.length, "route");
-  const title = `${name} in group ${route.group_id}, from ${route.start || "the start"}: load ${rate(load)}`;
+  const title = `${name} in group ${route.group_id}, from ${keyLabel(route.start) || "the start"}: load ${rate(load)}`;
   const heat = load === null ? "unmeasured" : `heat-${Math.ceil(HEAT_LEVELS * (load / peak) ** 0.7)}`;
   const onclick = () => (isSingle ? openRoute(route) : zoomTo(bounds(members)));
   return h(

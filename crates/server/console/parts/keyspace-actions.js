@@ -47,14 +47,16 @@ export function policyButton(adopts) {
 
 /** The changes that a keyspace's state and the user's role allow. @param {Keyspace} keyspace */
 export function keyspaceButtons(keyspace) {
-  const { keyspace_id, state, legacy } = keyspace;
+  const { keyspace_id, state, legacy, served } = keyspace;
   if (keyspace_id === 0 || state === "dropping") return null;
   const isComplete = state === "complete";
+  const isAttached = served?.state === "attached" || served?.state === "attaching";
   return [
     !isComplete && adoptButton(keyspace),
     session.value?.may_administer && [
       isComplete && legacy && legacyButton(keyspace),
-      (state === "alias" || (isComplete && legacy !== "forward")) && dropButton(keyspace),
+      served && served.state !== "importing" && attachButton(keyspace.name, served.protocol, isAttached),
+      (state === "alias" || (isComplete && !isAttached && legacy !== "forward")) && dropButton(keyspace),
     ],
   ];
 }
@@ -86,6 +88,19 @@ function legacyButton({ name, prefix, legacy }) {
     path: `/v1/keyspaces/${name}/legacy`,
     body: () => ({ legacy: verb.toLowerCase() }),
     isDestructive: legacy === "forward",
+  });
+}
+
+/** @param {string} name @param {string} protocol @param {boolean} isAttached */
+function attachButton(name, protocol, isAttached) {
+  const verb = isAttached ? "Detach" : "Attach";
+  return changeButton(verb, {
+    title: `${verb} ${name}`,
+    effect: isAttached
+      ? `All requests of ${protocol} clients will fail. Native clients may then write the keyspace or drop it.`
+      : `The keyspace will serve ${protocol} clients, and refuse native writes.`,
+    path: `/v1/keyspaces/${name}/${verb.toLowerCase()}`,
+    isDestructive: isAttached,
   });
 }
 

@@ -2,6 +2,7 @@
 
 import { h, set } from "../app/dom.js";
 import { capitalize, number, time } from "../app/format.js";
+import { keyLabel } from "../app/keys.js";
 
 /** @template T @typedef {import("../app/data.js").Source<T>} Source */
 
@@ -60,7 +61,7 @@ export function verdictTone(verdict) {
 
 /** A key, or the start or end of the key space. @param {string | null} text */
 export function key(text) {
-  return text ? h("code.key", { title: text }, text) : h("i.muted", {}, text === null ? "end" : "start");
+  return text ? h("code.key", { title: text }, keyLabel(text)) : h("i.muted", {}, text === null ? "end" : "start");
 }
 
 /** @param {KeyRange} range */

@@ -60,6 +60,9 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(keyspaces::create_keyspace), Rpc("/drover.v1.Keyspaces/Create")),
         (routes!(keyspaces::adopt_keyspace), Rpc("/drover.v1.Keyspaces/Adopt")),
         (routes!(keyspaces::set_keyspace_legacy), Rpc("/drover.v1.Keyspaces/SetLegacy")),
+        (routes!(keyspaces::detach_keyspace), Rpc("/drover.v1.Keyspaces/Detach")),
+        (routes!(keyspaces::attach_keyspace), Rpc("/drover.v1.Keyspaces/Attach")),
+        (routes!(keyspaces::set_keyspace_history), Rpc("/drover.v1.Keyspaces/SetHistory")),
         (routes!(keyspaces::drop_keyspace), Rpc("/drover.v1.Keyspaces/Drop")),
         (routes!(keyspaces::set_keyspace_policy), Rpc("/drover.v1.Keyspaces/SetPolicy")),
     ]

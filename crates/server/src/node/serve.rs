@@ -156,10 +156,12 @@ pub fn export(
                 catalog.groups().map(|one| one.id).filter(is_created).for_each(list_group);
                 metrics.jobs.observe(catalog.jobs().map(|job| &**job));
                 metrics.holds.observe(&catalog);
+                metrics.served.observe(&catalog);
             }
             None => {
                 metrics.jobs.forget();
                 metrics.holds.forget();
+                metrics.served.forget();
             }
         }
         let mut running = BTreeSet::new();

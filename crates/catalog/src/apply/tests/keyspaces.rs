@@ -29,7 +29,7 @@ fn create(name: &str, prefix: impl AsRef<[u8]>, adopt: Option<bool>) -> Command 
     Command::Create { name: name.to_owned(), prefix: Some(Bytes::copy_from_slice(prefix.as_ref())), adopt }
 }
 
-fn plain(name: &str) -> Command {
+pub(super) fn plain(name: &str) -> Command {
     Command::Create { name: name.to_owned(), prefix: None, adopt: None }
 }
 
@@ -41,12 +41,12 @@ fn legacy(name: &str, refuse: bool) -> Command {
     Command::SetLegacy { name: name.to_owned(), refuse }
 }
 
-fn remove(name: &str) -> Command {
+pub(super) fn remove(name: &str) -> Command {
     Command::Drop { name: name.to_owned() }
 }
 
 /// A cluster with a reserved marker, after `commands`.
-fn reserved(commands: impl IntoIterator<Item = Command>) -> World {
+pub(super) fn reserved(commands: impl IntoIterator<Item = Command>) -> World {
     let mut world = World::stable();
     let first = [Command::DrawMarker { marker: marker(1) }, Command::MarkerReserved { marker: marker(1) }];
     first.into_iter().chain(commands).for_each(|command| drop(world.keyspace(command).unwrap()));
@@ -54,11 +54,11 @@ fn reserved(commands: impl IntoIterator<Item = Command>) -> World {
 }
 
 impl World {
-    fn keyspace(&mut self, command: Command) -> Result<CatalogReply, CatalogRefusal> {
+    pub(super) fn keyspace(&mut self, command: Command) -> Result<CatalogReply, CatalogRefusal> {
         self.run(Kind::Keyspace(command))
     }
 
-    fn keyspace_record(&self, id: u32) -> Arc<KeyspaceRecord> {
+    pub(super) fn keyspace_record(&self, id: u32) -> Arc<KeyspaceRecord> {
         Arc::clone(self.catalog.keyspace(id).unwrap())
     }
 
@@ -66,12 +66,12 @@ impl World {
         self.catalog.routes().unwrap().keyspaces().get(id).unwrap().state
     }
 
-    fn keyspace_event(&self, id: u32, event: &Event) -> Command {
+    pub(super) fn keyspace_event(&self, id: u32, event: &Event) -> Command {
         let version = self.catalog.keyspace(id).map(|record| record.keyspace.version).unwrap_or_default();
         Command::Advance { id, version, event: event.clone() }
     }
 
-    fn drive_keyspace(&mut self, id: u32, events: &[Event]) {
+    pub(super) fn drive_keyspace(&mut self, id: u32, events: &[Event]) {
         events.iter().for_each(|event| drop(self.keyspace(self.keyspace_event(id, event)).unwrap()));
     }
 }

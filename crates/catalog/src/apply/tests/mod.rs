@@ -13,6 +13,7 @@ mod placement;
 mod properties;
 mod requests;
 mod routes;
+mod served;
 
 use std::collections::{BTreeMap, BTreeSet};
 

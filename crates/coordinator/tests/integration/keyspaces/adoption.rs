@@ -142,7 +142,7 @@ impl Adoption {
         version.map(|version| version.value)
     }
 
-    async fn require_version(&self, interval: Interval) {
+    pub async fn require_version(&self, interval: Interval) {
         self.step(interval.start(), KeyspaceStep::RequireVersion(interval.clone())).await;
     }
 

@@ -4,5 +4,6 @@ mod adoption;
 mod differential;
 mod isolation;
 mod legacy;
+mod served;
 mod switch;
 mod watch;

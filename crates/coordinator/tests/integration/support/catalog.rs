@@ -18,7 +18,7 @@ impl Fixture {
             groups: self.groups.keys().map(|id| (*id, [NodeId(1)].into())).collect(),
             nodes: [(NodeId(1), node)].into(),
         });
-        self.change_catalog(CatalogCommandKind::Found { bootstrap, version: Version::new(0, 3) }).await;
+        self.change_catalog(CatalogCommandKind::Found { bootstrap, version: Version::new(0, 4) }).await;
         self
     }
 

@@ -1,4 +1,4 @@
-//! `drover keyspace`: named sets of keys, and the adoption of a prefix into one.
+//! `drover keyspace`: named sets of keys, the adoption of a prefix into one, and who writes a served one.
 //!
 //! A command records its change in the catalog, and the cluster then copies or deletes the keys in the background.
 //! Waiting only polls, so interrupting it stops no work. `create` and `adopt` are safe to repeat, and `drop` sends
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::{Subcommand, ValueEnum};
-use drover_client::{AdoptOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState, Reason};
+use drover_client::{AdoptOptions, AttachOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState, Reason};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
@@ -67,6 +67,29 @@ pub enum Command {
         #[arg(value_parser = parse_name)]
         name: String,
         mode: Legacy,
+    },
+    /// Close a served keyspace to its protocol's clients, and allow native writes
+    Detach {
+        /// The keyspace
+        #[arg(value_parser = parse_name)]
+        name: String,
+    },
+    /// Open a served keyspace to its protocol's clients, and refuse native writes
+    Attach {
+        /// The keyspace
+        #[arg(value_parser = parse_name)]
+        name: String,
+    },
+    /// Keep a served keyspace's old versions until its clients compact them
+    ///
+    /// This holds back garbage collection in the whole cluster.
+    History {
+        /// The keyspace
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// The longest that versions are kept, such as 24h, or `off`
+        #[arg(value_parser = parse_history, value_name = "DURATION")]
+        max_age: Duration,
     },
     /// List the keyspaces with their states and sizes
     List,
@@ -135,6 +158,17 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 change(check, connect.await?.set_keyspace_legacy(&name, mode == Legacy::Refuse, actor)).await?;
             report::one(global, output, &changed)?;
         }
+        Command::Detach { name } => {
+            report::one(global, output, &change(check, connect.await?.detach_keyspace(&name, actor)).await?)?
+        }
+        Command::Attach { name } => {
+            let changed = change(check, connect.await?.attach_keyspace(&name, AttachOptions::default(), actor)).await?;
+            report::one(global, output, &changed)?;
+        }
+        Command::History { name, max_age } => {
+            let changed = change(check, connect.await?.set_keyspace_history(&name, max_age, actor)).await?;
+            report::one(global, output, &changed)?;
+        }
         Command::List => report::list(global, output, &connect.await?.keyspaces(true).await?.keyspaces)?,
         Command::Status { name: None } => report::status(global, output, &connect.await?.keyspaces(true).await?)?,
         Command::Status { name: Some(name) } => {
@@ -149,6 +183,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
             let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
             report::dropped(global, output, &name, is_gone)?;
+            if let Some(served) = dropping.served.as_ref().filter(|_| !global.json) {
+                output.line(&format!(
+                    "a node that serves {name} on its {} port creates it again, empty",
+                    served.protocol
+                ))?;
+            }
             if !dropping.prefix.is_empty() && !global.json {
                 let fate = if dropping.switch_ts == 0 { "keeps its keys" } else { "becomes empty and writable again" };
                 output.line(&format!("the prefix {} of default {fate}", global.notation().format(&dropping.prefix)))?;
@@ -156,6 +196,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
     }
     Ok(Exit::Done)
+}
+
+fn parse_history(text: &str) -> Result<Duration, String> {
+    if text == "off" { Ok(Duration::ZERO) } else { parse_period(text).map_err(|why| format!("{why}; or write `off`")) }
 }
 
 /// Prints the progress of an adoption until it has finished.

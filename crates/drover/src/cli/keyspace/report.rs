@@ -1,10 +1,11 @@
 //! Prints keyspaces as text or JSON.
 
 use std::io;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Timestamp, Tries};
-use drover_report::json::{self, Bootstrap, Legacy, variant};
+use drover_report::json::{self, Bootstrap, Legacy, ServedState, variant};
 use serde_json::{Value, json};
 
 use super::super::Global;
@@ -73,6 +74,9 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let prefix = notation.format(&keyspace.prefix);
     let mut parts = vec![state(keyspace)];
     parts.extend(Legacy::of(keyspace).map(|legacy| format!("prefix {prefix} ({})", legacy.name())));
+    let served = keyspace.served.clone().unwrap_or_default();
+    let history = humantime::format_duration(Duration::from_millis(served.history_ms));
+    parts.extend((served.history_ms > 0).then(|| format!("history of up to {history}")));
     parts.extend(keyspace.approximate_bytes.map(|bytes| format!("{} flushed", ByteSize(bytes))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
@@ -85,13 +89,16 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
         KeyspaceState::Complete if keyspace.holds_gc => parts.push("emptying the prefix".to_owned()),
         _ => {}
     }
-    let is_running = keyspace.holds_gc || keyspace.state() == KeyspaceState::Dropping;
+    let is_running = keyspace.holds_gc || served.pending || keyspace.state() == KeyspaceState::Dropping;
     let tries = keyspace.tries.as_ref().filter(|_| is_running).map(attempts).unwrap_or_default();
     format!("{}: {}{tries}", keyspace.name, parts.join(", "))
 }
 
 fn state(keyspace: &Keyspace) -> String {
-    variant(keyspace.state().as_str_name()) + if keyspace.stalled { " (stalled)" } else { "" }
+    match keyspace.served.as_ref().filter(|_| keyspace.state() != KeyspaceState::Dropping) {
+        Some(served) => format!("{} ({})", ServedState::from(served).name(), served.protocol),
+        None => variant(keyspace.state().as_str_name()) + if keyspace.stalled { " (stalled)" } else { "" },
+    }
 }
 
 fn attempts(Tries { attempts, last_attempt_unix_ms, last_error }: &Tries) -> String {
@@ -109,6 +116,7 @@ fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
         "name": keyspace.name,
         "state": variant(keyspace.state().as_str_name()),
         "legacy": Legacy::of(keyspace),
+        "served": keyspace.served.as_ref().map(json::Served::from),
         "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
         "rows": keyspace.rows,
         "tries": keyspace.tries.clone().map(json::Tries::from),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
-use drover_catalog::keyspace::KEYSPACES_SINCE;
+use drover_catalog::keyspace::SERVED_SINCE;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId,
     Route, RouteMap, RouteState, StartJob,
@@ -285,7 +285,7 @@ impl Fixture {
             store: StoreId([1; 16]),
             address: "a:1".to_owned(),
             admin_address: "a:2".to_owned(),
-            version: KEYSPACES_SINCE,
+            version: SERVED_SINCE,
             capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
         };
         self.catalog(CatalogCommandKind::RegisterNode(register)).await;

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
-use drover_report::json::{Bootstrap, Legacy, Tries, present, variant};
+use drover_report::json::{Bootstrap, Legacy, Served, Tries, present, variant};
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -33,6 +33,7 @@ pub struct Keyspace {
     /// The prefix of `default` that it was created from.
     prefix: Option<Key>,
     legacy: Option<Legacy>,
+    served: Option<Served>,
     /// The start of its route keys, once it has switched.
     route_prefix: Option<Key>,
     /// The estimated size of what has been flushed to disk. Only GET reports it.
@@ -63,6 +64,7 @@ impl From<v1::Keyspace> for Keyspace {
             keyspace_id: keyspace.id,
             state: variant(keyspace.state().as_str_name()),
             legacy: Legacy::of(&keyspace),
+            served: keyspace.served.as_ref().map(Served::from),
             name: keyspace.name,
             prefix: present(Key(keyspace.prefix)),
             route_prefix: present(Key(keyspace.route_prefix)),
@@ -197,6 +199,59 @@ pub async fn set_keyspace_legacy(
     let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
     let request = v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+/// Close a served keyspace to its protocol's clients; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/detach",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn detach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = v1::DetachKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+/// Open a served keyspace to its protocol's clients; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/attach",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn attach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = v1::AttachKeyspaceRequest { name, request_id, actor, ..Default::default() };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetHistory {
+    /// The longest that versions are kept. Zero turns the option off.
+    #[schema(value_type = u64)]
+    history_ms: Whole,
+}
+
+/// Keep a served keyspace's old versions until its clients compact them; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/history",
+    params(KeyspacePath),
+    request_body = SetHistory,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_history(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetHistory>,
+) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request =
+        v1::SetKeyspaceHistoryRequest { name, request_id, actor, history_ms: body?.0.history_ms.0, timeout_ms: 0 };
     change(&call, request.name.clone(), request.into()).await
 }
 

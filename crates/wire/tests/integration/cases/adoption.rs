@@ -1,6 +1,6 @@
 //! What nodes exchange for keyspaces.
 
-use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces, Revisions, Served};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 use drover_kv::{
@@ -40,6 +40,7 @@ pub fn cases() -> Vec<Case> {
     assert!(encode_keyspaces(&Keyspaces::default()).is_empty(), "release 0.2 gets the snapshots that it knows");
     vec![
         case("RouteSnapshotPart/keyspaces", RouteSnapshotPart { keyspaces, ..Default::default() }),
+        case("RouteSnapshotPart/served", served()),
         call("GroupRequest/catalog_keyspaces", GroupOp::ReadCatalog { part: CatalogPart::Keyspaces, limit: 2 }),
         call("GroupRequest/require_version", step(KeyspaceStep::RequireVersion(range()))),
         call("GroupRequest/backfill", step(KeyspaceStep::Backfill(changes))),
@@ -53,4 +54,15 @@ pub fn cases() -> Vec<Case> {
         answer("GroupResponse/has_outcome", Ok(GroupReply::Read(ReadReply::HasOutcome(false)))),
         answer("GroupResponse/summary", Ok(GroupReply::Read(summary))),
     ]
+}
+
+fn served() -> RouteSnapshotPart {
+    let mut served = Served::new("p".to_owned(), true, Some(Revisions::new(1, Timestamp::from_raw(2), 3, 4)));
+    (served.epoch, served.importing, served.history_ms) = (5, true, 6);
+    let mut keyspace = Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Complete);
+    keyspace.served = Some(served);
+    let map = Keyspaces::new(CatalogVersion(7), None, false, [keyspace]);
+    let keyspaces = encode_keyspaces(&map);
+    assert_eq!(decode_keyspaces(&keyspaces).unwrap(), map);
+    RouteSnapshotPart { keyspaces, ..Default::default() }
 }

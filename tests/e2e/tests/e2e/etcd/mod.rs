@@ -2,6 +2,7 @@
 
 mod expiry;
 mod leases;
+mod served;
 
 use bytes::Bytes;
 use drover_etcdtypes::{Client, pb};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use drover_client::{AttachOptions, ServedOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::moves::Churn;
 use tokio::process::Command;
 
 use super::{Http, assert_passes, secure_node, token};
@@ -47,6 +49,9 @@ async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
     ] {
         run(line).await;
     }
+    client.create_served_keyspace("kube", ServedOptions::new("etcd"), "olga").await.unwrap();
+    client.attach_keyspace("kube", AttachOptions::default().force(), "olga").await.unwrap();
+    Churn { client: client.keyspace("kube").await.unwrap(), groups: Vec::new() }.split(b"/pods").await.unwrap();
     let mut browser = Command::new("node");
     browser.arg("../console/pages.cjs").env("URL", format!("http://{}/", cluster.nodes()[0].admin_address()));
     let traffic = async {

@@ -1,5 +1,7 @@
 //! The life of a keyspace over HTTP.
 
+use drover_client::{AttachOptions, ServedOptions};
+
 use super::{Http, secure_node};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,4 +33,20 @@ async fn a_keyspace_is_created_adopted_and_dropped() {
     http.ok("POST /v1/keyspaces/app/drop").await;
     http.wait("GET /v1/keyspaces", |all| all["keyspaces"].as_array().unwrap().len() == 1).await;
     http.wait_audited("root", "drop-keyspace").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_served_keyspace_is_detached_and_attached() {
+    let (cluster, root) = secure_node().await;
+    let http = Http::tls(&cluster, Some("root"));
+    root.create_served_keyspace("app", ServedOptions::new("etcd").step(16), "").await.unwrap();
+    assert_eq!(http.ok("GET /v1/keyspaces/app").await["served"]["state"], "importing");
+    assert_eq!(http.send("POST /v1/keyspaces/app/attach").await.0, 409);
+    root.attach_keyspace("app", AttachOptions::default().revisions_above(1 << 60), "").await.unwrap();
+    assert_eq!(http.send("POST /v1/keyspaces/app/drop").await.0, 409);
+    assert_eq!(http.ok(r#"POST /v1/keyspaces/app/history {"history_ms":5}"#).await["served"]["history_ms"], 5);
+    assert_eq!(http.ok("POST /v1/keyspaces/app/detach").await["served"]["state"], "detached");
+    let served = &http.ok("POST /v1/keyspaces/app/attach").await["served"];
+    assert_eq!([&served["state"], &served["revisions"]["floor"]], ["attached", "1152921504606846977"]);
+    http.wait_audited("root", "detach-keyspace").await;
 }

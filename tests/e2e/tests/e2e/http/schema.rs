@@ -18,6 +18,7 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 include-operation-id = [
     "list_jobs", "start_move", "set_policy",
     "create_keyspace", "adopt_keyspace", "set_keyspace_legacy", "drop_keyspace",
+    "detach_keyspace", "attach_keyspace", "set_keyspace_history",
 ]
 checks.positive_data_acceptance.enabled = false
 "#;

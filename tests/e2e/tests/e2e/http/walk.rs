@@ -55,6 +55,9 @@ const RULES: &[(&str, Level, u16)] = &[
     ("POST /v1/keyspaces", Operator, 400),
     ("POST /v1/keyspaces/{name}/adopt", Operator, 404),
     ("POST /v1/keyspaces/{name}/legacy", Admin, 400),
+    ("POST /v1/keyspaces/{name}/detach", Admin, 404),
+    ("POST /v1/keyspaces/{name}/attach", Admin, 404),
+    ("POST /v1/keyspaces/{name}/history", Admin, 400),
     ("POST /v1/keyspaces/{name}/drop", Admin, 404),
     ("POST /v1/keyspace-policy", Operator, 400),
 ];

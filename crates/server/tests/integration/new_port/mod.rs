@@ -1,5 +1,7 @@
 //! A protocol that knows nothing of gRPC, on a real node. Like any protocol, it has only a `Port`.
 
+mod served;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
