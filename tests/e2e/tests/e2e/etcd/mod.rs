@@ -1,5 +1,6 @@
 //! The etcd v3 front, and what its tests share.
 
+mod differential;
 mod expiry;
 mod leases;
 mod served;
