@@ -5,6 +5,9 @@
 DROVER_NODES=127.0.0.1:12491,127.0.0.1:12492,127.0.0.1:12493
 # shellcheck disable=SC2034  # Used by the benchmarks.
 DROVER_METRICS=127.0.0.1:12501,127.0.0.1:12502,127.0.0.1:12503
+# The endpoints of `start_etcd`, and the etcd ports of `start_drover`.
+# shellcheck disable=SC2034  # Used by the benchmarks.
+ETCD_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 
 unset DROVER_CERTS_DIR DROVER_KEYSPACE DROVER_USER DROVER_TOKEN DROVER_TOKEN_FILE
 export DROVER_ENDPOINTS="$DROVER_NODES"
@@ -71,11 +74,12 @@ routes() {
     done
 }
 
-# Starts a new three-node cluster, and waits until every group serves.
+# Starts a new three-node cluster, and waits until every group serves. With SERVE_ETCD set, it has etcd ports.
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
     local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()
     require_free_ports 12491 12492 12493
+    [[ -z "${SERVE_ETCD:-}" ]] || require_free_ports 12471 12472 12473
     # Older builds have no --found flag and do not need it.
     ! "$binary" server --help | grep -q -- --found || found=(--found)
     for n in 1 2 3; do
@@ -84,6 +88,7 @@ start_drover() {
             printf '[node]\nid = %d\ndata_dir = "%s"\n' "$n" "$NODES/$name-$n"
             printf 'grpc_listen = "127.0.0.1:%d"\nadmin_listen = "127.0.0.1:%d"\n' $((12490 + n)) $((12500 + n))
             printf '\n[cluster]\nid = "6e1f0a5c3b7d4d0f9a2c8e4b71d35f60"\n'
+            [[ -z "${SERVE_ETCD:-}" ]] || printf '\n[etcd]\nlisten = "127.0.0.1:%d"\n' $((12470 + n))
             for g in 1 2 3; do
                 printf '\n[[bootstrap.nodes]]\nid = %d\n' "$g"
                 printf 'grpc = "127.0.0.1:%d"\nadmin = "127.0.0.1:%d"\n' $((12490 + g)) $((12500 + g))
@@ -97,6 +102,24 @@ start_drover() {
         PIDS+=("$!")
     done
     eventually "$binary" --timeout 2s kv count
+}
+
+# Starts a new three-node etcd cluster.
+start_etcd() {
+    local n cluster=""
+    require_free_ports 12471 12472 12473
+    for n in 1 2 3; do
+        cluster+="n$n=http://127.0.0.1:$((12480 + n)),"
+    done
+    for n in 1 2 3; do
+        etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
+            --listen-client-urls "http://127.0.0.1:$((12470 + n))" \
+            --advertise-client-urls "http://127.0.0.1:$((12470 + n))" \
+            --listen-peer-urls "http://127.0.0.1:$((12480 + n))" \
+            --initial-advertise-peer-urls "http://127.0.0.1:$((12480 + n))" \
+            --initial-cluster "${cluster%,}" --initial-cluster-state new >"$NODES/etcd-$n.log" 2>&1 &
+        PIDS+=("$!")
+    done
 }
 
 # Starts a cluster that can grow or restart its nodes.
@@ -159,9 +182,9 @@ ratio() {
     awk -v a="$1" -v b="$2" 'BEGIN { print (b > 0 ? a / b : 0) }'
 }
 
-# Prints the median, minimum and maximum of the numbers on standard input.
+# Prints the median, minimum and maximum of the numbers on standard input, with DECIMALS digits after the point.
 spread() {
-    sort -g | awk '{ n[NR] = $1 } END {
+    sort -g | awk -v f="%.${DECIMALS:-3}f" '{ n[NR] = $1 } END {
         m = NR % 2 ? n[(NR + 1) / 2] : (n[NR / 2] + n[NR / 2 + 1]) / 2
-        printf "%.3f (%.3f to %.3f)", m, n[1], n[NR] }'
+        printf f " (" f " to " f ")", m, n[1], n[NR] }'
 }

@@ -14,30 +14,12 @@ SECONDS_EACH="${SECONDS_EACH:-3}"
 ROWS="${ROWS:-$(echo {get,put}:{1,64} ycsb-{a..f}:64 bank:64 watch:{1,10000})}"
 KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
-ETCD_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 
 # Waits until the cluster accepts a write.
 wait_for() {
     local target="$1" endpoints="$2"
     eventually "$DROVER" --endpoints "$endpoints" --timeout 2s bench --target "$target" --clients 1 --keys 1 \
         --seconds 1 --warm-up 1ms
-}
-
-start_etcd() {
-    local n cluster=""
-    require_free_ports 12471 12472 12473
-    for n in 1 2 3; do
-        cluster+="n$n=http://127.0.0.1:$((12480 + n)),"
-    done
-    for n in 1 2 3; do
-        etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
-            --listen-client-urls "http://127.0.0.1:$((12470 + n))" \
-            --advertise-client-urls "http://127.0.0.1:$((12470 + n))" \
-            --listen-peer-urls "http://127.0.0.1:$((12480 + n))" \
-            --initial-advertise-peer-urls "http://127.0.0.1:$((12480 + n))" \
-            --initial-cluster "${cluster%,}" --initial-cluster-state new >"$NODES/etcd-$n.log" 2>&1 &
-        PIDS+=("$!")
-    done
 }
 
 # Measures every row, and appends each figure to $WORK/results/COLUMN-ROW.FIGURE. Then removes the cluster.

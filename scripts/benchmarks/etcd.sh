@@ -1,0 +1,155 @@
+# Compares Drover's etcd port with etcd 3.5, at default settings. The same load generator drives three fresh nodes of
+# each, in alternating order. Prints the medians and ranges over the rounds, and those of each round's ratio.
+#
+#   ROUNDS=3            fresh clusters per system
+#   SECONDS_EACH=5      duration of each measurement; writes run three times as long, and leases six times
+#   ROWS="get page first-page update watch fan-out put leases memory"    a selection; they run in this order
+#   KEYS=100000         memory is measured with these, and with ten times as many
+#   CLIENTS=64   VALUE_BYTES=256   WATCHERS=1000   LEASES=10000   GROUPS_OF_DROVER=3
+#   WATCH_RATE=500      puts per second while each watcher has its own key; with one key for all, it is 10
+
+# shellcheck shell=bash
+
+ALL_ROWS="get page first-page update watch fan-out put leases memory"
+ROWS="${ROWS:-$ALL_ROWS}"
+ROUNDS="${ROUNDS:-3}"
+SECONDS_EACH="${SECONDS_EACH:-5}"
+KEYS="${KEYS:-100000}"
+CLIENTS="${CLIENTS:-64}"
+VALUE_BYTES="${VALUE_BYTES:-256}"
+WATCHERS="${WATCHERS:-1000}"
+WATCH_RATE="${WATCH_RATE:-500}"
+LEASES="${LEASES:-10000}"
+RESULTS="$WORK/results"
+
+generate() {
+    "$BIN/drover-etcd-bench" --endpoints "$ETCD_NODES" --value-bytes "$VALUE_BYTES" "$@"
+}
+
+# Starts a cluster on etcd's ports, and writes $KEYS keys. Drover's groups divide the first SPREAD keys evenly.
+#   start_filled SYSTEM SPREAD
+start_filled() {
+    local n key route
+    if [[ "$1" == etcd ]]; then
+        start_etcd
+    else
+        SERVE_ETCD=yes start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
+    fi
+    eventually generate fill --keys 1
+    # The keyspace starts in the last group.
+    for ((n = 1; n < GROUPS_OF_DROVER; n++)); do
+        [[ "$1" == drover ]] || break
+        key="$(printf 'bench/%012d' $(($2 * n / GROUPS_OF_DROVER)))"
+        route="$(last_of route <(drover --keyspace etcd --json route list))"
+        eventually drover --keyspace etcd route move "$route" --from "$key" --to-group $((n + 1)) --max-pause 10s --wait
+    done
+    generate fill --keys "$KEYS" --clients 8 >/dev/null
+}
+
+# Appends each figure of a row to $RESULTS/SYSTEM-ROW.FIGURE.
+#   measure_row SYSTEM ROW
+measure_row() {
+    local workload=("$2") keys="$KEYS" clients="$CLIENTS" seconds="$SECONDS_EACH" figure
+    case "$2" in
+        page | first-page) clients=3 ;;
+        # A short run would depend on whether a memtable flush falls into it.
+        put | update) seconds=$((3 * SECONDS_EACH)) ;;
+        watch) workload=(watch --rate "$WATCH_RATE") keys="$WATCHERS" ;;
+        fan-out) workload=(watch --rate 10 --watchers "$WATCHERS") keys=1 ;;
+        leases) keys="$LEASES" seconds=$((6 * SECONDS_EACH)) ;;
+    esac
+    if ! generate "${workload[@]}" --keys "$keys" --clients "$clients" --seconds "$seconds" >"$WORK/report.json"; then
+        FAILED+=("$1, $2")
+        return
+    fi
+    say "$1, $2: $(<"$WORK/report.json")"
+    for figure in per_second "$([[ "$2" == leases ]] && echo lost || echo p99_ms)"; do
+        last_of "$figure" "$WORK/report.json" >>"$RESULTS/$1-$2.$figure"
+    done
+}
+
+measure_requests() {
+    local row
+    start_filled "$1" "$KEYS"
+    generate get --keys "$KEYS" --clients "$CLIENTS" --seconds 1 >/dev/null
+    for row in ${ALL_ROWS% memory}; do
+        [[ " $ROWS " != *" $row "* ]] || measure_row "$1" "$row"
+    done
+    remove_nodes
+}
+
+# Prints the resident memory of the largest node, after reads of this many keys.
+resident_mib() {
+    local pid
+    generate get --keys "$1" --clients "$CLIENTS" --seconds "$SECONDS_EACH" >/dev/null || return
+    for pid in "${PIDS[@]}"; do
+        awk '/^VmRSS/ { print $2 / 1024 }' "/proc/$pid/status"
+    done | sort -g | tail -n 1
+}
+
+measure_memory() {
+    local small large
+    start_filled "$1" $((10 * KEYS))
+    small="$(resident_mib "$KEYS")"
+    generate fill --filled "$KEYS" --keys $((10 * KEYS)) --clients 8 >/dev/null
+    large="$(resident_mib $((10 * KEYS)))"
+    say "$1, memory: $small MiB, then $large MiB"
+    echo "$small" >>"$RESULTS/$1-memory.small"
+    echo "$large" >>"$RESULTS/$1-memory.large"
+    ratio "$large" "$small" >>"$RESULTS/$1-memory.growth"
+    remove_nodes
+}
+
+#   print_row ROW.FIGURE DECIMALS LABEL
+print_row() {
+    local file files=("$RESULTS/etcd-$1" "$RESULTS/drover-$1") has_ratio=yes
+    [[ " $ROWS " == *" ${1%.*} "* ]] || return 0
+    printf '| %s |' "$3"
+    for file in "${files[@]}"; do
+        if [[ -s "$file" && "$(wc -l <"$file")" == "$ROUNDS" ]]; then
+            printf ' %s |' "$(DECIMALS="$2" spread <"$file")"
+        else
+            printf ' failed |'
+            has_ratio=""
+        fi
+    done
+    if [[ -n "$has_ratio" ]] && ! grep -qxE '0(\.0)?' "${files[0]}"; then
+        printf ' %s' "$(paste "${files[@]}" | awk '{ print $2 / $1 }' | DECIMALS=2 spread)"
+    fi
+    echo ' |'
+}
+
+print_rate() {
+    print_row "$1.per_second" 0 "$2, per second"
+    print_row "$1.p99_ms" 1 "– p99, ms"
+}
+
+for row in $ROWS; do
+    [[ " $ALL_ROWS " == *" $row "* ]] || die "unknown row '$row'; the rows are: $ALL_ROWS"
+done
+scripts/setup --etcd
+require_programs drover-etcd-bench
+mkdir "$RESULTS"
+FAILED=()
+for ((round = 1; round <= ROUNDS; round++)); do
+    [[ "$ROWS" == memory ]] || in_turn "$round" measure_requests etcd drover
+    [[ "$ROWS" != *memory* ]] || in_turn "$round" measure_memory etcd drover
+done
+
+printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n\n' \
+    "$(nproc)" "$(processor)" "$(etcd --version | sed -n 1p)" "$ROUNDS"
+echo "| Measurement | etcd | Drover | ÷ etcd |"
+echo "|---|---:|---:|---:|"
+print_rate put "Puts of new keys"
+print_rate update "Compare-and-puts"
+print_rate get "Linearizable gets"
+print_rate page "Pages of 500 in whole lists of $KEYS keys"
+print_rate first-page "First pages of such lists"
+print_row watch.p99_ms 1 "Put to event, $WATCHERS watchers of one key each: p99, ms"
+print_row fan-out.p99_ms 1 "Put to event, $WATCHERS watchers of the same key: p99, ms"
+print_row leases.lost 0 "Leases lost of $LEASES"
+print_row leases.per_second 0 "– keep-alives per second"
+print_row memory.small 0 "Resident MiB of the largest node, $KEYS keys"
+print_row memory.large 0 "– $((10 * KEYS)) keys"
+print_row memory.growth 2 "– growth factor"
+((${#FAILED[@]} == 0)) || die "these measurements failed, with the errors above: ${FAILED[*]@Q}"
