@@ -123,6 +123,9 @@ struct RunArgs {
     /// Watch the workloads' keys, and check the events against the stored data.
     #[arg(long)]
     watch: bool,
+    /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
+    #[arg(long)]
+    etcd: bool,
     /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
     /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
@@ -291,7 +294,8 @@ impl RunArgs {
             nemeses,
             at_once: self.at_once,
             covers_moves: self.covers_moves,
-            watch: self.watch,
+            watch: self.watch || self.etcd,
+            etcd: self.etcd,
             time_s: self.time,
             rate: self.rate,
             nodes: self.nodes,

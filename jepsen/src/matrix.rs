@@ -17,7 +17,7 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption and watches.
+    /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches and etcd.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -98,7 +98,8 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             let adoption = light(false, &[Bank, Counter, Append, Delete, Settle], &[Adopt, Move, Kill]);
             let watch = light(true, &[Bank, Expiry], &[Kill, Partition, Move]);
             let both = light(true, &[Bank, Expiry, Clear], &[Adopt, Split, Merge, Kill]);
-            safety.chain(liveness).chain([planner, tls, adoption, watch, both]).collect()
+            let etcd = Test { etcd: true, rate: 40, ..light(true, Kind::ETCD, &[Move, Kill, Partition]) };
+            safety.chain(liveness).chain([planner, tls, adoption, watch, both, etcd]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -117,7 +118,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
             let settings = settings.map(str::to_owned).to_vec();
             // With all faults active together, no operation would succeed.
-            vec![Test { at_once: Some(3), covers_moves: true, settings, ..cell(&Kind::ALL, &faults, 3600) }]
+            vec![Test { at_once: Some(3), covers_moves: true, settings, ..cell(Kind::NATIVE, &faults, 3600) }]
         }
     };
     // Distinct seeds let the cells of one fault cover more cases.
@@ -277,11 +278,11 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 28);
+        assert_eq!(ci.len(), 29);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 162);
-        for kind in Kind::ALL {
+        for kind in Kind::NATIVE.iter().copied() {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {
                     Fault::with_stale_routes(faults.to_vec())
@@ -303,9 +304,9 @@ mod tests {
         }
         assert!(nightly.iter().map(|test| test.time_s + 20).sum::<u64>() < 4 * 3_600, "the tier must fit in a night");
         let soak = cells(Tier::Soak, 1, Some(5));
-        assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::ALL.len()));
+        assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=28).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=29).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -321,7 +322,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 28);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 29);
     }
 
     /// Returns the results of an empty run.

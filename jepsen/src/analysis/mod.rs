@@ -135,6 +135,9 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     if test.watch {
         workloads.insert("watch".to_owned(), check::watch::check(&facts.watches, history, facts.healed_at));
     }
+    if test.etcd {
+        workloads.insert("etcd".to_owned(), check::etcd::check(&facts.watches, history));
+    }
     let timestamps = check::all_timestamps(history);
     let nemeses = actions(history);
     problems.extend(never_happened(test, &nemeses, history));

@@ -7,6 +7,7 @@
 
 mod clear;
 mod counter;
+pub mod etcd;
 mod expiry;
 mod monotonic;
 mod once;
@@ -81,6 +82,8 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Settle => settle::check(&ops).into(),
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
+        // `etcd::check` checks it, together with the watch events.
+        Kind::Lease => Report::default(),
     };
     report.findings.extend(timestamps::check(&own).findings);
     report.findings.extend(unexpected_values(&ops));

@@ -75,6 +75,20 @@ pub struct Version {
     pub value: Option<String>,
     /// The expiry.
     pub expire_at: Option<u64>,
+    /// What the etcd port adds to a value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd: Option<Metadata>,
+}
+
+/// The metadata of a value in etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Metadata {
+    /// The timestamp of `create_revision`.
+    pub created: u64,
+    /// The number of puts since then.
+    pub version: i64,
+    /// The lease, or zero.
+    pub lease: i64,
 }
 
 impl Version {
@@ -203,6 +217,7 @@ mod tests {
             key: key.into(),
             value: Some(value.to_string()),
             expire_at: None,
+            etcd: None,
         };
         let stored = vec![
             put(10, "bank/0", 400),

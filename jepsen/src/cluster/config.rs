@@ -15,6 +15,9 @@ impl Cluster {
         put(&mut root, "node.data_dir", self.data_dir(node).display().to_string().into());
         put(&mut root, "node.grpc_listen", addresses.listen.into());
         put(&mut root, "node.admin_listen", addresses.admin.into());
+        if self.plan.etcd {
+            put(&mut root, "etcd.listen", addresses.etcd.into());
+        }
         put(&mut root, "cluster.id", id.into());
         let nodes = self.nodes().into_iter().map(|other| {
             let addresses = self.net.addresses(other);

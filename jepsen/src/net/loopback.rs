@@ -9,15 +9,15 @@ use super::Addresses;
 #[derive(Debug)]
 pub struct Loopback {
     pub proxies: Proxies,
-    /// The listen, advertised and admin port of each node.
-    ports: Vec<[Port; 3]>,
+    /// The listen, advertised, admin and etcd port of each node.
+    ports: Vec<[Port; 4]>,
 }
 
 impl Loopback {
     pub fn new(nodes: u64) -> Result<Self> {
         let mut network = Self { proxies: Proxies::default(), ports: Vec::new() };
         for node in 1..=nodes {
-            network.ports.push([Port::take()?, Port::take()?, Port::take()?]);
+            network.ports.push([Port::take()?, Port::take()?, Port::take()?, Port::take()?]);
             let Addresses { listen, advertise, .. } = network.addresses(node);
             network.proxies.serve(node, &advertise, listen).context("starting a proxy")?;
         }
@@ -26,7 +26,7 @@ impl Loopback {
 
     pub fn addresses(&self, node: u64) -> Addresses {
         let index = usize::try_from(node - 1).expect("node numbers are small");
-        let [listen, advertise, admin] = self.ports[index].each_ref().map(Port::address);
-        Addresses { listen, advertise, admin }
+        let [listen, advertise, admin, etcd] = self.ports[index].each_ref().map(Port::address);
+        Addresses { listen, advertise, admin, etcd }
     }
 }

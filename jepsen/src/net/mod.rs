@@ -26,6 +26,8 @@ pub struct Addresses {
     pub advertise: String,
     /// The address for health checks and metrics.
     pub admin: String,
+    /// The address for etcd clients.
+    pub etcd: String,
 }
 
 /// The network of a run. Dropping it removes everything it made.

@@ -23,6 +23,7 @@ const BRIDGE: &str = "djb";
 const LINK: &str = "djv";
 const GRPC_PORT: u16 = 7400;
 const ADMIN_PORT: u16 = 7401;
+const ETCD_PORT: u16 = 2379;
 
 #[derive(Debug)]
 pub struct Namespaces {
@@ -75,8 +76,8 @@ impl Namespaces {
 
     pub fn addresses(&self, node: u64) -> Addresses {
         let address = self.address(node);
-        let grpc = format!("{address}:{GRPC_PORT}");
-        Addresses { listen: grpc.clone(), advertise: grpc, admin: format!("{address}:{ADMIN_PORT}") }
+        let [grpc, admin, etcd] = [GRPC_PORT, ADMIN_PORT, ETCD_PORT].map(|port| format!("{address}:{port}"));
+        Addresses { listen: grpc.clone(), advertise: grpc, admin, etcd }
     }
 
     /// Builds a command in a node's namespace. `ip netns exec` would also create a mount namespace, which keeps

@@ -33,7 +33,9 @@ use crate::nemesis::{
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
-use crate::workload::{Clients, Generator, Kind, Watchers, bound_to, final_reads, set_splits, set_up};
+use crate::workload::{
+    Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, Watchers, bound_to, final_reads, set_splits, set_up,
+};
 use crate::{diagnostic, edn};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
@@ -63,6 +65,9 @@ pub struct Test {
     /// Whether to watch the workloads' keys.
     #[serde(default)]
     pub watch: bool,
+    /// Whether workloads and watchers use the etcd port. It needs `watch`.
+    #[serde(default)]
+    pub etcd: bool,
     /// The duration in seconds.
     pub time_s: u64,
     /// Total operations per second.
@@ -104,8 +109,12 @@ impl Test {
         };
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
-        let watch = if self.watch { "watch-" } else { "" };
-        format!("{watch}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
+        let mode = match (self.etcd, self.watch) {
+            (true, _) => "etcd-",
+            (false, true) => "watch-",
+            (false, false) => "",
+        };
+        format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
 
     fn adopts(&self) -> bool {
@@ -149,6 +158,13 @@ impl Test {
             ensure!(self.nodes >= 5, "planner needs 5 or more nodes");
             ensure!(self.at_once.is_none(), "planner lasts for the whole run; omit --at-once");
         }
+        if self.etcd {
+            // These use other keyspaces, TLS, nodes without the port, or clocks that shorten TTLs.
+            use Fault::{Adopt, Certificates, Damage, LeaseClock, LeaseClockBeyond, Planner, Probe, Replace};
+            for fault in [Adopt, Planner, Probe, Certificates, Damage, Replace, LeaseClock, LeaseClockBeyond] {
+                ensure!(!self.nemeses.contains(&fault), "run {} without --etcd", fault.name());
+            }
+        }
         if self.adopts() {
             // Probes and the planner's ballast use keys outside the prefix.
             use Fault::{Adopt, Planner, Probe};
@@ -161,9 +177,11 @@ impl Test {
     }
 
     fn kinds(&self) -> Result<Vec<Kind>> {
+        let (valid, with) = if self.etcd { (Kind::ETCD, "with") } else { (Kind::NATIVE, "without") };
+        let known = valid.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
         let kinds = self.workloads.iter().map(|name| {
-            let known: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-            Kind::by_name(name).ok_or_else(|| anyhow!("unknown workload {name}; valid workloads: {}", known.join(", ")))
+            let kind = Kind::by_name(name).filter(|kind| valid.contains(kind));
+            kind.ok_or_else(|| anyhow!("unknown workload {name}; valid workloads {with} --etcd: {known}"))
         });
         kinds.collect()
     }
@@ -284,6 +302,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         own_disks: test.nemeses.iter().any(|fault| fault.needs_disks()),
         preload: test.needs_preload(),
         tls: test.nemeses.contains(&Fault::Certificates),
+        etcd: test.etcd,
         dir: work,
     };
     let cluster = Arc::new(Cluster::start(plan, net).await?);
@@ -321,11 +340,17 @@ async fn drive(
         gateways.push(cluster.client(Some(node), DEADLINE).await?);
         plain.push(cluster.plain_client(node, DEADLINE).await?);
     }
-    let default = Clients { own: client.clone(), gateways: gateways.clone(), plain, turn: 0, prefix: test.prefix() };
+    let default =
+        Clients { own: client.clone(), gateways: gateways.clone(), plain, etcd: None, turn: 0, prefix: test.prefix() };
     let (mut sides, mut prefixes) = (vec![default], vec![test.prefix().into()]);
     if test.adopts() {
         prefixes.push(prepare_adoption(&client).await?);
         sides.push(sides[0].in_keyspace(KEYSPACE).await?);
+    }
+    if test.etcd {
+        let (etcd, prefix) = EtcdClient::prepare(cluster, &client).await?;
+        sides[0] = Clients { etcd: Some(etcd), ..sides[0].in_keyspace(ETCD_KEYSPACE).await? };
+        prefixes[0] = prefix;
     }
     // Watchers start before the first write, so that events alone make up their copies.
     let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };
@@ -350,12 +375,13 @@ async fn drive(
             // Alternate in pairs, so that each side has pinned and unpinned clients.
             let side = &sides[usize::try_from(number / 2)? % sides.len()];
             let own = cluster.client(node, DEADLINE).await?.keyspace(side.own.keyspace_name()).await?;
+            let etcd = side.etcd.as_ref().map(|etcd| etcd.pinned(node));
             let worker = Worker {
                 kind: *kind,
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, turn: number, ..side.clone() },
+                clients: Clients { own, etcd, turn: number, ..side.clone() },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),

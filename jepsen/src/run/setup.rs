@@ -26,6 +26,9 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("storage.flush_interval_ms", "500ms".into());
         set("limits.default_deadline_ms", "3s".into());
     }
+    if test.etcd {
+        set("limits.default_deadline_ms", "3s".into());
+    }
     if test.nemeses.iter().any(|fault| fault.needs_disks()) {
         set("disk.reserve_bytes", "64MiB".into());
         set("disk.check_interval_ms", "100ms".into());

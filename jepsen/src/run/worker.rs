@@ -70,6 +70,7 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Expiry => all("expiry"),
             Kind::Settle => all("settle"),
             Kind::Once => all("once"),
+            Kind::Lease => all("lease"),
             Kind::Clear => ["d", "k", "r"].map(|letter| format!("{CLEARED}{letter}")).to_vec(),
             Kind::Counter => all("count"),
             Kind::Monotonic => all("mono"),

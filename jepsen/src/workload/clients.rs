@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Interval};
 use drover_workloads::{WorkloadClient, unexpected_value};
 
-use super::Gateways;
+use super::{EtcdClient, Gateways};
 
 /// The connections of one workload client.
 #[derive(Debug, Clone)]
@@ -15,6 +15,8 @@ pub struct Clients {
     pub gateways: Gateways,
     /// Pinned clients without automatic idempotency keys or retries.
     pub plain: Gateways,
+    /// The client of the etcd port, if the workloads use that.
+    pub etcd: Option<EtcdClient>,
     /// A deterministic counter that selects the next gateway.
     pub turn: u64,
     /// Precedes every key in requests. The history omits it, so that both sides of an adoption name a key alike.
@@ -36,7 +38,10 @@ impl Clients {
 
     /// Returns the connection that runs the register, transaction and bank workloads.
     pub(super) fn protocol(&self) -> &dyn WorkloadClient {
-        &self.own
+        match &self.etcd {
+            Some(etcd) => etcd,
+            None => &self.own,
+        }
     }
 
     /// Whether the connections use a keyspace other than `default`.

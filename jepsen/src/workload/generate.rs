@@ -39,6 +39,7 @@ pub struct Request {
 pub struct Generator {
     kind: Kind,
     client: u64,
+    clients: u64,
     per_keys: Option<u64>,
     rng: StdRng,
     drawn: u64,
@@ -58,6 +59,7 @@ impl Generator {
         Self {
             kind,
             client,
+            clients,
             per_keys: kind.operations_per_keys(clients),
             rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(salt * 1000 + client)),
             drawn: 0,
@@ -153,6 +155,7 @@ impl Generator {
                 Request { f: "settle", value: json!({"key": self.range("settle", self.unique()), "wait_ms": wait_ms}) }
             }
             Kind::Clear => self.clear(),
+            Kind::Lease => self.lease(),
             Kind::Once => {
                 let key = self.range("once", self.unique());
                 Request { f: "once", value: json!({"key": key, "named": self.rng.random_bool(0.5)}) }
@@ -237,6 +240,30 @@ impl Generator {
                 Request { f: "add", value: format!("{}{}", letter(self.rng.random_range(0..26)), self.unique()).into() }
             }
         }
+    }
+
+    /// Each client grants one lease per key set and attaches a key. It then uses any client's lease and keys, sometimes
+    /// those of the previous set, which are about to expire.
+    fn lease(&mut self) -> Request {
+        let (client, set, dice) = match self.in_keys {
+            1 | 2 => (self.client, self.keys, 0),
+            _ => {
+                let set = self.keys.saturating_sub(self.rng.random_ratio(1, 4).into());
+                (self.rng.random_range(0..self.clients), set, self.rng.random_range(0..16))
+            }
+        };
+        let lease = set * self.clients + client + 1;
+        let key = format!("{}/{}", self.range("lease", set), self.rng.random_range(0..3));
+        let (f, value) = match dice {
+            _ if self.in_keys == 1 => ("grant", json!({"lease": lease, "ttl": self.rng.random_range(2..8)})),
+            0..6 => ("attach", json!({"lease": lease, "key": key, "value": self.unique()})),
+            6 => ("detach", json!({"key": key, "value": self.unique()})),
+            // The other leases always expire.
+            7..10 if lease.is_multiple_of(2) => ("revoke", json!({"lease": lease})),
+            10..12 => ("time-to-live", json!({"lease": lease})),
+            _ => ("keep-alive", json!({"lease": lease})),
+        };
+        Request { f, value }
     }
 
     fn bank(&mut self) -> Request {

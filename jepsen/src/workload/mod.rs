@@ -1,14 +1,15 @@
 //! Client workloads.
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
-//! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; the others
-//! use features of the native client.
+//! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
+//! needs the etcd port, and the others use features of the native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
 mod clear;
 mod clients;
 mod count;
+mod etcd;
 mod generate;
 mod lifecycle;
 mod once;
@@ -20,6 +21,7 @@ use drover_client::Client;
 
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
+pub use etcd::{ETCD_KEYSPACE, EtcdClient};
 pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;
@@ -59,11 +61,13 @@ pub enum Kind {
     Clear,
     /// Put-if-absent on private keys, without client retries.
     Once,
+    /// etcd leases that are granted, given keys, renewed, and revoked or left to expire.
+    Lease,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 15] = [
+    pub const ALL: [Kind; 16] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -79,7 +83,12 @@ impl Kind {
         Kind::Settle,
         Kind::Clear,
         Kind::Once,
+        Kind::Lease,
     ];
+    /// The workloads that run through the native client.
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 1).0;
+    /// The workloads that run through the etcd port.
+    pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
 
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
@@ -99,6 +108,7 @@ impl Kind {
             Kind::Settle => "settle",
             Kind::Clear => "clear",
             Kind::Once => "once",
+            Kind::Lease => "lease",
         }
     }
 
@@ -118,7 +128,7 @@ impl Kind {
         let all = match self {
             Kind::Append | Kind::Wr => 120,
             Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry => 200,
-            Kind::LongFork => 40,
+            Kind::LongFork | Kind::Lease => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,

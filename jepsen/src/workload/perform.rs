@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::clear::clear;
 use super::count::counter;
+use super::etcd::lease::lease;
 use super::generate::{Request, STAMPED, all_expiring};
 use super::once::once;
 use super::settle::settle;
@@ -37,6 +38,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Settle => settle(clients, request).await,
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
+        Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,
     };
     done.unwrap_or_else(|error| failed(&request.value, &error))
 }

@@ -28,6 +28,7 @@ pub use bank::{Bank, BankReport};
 pub use client::{OnConflict, Snapshot, Step, Transfer, WorkloadClient};
 pub use increments::{Gateway, IncrementReport, Increments, SentIncrement};
 pub use mixed::{Mixed, MixedResults};
+pub use native::parse_list;
 pub use pairs::{PairCount, PairReport, Pairs};
 pub use registers::{Mix, Registers, choose_expectation};
 pub use sessions::Sessions;

@@ -90,7 +90,11 @@ async fn move_funds(txn: Transaction, from: &str, to: &str, amount: u64) -> Resu
     Ok(true)
 }
 
-fn parse_list(list: &[u8]) -> Result<Vec<u64>, Error> {
+/// Parses a list whose elements each end with a comma.
+///
+/// # Errors
+/// If an element is not a number.
+pub fn parse_list(list: &[u8]) -> Result<Vec<u64>, Error> {
     let elements = list.split_inclusive(|byte| *byte == b',');
     elements.map(|element| parse_number(element.strip_suffix(b",").unwrap_or(element))).collect()
 }

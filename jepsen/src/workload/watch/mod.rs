@@ -1,5 +1,7 @@
 //! Watches the workloads' keys, and records the events and the stored data for [`crate::check::watch`].
 
+mod etcd;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -7,6 +9,8 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_checkers::history::Recorder;
 use drover_client::{ChangesQuery, Client, Error, Interval, ScanQuery, Timestamp, Versioned, WatchBatch, WatchQuery};
+use drover_etcdtypes::row::{Envelope, user_key};
+use drover_workloads::unexpected_value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -114,7 +118,17 @@ impl Watcher {
         let mut pages = client.changes(ChangesQuery::new(self.interval.clone(), start, self.resolved()));
         while let Some(page) = pages.next_page().await? {
             for change in page.changes {
-                let stored = self.version(&change.key, change.commit_ts, change.value.as_ref(), change.expire_at)?;
+                let stored = match (&self.clients.etcd, change.value) {
+                    (Some(_), _) if user_key(&change.key).is_none() => continue,
+                    (Some(etcd), Some(value)) => {
+                        let envelope = Envelope::decode(value.clone()).map_err(|_| unexpected_value(&value))?;
+                        self.key_value(
+                            etcd,
+                            &envelope.into_key_value(change.key, etcd.revision(change.commit_ts.raw())),
+                        )?
+                    }
+                    (_, value) => self.version(&change.key, change.commit_ts, value.as_ref(), change.expire_at)?,
+                };
                 self.seen.stored.push(stored);
             }
         }
@@ -123,6 +137,9 @@ impl Watcher {
 
     /// Runs one watch from the last resolved timestamp.
     async fn follow(&mut self) -> Result<(), Error> {
+        if let Some(etcd) = self.clients.etcd.clone() {
+            return self.follow_etcd(&etcd).await;
+        }
         let query =
             WatchQuery::new(self.interval.clone()).after(self.resolved()).previous().progress(PROGRESS_INTERVAL);
         let resumes = self.seen.mode == Mode::Resuming && self.end.get().is_none();
@@ -158,8 +175,19 @@ impl Watcher {
         Ok(())
     }
 
-    /// Scans at the resolved timestamp, in small pages and in alternating directions.
+    /// Records a scan at the resolved timestamp.
     async fn scan(&mut self, client: Client) -> Result<(), Error> {
+        let rows = match &self.clients.etcd {
+            Some(etcd) => self.list_etcd(etcd).await?,
+            None => self.list(client).await?,
+        };
+        let (time, resolved) = (self.recorder.now(), self.resolved().raw());
+        self.seen.batches.push(Batch { time, resolved, changes: Vec::new(), scan: Some(rows) });
+        Ok(())
+    }
+
+    /// Scans in small pages and in alternating directions.
+    async fn list(&self, client: Client) -> Result<Vec<Version>, Error> {
         let query = ScanQuery::new(self.interval.clone()).at(self.resolved()).page(40, 0);
         let reverse = self.turn.is_multiple_of(2);
         let (mut pages, mut rows) = (client.scan(if reverse { query.reverse() } else { query }), Vec::new());
@@ -171,9 +199,7 @@ impl Watcher {
         if reverse {
             rows.reverse();
         }
-        let (time, resolved) = (self.recorder.now(), self.resolved().raw());
-        self.seen.batches.push(Batch { time, resolved, changes: Vec::new(), scan: Some(rows) });
-        Ok(())
+        Ok(rows)
     }
 
     fn resolved(&self) -> Timestamp {
@@ -199,6 +225,7 @@ impl Watcher {
             true => format!("checksum {:08x}", crc32c::crc32c(value)),
             false => value.escape_ascii().to_string(),
         });
-        Ok(Version { ts: ts.raw(), key: self.clients.name(key)?, value, expire_at: expire_at.map(Timestamp::raw) })
+        let expire_at = expire_at.map(Timestamp::raw);
+        Ok(Version { ts: ts.raw(), key: self.clients.name(key)?, value, expire_at, etcd: None })
     }
 }
