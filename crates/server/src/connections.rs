@@ -1,5 +1,6 @@
 //! Divides the process's file descriptors among the ports.
 
+use drover_config::Config;
 use rustix::process::{Resource, getrlimit};
 
 /// How many connections a node accepts. Together they take at most half of its file descriptors.
@@ -18,6 +19,14 @@ impl ConnectionLimits {
     pub fn of_process() -> Self {
         let files = getrlimit(Resource::Nofile).current;
         Self::of(files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX))
+    }
+
+    /// The limits of each port for clients. The etcd port takes half of what the gRPC port would have alone.
+    pub fn per_port(config: &Config) -> Self {
+        let (Self { clients, reserved, admin }, ports) =
+            (Self::of_process(), 1 + usize::from(config.etcd.listen.is_some()));
+        let allowed = usize::try_from(config.server.max_connections).unwrap_or(usize::MAX);
+        Self { clients: allowed.min(clients / ports), reserved: reserved.div_ceil(ports), admin }
     }
 
     fn of(open_files: usize) -> Self {

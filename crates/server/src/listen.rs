@@ -11,8 +11,8 @@ use tokio::net::TcpListener;
 pub enum ListenError {
     /// Another process is using the port.
     #[error(
-        "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port \
-         (--listen moves both ports)"
+        "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port{}",
+        if .setting.starts_with("node.") { " (--listen moves both ports)" } else { "" }
     )]
     InUse {
         /// The address.

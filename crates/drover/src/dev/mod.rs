@@ -45,6 +45,9 @@ pub struct DevArgs {
     data: PathBuf,
     #[command(flatten)]
     plan: PlanArgs,
+    /// Serve etcd's API, node N on this port plus N - 1 [default: 2379]. Give it on every start.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379")]
+    etcd: Option<u16>,
     /// Restart nodes that exit or are killed.
     #[arg(long)]
     restart: bool,
@@ -72,10 +75,11 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let dir = args.data.canonicalize().with_context(|| format!("cannot find {}", args.data.display()))?;
     created.lock(&dir)?;
     let plan = Plan::open(&dir, &args.plan, &mut created)?;
-    let nodes = prepare_nodes(&dir, &plan, certs_dir, &mut created)?;
+    let nodes = prepare_nodes(&dir, &plan, args.etcd, certs_dir, &mut created)?;
     // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
-        ready::ensure_ports_free(node.id, [&node.grpc, &node.admin])?;
+        ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
+        ready::ensure_ports_free(node.id, node.etcd.as_ref().as_slice(), "--etcd PORT")?;
     }
     let options = Options {
         restart: args.restart,
@@ -96,6 +100,7 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
 fn prepare_nodes(
     dir: &Path,
     plan: &Plan,
+    etcd_port: Option<u16>,
     certs_dir: Option<&Path>,
     created: &mut CreatedPaths,
 ) -> anyhow::Result<Vec<NodeSpec>> {
@@ -114,7 +119,9 @@ fn prepare_nodes(
             created.file(&file, &text)?;
         }
         let env = server_cmd::variables(std::env::vars_os())?;
-        let config = Config::load(&Sources { file: Some(file.clone()), env, flags: Vec::new() })?;
+        let etcd = etcd_port.map(|port| plan.etcd_address(port, id)).transpose()?;
+        let flags = Vec::from_iter(etcd.map(|address| ("etcd.listen", address)));
+        let config = Config::load(&Sources { file: Some(file.clone()), env, flags })?;
         if config.node.id != id || config.cluster.id != plan.cluster_id {
             let why = format!(
                 "{} or the environment configures node {} of cluster {}, but the plan expects node {id} of cluster {}; nothing was started",
@@ -133,6 +140,7 @@ fn prepare_nodes(
             id,
             grpc: config.advertised_grpc(),
             admin: config.advertised_admin(),
+            etcd: config.etcd.listen.map(Into::into),
             config: file,
             certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
@@ -148,6 +156,9 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     command.arg("--exit-with-parent").arg(std::process::id().to_string());
     if let Some(dir) = &node.certs_dir {
         command.arg("--certs-dir").arg(dir);
+    }
+    if let Some(address) = &node.etcd {
+        command.args(["--etcd-listen", address.as_str()]);
     }
     Ok(command)
 }
@@ -167,6 +178,7 @@ impl Announce for ClusterRecord<'_> {
                     "id": node.id,
                     "grpc": node.grpc,
                     "admin": node.admin,
+                    "etcd": node.etcd,
                     "pid": pid,
                     "config": node.config,
                     "log": node.log,
@@ -214,7 +226,7 @@ mod tests {
         let (plan, mut created) = (serde_json::from_str::<Plan>(&plan).unwrap(), CreatedPaths::default());
         let mut prepare = |name: &str, flag: Option<&Path>| {
             ca.issue(&Holder::node(&[name.to_owned()]).unwrap(), hour, Existing::Replace).unwrap();
-            prepare_nodes(temp.path(), &plan, flag, &mut created).map(|mut nodes| nodes.remove(0).certs_dir)
+            prepare_nodes(temp.path(), &plan, None, flag, &mut created).map(|mut nodes| nodes.remove(0).certs_dir)
         };
         assert!(prepare("localhost", Some(&certs)).unwrap_err().to_string().contains("lacks the host name"));
         assert_eq!(prepare("127.0.0.1", None).unwrap(), Some(certs));

@@ -21,6 +21,8 @@ pub struct NodeSpec {
     pub id: NodeId,
     pub grpc: Address,
     pub admin: Address,
+    /// The listen address of the etcd port.
+    pub etcd: Option<Address>,
     pub config: PathBuf,
     pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,

@@ -28,15 +28,15 @@ pub async fn wait_all(nodes: Vec<(NodeId, Address)>, timeout: Duration) -> anyho
     Ok(())
 }
 
-/// Checks that a node's addresses are free before it starts.
+/// Checks that a node's addresses are free before it starts. `flag` moves them.
 ///
 /// # Errors
 /// If an address cannot be bound. The error names it.
-pub fn ensure_ports_free(node: NodeId, addresses: [&Address; 2]) -> anyhow::Result<()> {
+pub fn ensure_ports_free(node: NodeId, addresses: &[&Address], flag: &str) -> anyhow::Result<()> {
     for address in addresses {
         if let Err(error) = std::net::TcpListener::bind(address.as_str()) {
             bail!(
-                "node {node} cannot listen on {address}: {error}; free the port, or choose another --base-port; nothing was started"
+                "node {node} cannot listen on {address}: {error}; free the port, or choose another {flag}; nothing was started"
             );
         }
     }

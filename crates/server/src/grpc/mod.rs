@@ -62,14 +62,13 @@ impl GrpcServer {
         http.http2
             .keep_alive_interval(server.http2_keepalive_interval)
             .keep_alive_timeout(server.http2_keepalive_timeout);
-        let limits = ConnectionLimits::of_process();
-        let clients = limits.clients.min(usize::try_from(server.max_connections).unwrap_or(usize::MAX));
+        let limits = ConnectionLimits::per_port(config);
         Arc::new(Self {
             cluster: config.cluster.id,
             routes: routes.prepare(),
             front,
             tls,
-            port: ingress.port("grpc", clients, limits.reserved),
+            port: ingress.port("grpc", limits.clients, limits.reserved),
             http,
             message_bytes: config.message_bytes(),
         })

@@ -28,6 +28,7 @@ pub(super) struct Node {
     pub health: tonic_health::server::HealthReporter,
     /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
     pub leaving: CancellationToken,
+    pub etcd: Option<Arc<drover_etcd::Server>>,
 }
 
 impl Drain for Node {
@@ -35,6 +36,9 @@ impl Drain for Node {
         async move {
             self.leaving.cancel();
             set_health(&self.health, false).await;
+            if let Some(etcd) = &self.etcd {
+                etcd.drain().await;
+            }
             // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
             let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
             let staying = Successors::Staying(&staying);

@@ -17,6 +17,7 @@ mod drain;
 mod endpoint;
 mod environment;
 mod error;
+mod etcd;
 mod forwarded;
 mod full_disk;
 mod gc_floor;
@@ -137,7 +138,7 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let Ports { grpc, admin, api, ingress, metrics, readiness, tls, stop } = ports;
+    let Ports { grpc, admin, etcd, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -257,6 +258,9 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
+    if let Some(server) = &etcd {
+        etcd::open(server, &config, &ingress, &nodes);
+    }
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
@@ -308,7 +312,7 @@ pub(crate) async fn run_node(
     tokio::spawn(full_disk::shed_leadership(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
     let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
-    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving };
+    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, etcd };
     let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);
     let ended = shutdown.run(&node, failure).await;
 

@@ -10,20 +10,22 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{AdminServer, Api, ReadinessSlot};
-use crate::listen::{Incoming, ListenError, listen_for_nodes};
+use crate::connections::ConnectionLimits;
+use crate::listen::{Incoming, ListenError, listen, listen_for_nodes};
 use crate::tls::NodeTls;
 
-/// The bound gRPC port and the running admin server.
+/// The bound gRPC port and the running admin and etcd servers.
 pub(crate) struct Ports {
     pub grpc: Incoming,
     /// A simulated node has no admin server.
     pub admin: Option<JoinHandle<std::io::Result<()>>>,
+    pub etcd: Option<Arc<drover_etcd::Server>>,
     pub api: Arc<Api>,
     pub ingress: Arc<Ingress>,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<ReadinessSlot>,
     pub tls: Arc<NodeTls>,
-    /// Stops the admin server.
+    /// Stops the running servers.
     pub stop: CancellationToken,
 }
 
@@ -39,12 +41,19 @@ impl Ports {
             false => Some(AdminServer::bind(config.node.admin_listen).await?.with_api(Arc::clone(&api))),
         };
         let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
+        let mut etcd = None;
+        if let Some(address) = config.etcd.listen {
+            let (listener, limits) = (listen("etcd.listen", address).await?, ConnectionLimits::per_port(config));
+            let port = ingress.port(drover_etcd::PROTOCOL, limits.clients, limits.reserved);
+            let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
+            etcd = Some(drover_etcd::Server::start(config, listener, port, acceptor, metrics, &stop));
+        }
         tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());
         let admin = admin.map(|admin| {
             let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
             tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
         });
-        Ok(Self { grpc, admin, api, ingress, metrics, readiness, tls, stop })
+        Ok(Self { grpc, admin, etcd, api, ingress, metrics, readiness, tls, stop })
     }
 }

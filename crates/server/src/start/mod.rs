@@ -227,6 +227,7 @@ fn log_start(config: &Config, data: &DataDir) {
         new_directory = data.created(),
         address = %config.advertised_grpc(),
         console = %config.console_url(),
+        etcd = config.advertised_etcd().map(tracing::field::display),
         "starting"
     );
 }

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,7 @@ pub struct Nodes {
     /// Cached channels, by address.
     channels: Mutex<BTreeMap<String, Channel>>,
     statistics: StatisticsReporter,
+    served_urls: Mutex<HashMap<String, String>>,
 }
 
 impl Nodes {
@@ -47,7 +48,13 @@ impl Nodes {
             configured,
             channels: Mutex::default(),
             statistics: StatisticsReporter::default(),
+            served_urls: Mutex::default(),
         })
+    }
+
+    /// Adds the URL at which this node serves `keyspace` to its status.
+    pub(crate) fn advertise(&self, keyspace: &str, url: String) {
+        self.served_urls.lock().insert(keyspace.to_owned(), url);
     }
 
     /// The view of the local node.
@@ -130,7 +137,8 @@ impl Nodes {
 
     /// The status of this node.
     pub(crate) async fn local(&self, statistics: bool) -> v1::NodeStatus {
-        if statistics { self.statistics.status(&self.view).await } else { self.view.status() }
+        let status = if statistics { self.statistics.status(&self.view).await } else { self.view.status() };
+        v1::NodeStatus { served_urls: self.served_urls.lock().clone(), ..status }
     }
 
     pub(crate) async fn fetch_all(&self, statistics: bool) -> Vec<v1::NodeStatus> {
@@ -184,7 +192,7 @@ impl Nodes {
             async move {
                 match address {
                     Some(address) => self.fetch_status(*node, address, false).await,
-                    None if *node == self.view.node => self.view.status(),
+                    None if *node == self.view.node => self.local(false).await,
                     None => unknown(*node, "", "its address is not known".to_owned()),
                 }
             }

@@ -1,6 +1,7 @@
 //! The list of all decoders of untrusted bytes.
 
 mod catalog;
+mod etcd;
 mod link;
 mod moving;
 mod tls;
@@ -106,6 +107,9 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
+    Decoder { name: "etcd_grpc", run: etcd::grpc_request, seeds: etcd::grpc_requests },
+    Decoder { name: "etcd_json", run: etcd::json_request, seeds: etcd::json_requests },
+    Decoder { name: "etcd_row", run: etcd::row, seeds: etcd::rows },
     Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },
     Decoder { name: "token_header", run: server::token_header, seeds: server::token_headers },

@@ -34,6 +34,7 @@ fn specs(dir: &Path) -> Vec<NodeSpec> {
             id: NodeId(id),
             grpc: "127.0.0.1:1".parse().unwrap(),
             admin,
+            etcd: None,
             config: home.join("role"),
             certs_dir: None,
             log: home.join("log"),

@@ -15,7 +15,7 @@
 pub(crate) mod change;
 mod grpc;
 pub(super) mod routes;
-mod sizes;
+pub(crate) mod sizes;
 mod status;
 
 use std::sync::Arc;
