@@ -43,3 +43,22 @@ install_kubernetes() {
     install -t "$directory" "$directory"/packages/bin/{kube-apiserver,kubectl}
     rm -rf "$directory/packages"
 }
+
+# Installs PostgreSQL, Patroni, and the Python libraries with their tests.
+install_etcd_clients() {
+    local lists=tests/e2e/programs sources="$ETCD_CLIENTS/sources" postgresql=18.6 archive
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || die "the deep tier needs Python 3.11 or newer as python3"
+    python_environment "$ETCD_CLIENTS/python" "$lists/requirements.txt"
+    python_environment "$ETCD_CLIENTS/python-etcd3" "$lists/requirements-etcd3.txt"
+    conda_install "$CACHE/postgresql-$postgresql" "postgresql=$postgresql" ||
+        die "the deep tier needs PostgreSQL $postgresql; install micromamba to get it from conda-forge"
+    ln -sfn "$CACHE/postgresql-$postgresql" "$ETCD_CLIENTS/postgresql"
+    ! cmp -s "$lists/sources.txt" "$sources/installed" || return 0
+    rm -rf "$sources"
+    "$ETCD_CLIENTS/python/bin/pip" --quiet --disable-pip-version-check download --no-deps --dest "$sources" \
+        --requirement "$lists/sources.txt" >&2
+    for archive in "$sources"/*.tar.gz; do
+        tar -xf "$archive" -C "$sources" --no-same-owner
+    done
+    cp "$lists/sources.txt" "$sources/installed"
+}

@@ -65,6 +65,7 @@ export PATH="$CACHE/nodejs/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
 ETCD_RELEASE=3.5.16
 KUBERNETES_RELEASE=1.34.3
 export PATH="$CACHE/etcd-$ETCD_RELEASE:$CACHE/kubernetes-$KUBERNETES_RELEASE:$PATH"
+export ETCD_CLIENTS="$CACHE/etcd-clients"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]
