@@ -1,0 +1,146 @@
+//! kube-apiserver on Drover.
+
+mod server;
+mod workload;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use drover_etcdtypes::pb;
+use drover_keys::GroupId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
+use drover_testkit::etcd::ReferenceEtcd;
+use drover_testkit::moves::Churning;
+use drover_testkit::wait::wait_until;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use self::server::ApiServer;
+use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
+use super::process::{Process, command};
+use crate::etcd::{Etcd, range};
+
+/// Returns only after ranges have moved and whole rounds have run before, during and after the loss of a leader.
+async fn inject_faults(cluster: &Cluster, server: &ApiServer, churn: &Churning, rounds: &Cell<usize>) {
+    let progress = async || {
+        // The first round and the first move may have begun earlier.
+        let goal = rounds.get() + 2;
+        churn.wait_moves(2).await;
+        wait_until("a round", 3 * TIMEOUT, async || (rounds.get() >= goal).then_some(()).ok_or("none")).await.unwrap();
+    };
+    progress().await;
+    let leader = cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
+    cluster.lead(cluster.data_groups()[0], leader, TIMEOUT).await.unwrap();
+    wait_until("a write in flight", TIMEOUT, async || server.is_writing().then_some(()).ok_or("none")).await.unwrap();
+    cluster.node(leader).kill().unwrap();
+    progress().await;
+    cluster.start_all(TIMEOUT).await.unwrap();
+    progress().await;
+}
+
+async fn wait_field(server: &ApiServer, path: &str, field: &str, expected: Value) {
+    let poll = async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let body = server.send("GET", path, None).await.body;
+        if body[field] == expected { Ok(()) } else { Err(body) }
+    };
+    wait_until(&format!("{field} of {path} to be {expected}"), 2 * TIMEOUT, poll).await.unwrap();
+}
+
+fn list_at(version: i64) -> String {
+    format!("{MAPS}?resourceVersionMatch=Exact&resourceVersion={version}")
+}
+
+async fn serve_through_faults(builder: ClusterBuilder, watch_cache: &str) {
+    let etcd = Etcd::start(builder.data_groups(2)).await;
+    let server = ApiServer::on_drover(&etcd, &[watch_cache, "--event-ttl=3s", "--etcd-compaction-interval=0"]).await;
+    let (mut workload, start) = (Workload::default(), version(&server.get(MAPS).await));
+    workload.round(&server).await;
+    let early = server.get(MAPS).await;
+    let moving = pb::RangeRequest { range_end: SPLITS[1].into(), revision: version(&early), ..range(SPLITS[0]) };
+    assert_eq!(etcd.client(1).call(moving.clone()).await.unwrap().count, 1, "the ranges that move hold objects");
+
+    let churn = etcd.churn().await.start(&SPLITS);
+    let (rounds, is_done) = (Cell::new(0), Cell::new(false));
+    let faults = async {
+        inject_faults(&etcd.cluster, &server, &churn, &rounds).await;
+        is_done.set(true);
+    };
+    let work = async {
+        while !is_done.get() {
+            workload.round(&server).await;
+            rounds.update(|count| count + 1);
+        }
+        workload.finish(&server).await
+    };
+    let ((), written, watched) = tokio::join!(faults, work, timeout(10 * TIMEOUT, watch(&server, start)));
+    eprintln!("{} rounds overlapped {} moves", rounds.get(), churn.moves());
+    assert_eq!(watched.expect("the watch reaches the last change"), written);
+    wait_field(&server, EVENTS, "items", json!([])).await;
+    assert_eq!(server.get(&list_at(version(&early))).await, early);
+
+    // Compaction starts only now, because it would rightly end a slow list or watch.
+    let last = server.get(MAPS).await;
+    drop(server);
+    let server = ApiServer::on_drover(&etcd, &[watch_cache, "--etcd-compaction-interval=3s"]).await;
+    wait_field(&server, &list_at(version(&early)), "reason", json!("Expired")).await;
+    assert!(etcd.client(1).call(moving).await.unwrap_err().message().contains("compacted"));
+    assert_eq!(server.get(MAPS).await["items"], last["items"]);
+    drop(server);
+    churn.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_server_works_while_ranges_move_and_a_leader_dies() {
+    serve_through_faults(Cluster::builder(), "--watch-cache=true").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_api_server_works_without_its_watch_cache_over_tls() {
+    serve_through_faults(Cluster::builder().with_tls(), "--watch-cache=false").await;
+}
+
+/// What kubectl prints for the kinds that a restart leaves alone, with their resource versions.
+async fn objects(server: &ApiServer) -> Value {
+    let kinds = "configmaps,events,namespaces,services,priorityclasses";
+    let output = server.kubectl(&["get", kinds, "--output=json"]).wait_with_output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_import_keeps_the_objects_and_their_resource_versions() {
+    let (source, etcd) = (ReferenceEtcd::start(&[]).await.unwrap(), Etcd::single().await);
+    let (url, dir) = (format!("http://{}", source.address()), etcd.cluster.dir());
+    let (server, mut workload) = (ApiServer::start(dir, &url, &[]).await, Workload::default());
+    workload.round(&server).await;
+    wait_field(&server, "/api/v1/namespaces/default/services/kubernetes", "kind", json!("Service")).await;
+
+    let mut import = command(drover_binary().unwrap());
+    import.args(["etcd", "import", &url, "--cut-over-when", "stopped", "--timeout", "60s"]);
+    import.args(["--endpoints", &etcd.cluster.endpoints().join(",")]);
+    let mut import = Process::start(import, dir.join("import.log"));
+    while !import.log().lines().any(|line| line.starts_with("following")) {
+        import.assert_running();
+        workload.round(&server).await;
+    }
+    workload.round(&server).await;
+    let (before, old) = (objects(&server).await, version(&server.get(MAPS).await));
+    drop(server);
+    std::fs::write(dir.join("stopped"), "").unwrap();
+    import.succeeds(3 * TIMEOUT).await;
+    drop(source);
+
+    let server = ApiServer::on_drover(&etcd, &[]).await;
+    assert_eq!(objects(&server).await, before);
+    let events = pb::RangeRequest { range_end: "/registry/events0".into(), ..range("/registry/events/") };
+    let events = etcd.client(1).call(events).await.unwrap().kvs;
+    assert!(!events.is_empty() && events.iter().all(|event| event.lease != 0), "{events:?}");
+    assert_eq!(server.send("GET", &list_at(old), None).await.body["reason"], "Expired");
+    // These start from the objects that etcd returned.
+    workload.contend(&server, "a1").await;
+    workload.round(&server).await;
+}

@@ -1,0 +1,43 @@
+//! The test suites of four Python libraries, while ranges move. `suites.toml` has their expected results.
+
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+
+use super::process::{Process, command};
+use super::{confined, installed, script};
+use crate::etcd::Etcd;
+
+/// `splits` lie among the keys that the suite uses.
+async fn run_suite(library: &str, environment: &str, splits: &[&str]) {
+    let etcd = Etcd::start(Cluster::builder().data_groups(2)).await;
+    let churn = etcd.churn().await.start(splits);
+    let mut suite = command(installed(environment).join("bin/python"));
+    suite.arg(script("suite.py")).args([library, etcd.address(1).rsplit(':').next().unwrap()]);
+    Process::start(suite, etcd.cluster.dir().join("suite.log")).succeeds(15 * TIMEOUT).await;
+    assert!(churn.moves() >= splits.len(), "only {} moves completed during the suite", churn.moves());
+    churn.finish().await;
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn aetcd_passes_its_tests_as_root() {
+    confined(run_suite("aetcd", "python", &["/inrange15", "/key2"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn etcd3gw_passes_its_tests_as_root() {
+    confined(run_suite("etcd3gw", "python", &["/", "/doot1/range15"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn tooz_passes_its_tests_as_root() {
+    confined(run_suite("tooz", "python", &["/tooz/locks8", "tooz/groups/8"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn python_etcd3_passes_its_tests_as_root() {
+    confined(run_suite("python-etcd3", "python-etcd3", &["/doot/c", "/doot/range15"]));
+}
