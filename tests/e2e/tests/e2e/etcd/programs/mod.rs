@@ -37,6 +37,14 @@ fn confined(test: impl Future<Output = ()>) {
     }
     let (again, mut unshare) = (this_test(), Command::new("unshare"));
     // The shell stays as process 1, to reap orphans.
-    unshare.args(["--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", r#"ip link set lo up; "$0" "$@"; exit"#]);
+    unshare.args([
+        "--net",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-ec",
+        r#"ip link set lo up; "$0" "$@"; exit"#,
+    ]);
     assert_passes(unshare.arg(again.get_program()).args(again.get_args()).env(CONFINED, "1"));
 }

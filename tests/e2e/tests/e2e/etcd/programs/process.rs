@@ -26,7 +26,8 @@ impl Process {
     pub fn start(mut command: Command, log: PathBuf) -> Self {
         let (file, program) = (File::create(&log).unwrap(), command.get_program().to_owned());
         command.current_dir(log.parent().unwrap()).stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
-        let child = spawn(command).unwrap_or_else(|error| panic!("cannot start {program:?}: {error}; use scripts/test"));
+        let child =
+            spawn(command).unwrap_or_else(|error| panic!("cannot start {program:?}: {error}; use scripts/test"));
         Self { child, log }
     }
 

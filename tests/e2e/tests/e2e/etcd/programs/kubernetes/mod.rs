@@ -9,7 +9,7 @@ use std::time::Duration;
 use drover_etcdtypes::pb;
 use drover_keys::GroupId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::moves::Churning;
 use drover_testkit::wait::wait_until;
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use self::server::ApiServer;
 use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
 use super::process::{Process, command};
+use crate::cli::Cli;
 use crate::etcd::{Etcd, range};
 
 /// Returns only after ranges have moved and whole rounds have run before, during and after the loss of a leader.
@@ -52,8 +53,7 @@ fn list_at(version: i64) -> String {
     format!("{MAPS}?resourceVersionMatch=Exact&resourceVersion={version}")
 }
 
-async fn serve_through_faults(builder: ClusterBuilder, watch_cache: &str) {
-    let etcd = Etcd::start(builder.data_groups(2)).await;
+async fn serve_through_faults(etcd: Etcd, watch_cache: &str) {
     let server = ApiServer::on_drover(&etcd, &[watch_cache, "--event-ttl=3s", "--etcd-compaction-interval=0"]).await;
     let (mut workload, start) = (Workload::default(), version(&server.get(MAPS).await));
     workload.round(&server).await;
@@ -93,13 +93,18 @@ async fn serve_through_faults(builder: ClusterBuilder, watch_cache: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_api_server_works_while_ranges_move_and_a_leader_dies() {
-    serve_through_faults(Cluster::builder(), "--watch-cache=true").await;
+    serve_through_faults(Etcd::start(Cluster::builder().data_groups(2)).await, "--watch-cache=true").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_api_server_works_without_its_watch_cache_over_tls() {
-    serve_through_faults(Cluster::builder().with_tls(), "--watch-cache=false").await;
+    let etcd = Etcd::start(Cluster::builder().data_groups(2).with_tls()).await;
+    let cli = Cli::of(&etcd.cluster);
+    cli.text("role create kubernetes --keyspace etcd --read= --write=").await;
+    cli.text("user create kubernetes --role kubernetes").await;
+    etcd.cluster.certs().issue("kubernetes");
+    serve_through_faults(etcd, "--watch-cache=false").await;
 }
 
 /// What kubectl prints for the kinds that a restart leaves alone, with their resource versions.
@@ -120,7 +125,7 @@ async fn an_import_keeps_the_objects_and_their_resource_versions() {
     wait_field(&server, "/api/v1/namespaces/default/services/kubernetes", "kind", json!("Service")).await;
 
     let mut import = command(drover_binary().unwrap());
-    import.args(["etcd", "import", &url, "--cut-over-when", "stopped", "--timeout", "60s"]);
+    import.args(["etcd", "import", &url, "--cut-over-when", "stopped", "--quiet-for", "1s", "--timeout", "60s"]);
     import.args(["--endpoints", &etcd.cluster.endpoints().join(",")]);
     let mut import = Process::start(import, dir.join("import.log"));
     while !import.log().lines().any(|line| line.starts_with("following")) {

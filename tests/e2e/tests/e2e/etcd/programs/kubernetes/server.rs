@@ -38,9 +38,13 @@ pub struct Reply {
 }
 
 impl ApiServer {
+    /// With TLS, the server connects as the user `kubernetes`.
     pub async fn on_drover(etcd: &Etcd, flags: &[&str]) -> Self {
-        let files = [("cafile", "ca.crt"), ("certfile", "client.root.crt"), ("keyfile", "client.root.key")];
-        let tls = etcd.cluster.certs_dir().map(|dir| files.map(|(flag, file)| format!("--etcd-{flag}={}", dir.join(file).display())));
+        let files = [("cafile", "ca.crt"), ("certfile", "client.kubernetes.crt"), ("keyfile", "client.kubernetes.key")];
+        let tls = etcd
+            .cluster
+            .certs_dir()
+            .map(|dir| files.map(|(flag, file)| format!("--etcd-{flag}={}", dir.join(file).display())));
         let flags: Vec<&str> = tls.iter().flatten().map(String::as_str).chain(flags.iter().copied()).collect();
         Self::start(etcd.cluster.dir(), &urls(etcd), &flags).await
     }
@@ -78,7 +82,8 @@ impl ApiServer {
             let response = http_request(&self.dialer, &self.port.address(), request).await.unwrap();
             self.writes_in_flight.update(|count| count - writes);
             let (status, text) = (response.status().as_u16(), response.into_body());
-            let is_outage = ["code = Unavailable", "request timed out", "no leader"].iter().any(|part| text.contains(part));
+            let is_outage =
+                ["code = Unavailable", "request timed out", "no leader"].iter().any(|part| text.contains(part));
             if matches!(status, 429 | 503 | 504) || (status == 500 && is_outage) {
                 eprintln!("retrying {method} {path}: {text}");
                 was_retried = true;
@@ -104,7 +109,11 @@ impl ApiServer {
     pub fn kubectl(&self, arguments: &[&str]) -> tokio::process::Child {
         let mut kubectl = tokio::process::Command::from(command("kubectl"));
         kubectl.current_dir(self.certs.dir()).env("HOME", self.certs.dir());
-        kubectl.args(["--certificate-authority=ca.crt", "--client-certificate=client.root.crt", "--client-key=client.root.key"]);
+        kubectl.args([
+            "--certificate-authority=ca.crt",
+            "--client-certificate=client.root.crt",
+            "--client-key=client.root.key",
+        ]);
         kubectl.arg(format!("--server=https://{}", self.port.address())).args(arguments);
         kubectl.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
     }
