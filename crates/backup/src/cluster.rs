@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_client::{
-    AdoptOptions, Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, KeyspaceOptions, KeyspaceState,
-    Reason, ScanQuery, Timestamp,
+    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, KeyspaceOptions,
+    KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp,
 };
 use drover_keys::Marker;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -57,6 +57,21 @@ pub struct Read {
     pub after: Option<Cursor>,
 }
 
+/// A step in the restore of a served keyspace. Each is safe to repeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ServedChange {
+    Detach,
+    /// Undoes a detach.
+    Attach,
+    /// Creates the keyspace unless it exists detached, and marks it as importing.
+    BeginImport,
+    /// Attaches the keyspace. If it is still importing, its revisions continue above `last_revision`.
+    EndImport {
+        last_revision: i64,
+    },
+}
+
 /// A cluster, with the keys of one keyspace. All methods but [`Cluster::insert`] retry temporary failures.
 #[async_trait]
 pub trait Cluster: Send + Sync {
@@ -92,6 +107,11 @@ pub trait Cluster: Send + Sync {
     async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error>;
     /// Creates a keyspace unless it exists, and gives it this adoption and forwarding.
     async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error>;
+    /// Takes a step in the restore of a served keyspace. The default refuses.
+    async fn change_served(&self, keyspace: &Keyspace, _change: ServedChange) -> Result<(), Error> {
+        let message = format!("this cluster cannot restore the served keyspace {}", keyspace.name);
+        Err(Error::definite(Reason::FailedPrecondition, message))
+    }
 }
 
 /// A real cluster.
@@ -105,6 +125,29 @@ impl Connection {
     /// `client` is in `default`. `actor` is the name for the audit log.
     pub fn new(client: Client, actor: String) -> Self {
         Self { client, actor }
+    }
+
+    async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
+        let (Self { client, actor }, name) = (self, &keyspace.name);
+        let Some(served) = &keyspace.served else {
+            return Err(Error::definite(Reason::InvalidArgument, format!("keyspace {name} is not served")));
+        };
+        let changed = match change {
+            ServedChange::Detach => client.detach_keyspace(name, actor).await,
+            ServedChange::Attach => client.attach_keyspace(name, AttachOptions::default(), actor).await,
+            ServedChange::BeginImport => {
+                let mut options =
+                    ServedOptions::new(&served.protocol).history(Duration::from_millis(served.history_ms));
+                options.step = served.revisions.map(|revisions| revisions.step.get());
+                client.create_served_keyspace(name, options, actor).await
+            }
+            ServedChange::EndImport { last_revision } => {
+                let (found, mut options) = (client.keyspace_status(name, false).await?, AttachOptions::default());
+                options.revisions_above = found.served.is_some_and(|found| found.importing).then_some(last_revision);
+                client.attach_keyspace(name, options, actor).await
+            }
+        };
+        changed.map(drop)
     }
 }
 
@@ -242,7 +285,8 @@ impl Cluster for Connection {
         let named = status.keyspaces.into_iter().filter(|one| one.id != 0 && one.state() != KeyspaceState::Dropping);
         let named = named.map(|one| {
             let alias = one.state() == KeyspaceState::Alias;
-            Keyspace { name: one.name, id: one.id, prefix: one.prefix, alias, refuse: one.refuse, splits: Vec::new() }
+            let (splits, served) = (Vec::new(), one.served.map(Into::into));
+            Keyspace { name: one.name, id: one.id, prefix: one.prefix, alias, refuse: one.refuse, splits, served }
         });
         Ok(Keyspaces { named: named.collect(), legacy_changes: status.legacy_changes })
     }
@@ -272,6 +316,10 @@ impl Cluster for Connection {
             retry!(self.client.set_keyspace_legacy(name, *refuse, &self.actor))?;
         }
         Ok(())
+    }
+
+    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
+        retry!(self.try_change_served(keyspace, change))
     }
 }
 

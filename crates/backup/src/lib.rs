@@ -25,6 +25,7 @@
 //! - The catalog has the checksum of each manifest, the manifest that of each index, and the index that of each block.
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
 //! - A restore never overwrites or deletes a key.
+//! - A served keyspace is restored whole, and attached only after its rows are counted.
 
 mod catalog;
 mod chain;
@@ -48,7 +49,7 @@ mod tests;
 
 pub use catalog::{Backup, Catalog, Restore, State};
 pub use chain::Verified;
-pub use cluster::{Cluster, Connection, Holds, Keyspaces, Read};
+pub use cluster::{Cluster, Connection, Holds, Keyspaces, Read, ServedChange};
 pub use create::{CreateOptions, Created, MAX_HOLD};
 pub use error::{Damage, Error, Result};
 pub use format::block::{Cursor, Row};

@@ -23,6 +23,12 @@ impl Client {
         Self { grpc: Grpc::new(channel).max_decoding_message_size(usize::MAX), metadata: MetadataMap::new() }
     }
 
+    /// Makes a larger response fail with `OUT_OF_RANGE` before it is read.
+    #[must_use]
+    pub fn with_max_response_bytes(self, bytes: usize) -> Self {
+        Self { grpc: self.grpc.max_decoding_message_size(bytes), ..self }
+    }
+
     /// Adds metadata to every request, such as `token` or `hasleader`.
     #[must_use]
     pub fn with_metadata(mut self, name: &'static str, value: AsciiMetadataValue) -> Self {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::served::{Revisions, Served};
 use super::text;
 
 /// What it takes to create a keyspace again.
@@ -23,11 +24,17 @@ pub struct Keyspace {
     /// The keys that divide it into spans.
     #[serde(with = "text")]
     pub(crate) splits: Vec<Bytes>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) served: Option<Served>,
 }
 
 impl Keyspace {
     /// Whether `default` shows its keys too.
     pub(crate) fn is_forwarded(&self) -> bool {
         !self.prefix.is_empty() && !self.refuse
+    }
+
+    pub(crate) fn revisions(&self) -> Option<Revisions> {
+        self.served.as_ref()?.revisions
     }
 }

@@ -10,6 +10,7 @@ pub mod id;
 pub mod keyspace;
 pub mod manifest;
 pub mod part;
+pub mod served;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -97,6 +97,15 @@ fn keyspaces_have_their_golden_bytes_and_span_numbers() {
 }
 
 #[test]
+fn a_served_keyspace_has_its_golden_bytes() {
+    let text = include_str!("golden/served-1");
+    let keyspace: crate::Keyspace = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::to_string(&keyspace).unwrap(), text);
+    assert_eq!(keyspace.revisions().unwrap().revision("1001.0".parse().unwrap()), 137);
+    assert!(serde_json::from_str::<crate::Keyspace>(&text.replace(":512", ":0")).is_err());
+}
+
+#[test]
 fn unknown_versions_and_fields_are_refused() {
     let text = std::str::from_utf8(MANIFEST).unwrap();
     assert!(Manifest::decode(text.replace(" 0001 ", " 0002 ").as_bytes()).unwrap_err().contains("version 2"));

@@ -41,6 +41,10 @@ pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> R
 pub fn keyspaces(job: &BackupJob, found: &Keyspaces) -> Result<Vec<Keyspace>> {
     match job.keyspace.as_deref().filter(|_| !job.has_default()) {
         Some(name) => match found.get(name) {
+            Some(Keyspace { served: Some(served), .. }) if job.range != Interval::all() => refuse!(
+                "keyspace {name} serves {}, so a part of it could not be restored; nothing was changed; back up all of it",
+                served.protocol
+            ),
             Some(keyspace) => Ok(vec![keyspace.clone()]),
             None => refuse!("there is no keyspace {name}; nothing was changed; see `drover keyspace list`"),
         },

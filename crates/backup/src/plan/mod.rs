@@ -14,3 +14,4 @@ pub mod pieces;
 pub mod restore;
 pub mod retention;
 pub mod schedule;
+pub mod served;

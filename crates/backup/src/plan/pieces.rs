@@ -3,6 +3,7 @@
 use drover_client::{End, Interval};
 use drover_keys::{KeyMapping, escape};
 
+use super::served::{ServedPiece, is_unusable};
 use crate::error::refuse;
 use crate::{BackupJob, Catalog, Keyspace, Keyspaces, RestoreJob, Result};
 
@@ -18,12 +19,13 @@ pub struct Piece {
     /// The keyspace in the cluster, unless it is `default`.
     pub to_keyspace: Option<String>,
     pub target: Interval,
+    pub served: Option<ServedPiece>,
 }
 
 /// The work of one restore.
 #[derive(Debug, Default)]
 pub struct Pieces {
-    /// The keyspaces to set up first.
+    /// The plain keyspaces to set up first.
     pub keyspaces: Vec<Keyspace>,
     pub pieces: Vec<Piece>,
     pub warnings: Vec<String>,
@@ -46,7 +48,37 @@ impl Pieces {
                 ));
             }
         }
-        Ok(pieces)
+        pieces.with_served(catalog, &last.job, job, found)
+    }
+
+    /// Marks the pieces of served keyspaces, and leaves out those that have no usable state at the job's time.
+    fn with_served(
+        mut self,
+        catalog: &Catalog,
+        backup: &BackupJob,
+        job: &RestoreJob,
+        found: &Keyspaces,
+    ) -> Result<Self> {
+        for mut piece in std::mem::take(&mut self.pieces) {
+            let source = backup.keyspaces.iter().find(|one| Some(one.id) == piece.stored_in);
+            if source.is_some_and(|source| source.served.is_some()) {
+                self.keyspaces.retain(|one| Some(&one.name) != piece.to_keyspace.as_ref());
+            }
+            if let Some(Keyspace { name, .. }) = source.filter(|source| is_unusable(source, job.at)) {
+                let why = format!(
+                    "keyspace {name} of backup {} was not yet open at that time: its creation, import or restore ended later",
+                    backup.id
+                );
+                if !job.all_keyspaces {
+                    refuse!("{why}; nothing was changed; choose another backup or time");
+                }
+                self.warnings.push(format!("{why}; it is left out, so restore it from another backup or time"));
+                continue;
+            }
+            piece.served = ServedPiece::of(catalog, source, &piece, found)?;
+            self.pieces.push(piece);
+        }
+        Ok(self)
     }
 
     fn of_all(backup: &BackupJob) -> Self {
@@ -114,7 +146,7 @@ fn piece(backup: &BackupJob, keyspace: Option<&Keyspace>, keys: Interval) -> Pie
         _ => (keyspace.map(|keyspace| keyspace.id), KeyMapping::default()),
     };
     let to_keyspace = keyspace.map(|keyspace| keyspace.name.clone());
-    Piece { stored_in, stored: mapping.route_interval(&keys), mapping, to_keyspace, target: keys }
+    Piece { stored_in, stored: mapping.route_interval(&keys), mapping, to_keyspace, target: keys, served: None }
 }
 
 /// The keys of `default` that belong to none of `keyspaces`.

@@ -1,15 +1,17 @@
 //! Restores a backup: check the target, record the job, find the files, set up the keyspaces, write the rows, count
-//! them, record the end.
+//! them, attach the served keyspaces, record the end.
 //!
 //! A resumed restore compares every row again instead of trusting its recorded progress, because the target may have
 //! been changed or rebuilt in between.
 
 mod read;
+mod served;
 mod write;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 use drover_keys::escape;
@@ -24,7 +26,7 @@ use crate::format::fact::Fact;
 use crate::plan::batch::Batcher;
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Damage, Id, Read, RestoreJob, Result, Row, Runner, Settings};
+use crate::{Damage, Id, Keyspaces, Read, RestoreJob, Result, Row, Runner, Settings};
 
 /// How often to record the progress and fetch the routes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -84,12 +86,30 @@ impl Runner {
             self.check_open(&job.id).await?;
             self.cluster.set_up_keyspace(keyspace).await?;
         }
-        let (mut rows, mut expired) = (0, 0);
+        let mut open = Vec::new();
         for (piece, parts) in pieces.iter().zip(parts) {
+            if let Some(served) = &piece.served {
+                self.check_open(&job.id).await?;
+                if !self.begin_served(&job, served, options.resume).await? {
+                    let name = &served.target.name;
+                    warnings
+                        .push(format!("an earlier restore has already opened keyspace {name}, so it stays as it is"));
+                    continue;
+                }
+            }
+            open.push((piece, parts));
+        }
+        let detached: Vec<_> = open.iter().filter_map(|(piece, _)| piece.served.as_ref()).collect();
+        let (mut rows, mut expired) = (0, 0);
+        for (piece, parts) in open {
             let written = self.in_keyspace(piece.to_keyspace.as_deref()).await?.write_rows(&job, piece, parts).await?;
             (rows, expired) = (rows + written.0, expired + written.1);
         }
         self.check_open(&job.id).await?;
+        // The settings may take the right to attach from the caller.
+        for served in detached {
+            self.end_served(served).await?;
+        }
         if let Some(settings) = settings {
             for name in self.cluster.set_settings(&settings).await? {
                 warnings.push(format!("the cluster has no keyspace {name}, so the grants on it were not restored"));
@@ -121,27 +141,35 @@ impl Runner {
         pieces.check(&found)?;
         if !options.resume {
             for (keyspace, target) in pieces.targets(&found) {
-                self.check_empty(keyspace, &target).await?;
+                self.check_empty(keyspace, &target, &found).await?;
             }
         }
         Ok((job, pieces))
     }
 
-    async fn check_empty(&self, keyspace: Option<&str>, target: &Interval) -> Result<()> {
+    async fn check_empty(&self, keyspace: Option<&str>, target: &Interval, found: &Keyspaces) -> Result<()> {
+        let Some(key) = self.first_key(keyspace, target).await? else { return Ok(()) };
+        let name = keyspace.unwrap_or(DEFAULT_KEYSPACE);
+        if found.get(name).is_some_and(|found| found.served.is_some()) {
+            return served::not_empty(name);
+        }
+        refuse!(
+            "the target range {target} of keyspace {name} is not empty: it has the key {}; nothing was changed; delete \
+             its keys, restore a smaller range, or use --to-keyspace, or --prefix with --to-prefix",
+            escape(&key)
+        )
+    }
+
+    async fn first_key(&self, keyspace: Option<&str>, target: &Interval) -> Result<Option<Bytes>> {
         let at = self.cluster.now().await?;
         let cluster = self.in_keyspace(keyspace).await?.cluster;
         let mut pages = cluster.read(Read { interval: target.clone(), at, since: None, after: None });
         while let Some(page) = pages.try_next().await? {
             if let Some(row) = page.first() {
-                refuse!(
-                    "the target range {target} of keyspace {} is not empty: it has the key {}; nothing was changed; \
-                     delete its keys, restore a smaller range, or use --to-keyspace, or --prefix with --to-prefix",
-                    keyspace.unwrap_or(DEFAULT_KEYSPACE),
-                    escape(&row.key)
-                );
+                return Ok(Some(row.key.clone()));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Returns the parts of each piece and the settings, after checking that they exist.
@@ -185,6 +213,11 @@ impl Runner {
         let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone()), Instant::now());
         while let Some(rows) = source.next().await? {
             for row in rows {
+                let row = match &piece.served {
+                    Some(served) => served.convert(row),
+                    None => Some(row),
+                };
+                let Some(row) = row else { continue };
                 // The key that equals a prefix belongs to `default`.
                 let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
                 if let Some(batch) = batcher.push(Row { key: job.target_key(key), ..row }) {

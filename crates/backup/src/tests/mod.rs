@@ -6,6 +6,7 @@ mod keyspaces;
 mod model;
 mod prune;
 mod restore;
+mod served;
 mod steps;
 
 use std::sync::Arc;

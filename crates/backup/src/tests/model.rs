@@ -16,7 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::steps::Steps;
 use crate::format::block::between;
-use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, Settings};
+use crate::format::served::Revisions;
+use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, ServedChange, Settings};
 
 /// Only forwarded keys are longer.
 pub const MAX_BOUND_BYTES: usize = 32;
@@ -114,6 +115,16 @@ impl Model {
     pub fn write(&self, key: &str, value: Option<&str>, expire_ms: Option<u64>) -> Timestamp {
         let (key, value) = (key.to_owned().into(), value.map(|value| value.to_owned().into()));
         self.data().commit(self.stored(Row { key, commit_ts: Timestamp::ZERO, value, expire_at: expire_ms.map(ts) }))
+    }
+
+    pub fn put(&self, key: Bytes, value: Bytes) -> Timestamp {
+        self.data().commit(self.stored(Row { key, commit_ts: Timestamp::ZERO, value: Some(value), expire_at: None }))
+    }
+
+    /// The live rows.
+    pub fn versions(&self) -> Vec<Row> {
+        let data = self.data();
+        data.scan(&self.prefix, ts(data.now_ms))
     }
 
     /// The live rows, without their commit timestamps.
@@ -234,6 +245,28 @@ impl Cluster for Model {
         data.keyspaces.legacy_changes += u64::from(refused != keyspace.refuse);
         data.keyspaces.named.retain(|one| one.id != id);
         data.keyspaces.named.push(Keyspace { id, ..keyspace.clone() });
+        Ok(())
+    }
+
+    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
+        self.steps.step().await;
+        let mut data = self.data();
+        let (origin, id, is_new) = (data.tick(), data.now_ms as u32, data.keyspaces.get(&keyspace.name).is_none());
+        data.keyspaces.named.extend(is_new.then(|| Keyspace { id, ..keyspace.clone() }));
+        let found = data.keyspaces.named.iter_mut().find(|one| one.name == keyspace.name);
+        let served = found.unwrap().served.as_mut().unwrap();
+        match change {
+            ServedChange::BeginImport if served.attached && !is_new => {
+                return Err(Error::definite(Reason::FailedPrecondition, "attached"));
+            }
+            ServedChange::BeginImport => (served.attached, served.importing) = (false, true),
+            ServedChange::Detach => served.attached = false,
+            ServedChange::EndImport { last_revision } if served.importing => {
+                served.revisions = Some(Revisions { base: last_revision + 1, origin, step: 512.try_into().unwrap() });
+                (served.attached, served.importing) = (true, false);
+            }
+            ServedChange::Attach | ServedChange::EndImport { .. } => served.attached = true,
+        }
         Ok(())
     }
 }

@@ -14,6 +14,10 @@ const HEAD_BYTES: usize = LEASE.len() + size_of::<i64>();
 pub const MARK_KEY: &[u8] = b"\0\0c";
 /// The key of the clock that times the leases. It holds timestamps of its cluster, so a restore skips it.
 pub const CLOCK_KEY: &[u8] = b"\0\0q";
+/// The key that names the source and the run of an import. A restore skips it.
+pub const IMPORT_KEY: &[u8] = b"\0\0i";
+/// The key that records the last recovery after which the leases were repaired.
+pub const REPAIR_KEY: &[u8] = b"\0\0v";
 
 /// The stored form of a user key. The empty key, which is only valid as a bound, maps like the lowest one.
 pub fn stored_key(key: &Bytes) -> Bytes {

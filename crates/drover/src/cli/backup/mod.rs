@@ -172,7 +172,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         notice(&format!("warning: backup {} has keyspaces that were not restored", other.job.id));
     }
     restored.warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
-    if restored.rows + restored.expired == 0 {
+    if restored.rows + restored.expired == 0 && restored.warnings.is_empty() {
         notice("warning: the backup has no keys in this range at that time; check the range, the id and --at");
     }
     report::restored(global, &restored, output)?;

@@ -1,0 +1,81 @@
+//! Whether a served keyspace can be restored, what its rows become, and where its revisions continue.
+
+use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
+use drover_etcdtypes::row::{CLOCK_KEY, Envelope, IMPORT_KEY, user_key};
+
+use super::pieces::Piece;
+use crate::error::refuse;
+use crate::format::served::Revisions;
+use crate::{Catalog, Keyspace, Keyspaces, Result, Row};
+
+/// How far the source's time may be ahead of the target's.
+const CLOCK_MARGIN_MS: u64 = 3_600_000;
+
+/// An etcd keyspace to restore.
+#[derive(Debug)]
+pub struct ServedPiece {
+    /// The source, under its name in the cluster.
+    pub target: Keyspace,
+    /// The source's mapping at the time to restore.
+    pub revisions: Revisions,
+    /// Every mapping that the repository has under either name. A later one may have reached higher revisions.
+    known: Vec<Revisions>,
+}
+
+/// Whether the rows that `keyspace` had at `at` are not a state that its clients saw under the recorded mapping.
+pub fn is_unusable(keyspace: &Keyspace, at: Timestamp) -> bool {
+    // Only the first mapping has base 1, and the keyspace had no rows before it.
+    let is_later = |revisions: Revisions| revisions.origin > at && revisions.base > 1;
+    keyspace.served.as_ref().is_some_and(|served| served.importing || served.revisions.is_some_and(is_later))
+}
+
+impl ServedPiece {
+    /// Returns `None` for plain rows. Refuses to mix them with a protocol's.
+    pub fn of(catalog: &Catalog, source: Option<&Keyspace>, piece: &Piece, found: &Keyspaces) -> Result<Option<Self>> {
+        let name = piece.to_keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
+        let [new, old] = [source, found.get(name)].map(|one| Some(&one?.served.as_ref()?.protocol));
+        if new != old && (name == DEFAULT_KEYSPACE || found.get(name).is_some()) {
+            let [new, old] = [new, old].map(|protocol| protocol.map_or("native", String::as_str));
+            refuse!(
+                "the backup's keys are for {new} clients, but keyspace {name} is for {old} clients; nothing was changed; \
+                 use --keyspace with --to-keyspace and a new name"
+            );
+        }
+        let Some((source, served)) = source.and_then(|source| Some((source, source.served.as_ref()?))) else {
+            return Ok(None);
+        };
+        let (from, protocol) = (&source.name, &served.protocol);
+        let Some(revisions) = served.revisions.filter(|_| protocol == "etcd") else {
+            refuse!("this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed");
+        };
+        if piece.stored != Interval::all() || piece.target != Interval::all() {
+            refuse!(
+                "keyspace {from} serves {protocol}, so a part of it cannot be restored; nothing was changed; restore all \
+                 of it, with --to-keyspace if it is in use"
+            );
+        }
+        let recorded = catalog.backups().flat_map(|backup| &backup.job.keyspaces);
+        let known = recorded.filter(|one| one.name == *from || one.name == name).filter_map(Keyspace::revisions);
+        Ok(Some(Self {
+            target: Keyspace { name: name.to_owned(), ..source.clone() },
+            revisions,
+            known: known.collect(),
+        }))
+    }
+
+    /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.
+    pub fn convert(&self, mut row: Row) -> Option<Row> {
+        // A native client may have written something else while the keyspace was detached. That stays as it is.
+        if let Some((key, envelope)) = user_key(&row.key).zip(Envelope::decode(row.value.clone()?).ok()) {
+            let revision = self.revisions.revision(row.commit_ts);
+            row.value = Some(Envelope::of(&envelope.into_key_value(key, revision)).encode());
+        }
+        (row.key != CLOCK_KEY && row.key != IMPORT_KEY).then_some(row)
+    }
+
+    /// An upper bound on the revisions that the source has issued, even if it ran until `now`.
+    pub fn last_revision(&self, now: Timestamp) -> i64 {
+        let limit = Timestamp::new(now.physical().saturating_add_ms(CLOCK_MARGIN_MS), 0);
+        self.known.iter().map(|known| known.revision(limit)).fold(self.revisions.revision(limit), i64::max)
+    }
+}

@@ -1,0 +1,41 @@
+//! Takes a served keyspace from its clients for a restore, and gives it back.
+
+use drover_client::Interval;
+
+use crate::error::refuse;
+use crate::plan::served::ServedPiece;
+use crate::{RestoreJob, Result, Runner, ServedChange};
+
+impl Runner {
+    /// Leaves the keyspace detached and marked as importing. Returns false if an earlier run has already attached it.
+    pub(super) async fn begin_served(&self, job: &RestoreJob, piece: &ServedPiece, is_resumed: bool) -> Result<bool> {
+        let target = &piece.target;
+        let found = self.cluster.keyspaces().await?.get(&target.name).and_then(|found| found.served.clone());
+        if let Some(found) = found.filter(|found| !found.importing) {
+            if self.first_key(Some(&target.name), &Interval::all()).await?.is_some() {
+                let is_restored = found.revisions.is_some_and(|new| new.base > piece.revisions.revision(job.at));
+                return if is_resumed && is_restored { Ok(false) } else { not_empty(&target.name) };
+            }
+            self.cluster.change_served(target, ServedChange::Detach).await?;
+            // A client may have written just before the detach.
+            if found.attached && self.first_key(Some(&target.name), &Interval::all()).await?.is_some() {
+                self.cluster.change_served(target, ServedChange::Attach).await?;
+                return not_empty(&target.name);
+            }
+        }
+        self.cluster.change_served(target, ServedChange::BeginImport).await?;
+        Ok(true)
+    }
+
+    pub(super) async fn end_served(&self, piece: &ServedPiece) -> Result<()> {
+        let last_revision = piece.last_revision(self.cluster.now().await?);
+        Ok(self.cluster.change_served(&piece.target, ServedChange::EndImport { last_revision }).await?)
+    }
+}
+
+pub(super) fn not_empty<T>(name: &str) -> Result<T> {
+    refuse!(
+        "the served keyspace {name} is not empty; nothing was changed in it; use --keyspace with --to-keyspace, or stop \
+         its clients and delete it with `drover keyspace detach {name}` and `drover keyspace drop {name}`"
+    )
+}
