@@ -116,6 +116,8 @@ pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planne
             decided.condition = Condition::Damaged;
             decided.outcome = "it was dropped, or its name and prefix are lost; only its rows survived".to_owned();
         }
+        raise_floor(&mut keyspace, &mut decided, ceiling);
+        planned.warnings.extend(served_warning(&keyspace, &findings));
         planned.warnings.extend(prefix_warning(&keyspace, decided.condition));
         if known.get(id) != Some(&keyspace) {
             keyspace.version = evidence.next_version();
@@ -203,6 +205,33 @@ fn report(keyspace: &Keyspace, findings: &Findings, restarts: bool) -> (Conditio
         Condition::Intact => return (condition, action.to_owned()),
     };
     (condition, format!("{action}; {doubt}"))
+}
+
+/// Compacts every revision that the old cluster can have issued, because a client may have seen events that are lost. The
+/// mapping stays, so the surviving rows keep their revisions.
+fn raise_floor(keyspace: &mut Keyspace, decided: &mut plan::Keyspace, ceiling: Timestamp) {
+    let Some(revisions) = keyspace.served.as_mut().and_then(|served| served.revisions.as_mut()) else { return };
+    // The oracle resumes above the ceiling's whole millisecond.
+    revisions.floor = revisions.revision(ceiling).saturating_add(1);
+    decided.outcome += &format!("; revisions below {} are compacted", revisions.floor);
+    if decided.condition == Condition::Damaged {
+        decided.outcome += ", and keys whose lease is lost are deleted";
+    }
+}
+
+fn served_warning(keyspace: &Keyspace, findings: &Findings) -> Option<String> {
+    let (name, served) = (&keyspace.name, keyspace.served.as_ref().filter(|_| keyspace.state != Dropping)?);
+    if served.importing {
+        return Some(format!(
+            "Keyspace {name} stays detached, because no survivor saw its import or restore finish. Drop it and repeat that."
+        ));
+    }
+    (served.revisions.is_some() && !findings.is_certain && findings.primary.is_ahead).then(|| {
+        format!(
+            "If keyspace {name} was imported or restored after the survivors last saw the catalog, its revisions are wrong \
+             and may repeat. In that case, drop it and restore a backup."
+        )
+    })
 }
 
 fn prefix_warning(keyspace: &Keyspace, condition: Condition) -> Option<String> {

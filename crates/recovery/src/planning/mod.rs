@@ -101,6 +101,8 @@ fn ceiling(evidence: &Evidence, options: PlanOptions) -> Result<Timestamp, Recov
     let stored = evidence.replicas().map(|replica| replica.highest).filter(|_| guards::on(Guard::RecoveryTimeRises));
     let stored =
         stored.chain(evidence.keyspaces().iter().flat_map(|one| one.switch_ts.into_iter().chain([one.history_start])));
+    let mappings = evidence.keyspaces().iter().filter_map(|one| one.served.as_ref()?.revisions);
+    let stored = stored.chain(mappings.map(|revisions| revisions.timestamp(revisions.floor)));
     let highest = stored.chain(evidence.nodes.values().map(|node| node.clock)).fold(options.time_above, Timestamp::max);
     let ahead_ms = u64::try_from(options.ceiling_ahead.as_millis()).unwrap_or(u64::MAX).max(1);
     match highest.physical().saturating_add_ms(ahead_ms) {

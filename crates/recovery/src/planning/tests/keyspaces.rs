@@ -20,7 +20,7 @@ pub fn map(version: u64, id: u32, state: KeyspaceState) -> Keyspaces {
 
 /// `groups` describes the catalog, the fallback and the primary of keyspace 1: intact, damaged or lost, with a capital
 /// letter for a side that has rows.
-fn survivor(keyspaces: Keyspaces, groups: &str) -> Inspection {
+pub fn survivor(keyspaces: Keyspaces, groups: &str) -> Inspection {
     let replicas = (1..).zip(groups.chars()).filter(|(_, letter)| *letter != 'l').map(|(group, letter)| {
         let voters = if letter.eq_ignore_ascii_case(&'i') { INTACT } else { DAMAGED };
         let (interval, prefix) = match group {

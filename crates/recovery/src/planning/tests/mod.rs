@@ -3,6 +3,7 @@
 mod histories;
 mod keyspaces;
 mod lifecycle;
+mod served;
 
 use drover_keys::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
 
