@@ -24,12 +24,21 @@ impl ReferenceEtcd {
     /// # Errors
     /// If etcd 3.5 is not installed or does not start.
     pub async fn start(flags: &[&str]) -> Result<Self> {
+        Self::start_also_at(&[], flags).await
+    }
+
+    /// Like [`ReferenceEtcd::start`], with further client URLs, which may use TLS.
+    ///
+    /// # Errors
+    /// As [`ReferenceEtcd::start`].
+    pub async fn start_also_at(urls: &[&str], flags: &[&str]) -> Result<Self> {
         let (client, peer, dir) = (Port::take()?, Port::take()?, TempDir::with_prefix("drover-etcd-")?);
         let [client_url, peer_url] = [&client, &peer].map(|port| format!("http://{}", port.address()));
         let log = File::create(dir.path().join("log"))?;
         let mut command = Command::new("etcd");
         command.arg("--data-dir").arg(dir.path().join("data"));
-        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        let listen_urls = [&[&*client_url], urls].concat().join(",");
+        command.args(["--listen-client-urls", &listen_urls, "--advertise-client-urls", &client_url]);
         command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
         command.args(["--initial-cluster", &format!("default={peer_url}")]).args(flags);
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));

@@ -26,6 +26,7 @@ mod compat;
 mod credentials;
 mod delete_range;
 mod dump;
+mod etcd;
 mod exit;
 mod failure;
 mod group;
@@ -187,6 +188,9 @@ pub enum Command {
     Backup(backup::Command),
     /// Restore a backup, or a moment that it covers, into an empty range
     Restore(backup::RestoreArgs),
+    /// Move the data of an etcd cluster into Drover
+    #[command(subcommand)]
+    Etcd(etcd::Command),
     /// Show the cluster's health, problems, nodes and replicas
     Status,
     /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
@@ -268,6 +272,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Backup(command) => return backup::run(global, command, &mut output).await,
         Command::Restore(args) => backup::restore(global, args, &mut output).await,
+        Command::Etcd(command) => return etcd::run(global, command, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
         Command::Balance(command) => balance::run(global, command, &mut output).await,
         Command::Group(command) => group::run(global, command, &mut output).await,

@@ -27,6 +27,7 @@ const COMMANDS: &[&str] = &[
     "backup create",
     "backup schedule",
     "restore",
+    "etcd import",
     "role create",
     "role grant",
     "role revoke",

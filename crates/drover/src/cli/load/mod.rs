@@ -19,6 +19,7 @@ use std::ops::ControlFlow;
 
 use anyhow::Context;
 pub use args::Args;
+pub use batch::chunks;
 use drover_kv::Limits;
 use drover_records::Row;
 use serde_json::json;

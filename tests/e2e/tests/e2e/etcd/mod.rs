@@ -2,7 +2,10 @@
 
 mod differential;
 mod expiry;
+mod import;
 mod leases;
+mod recovery;
+mod restore;
 mod served;
 
 use bytes::Bytes;

@@ -1,0 +1,67 @@
+//! The arguments of `drover etcd`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use drover_hlc::Step;
+
+use crate::cli::notation::parse_duration;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Copy a live etcd with its revisions, follow it, and cut over
+    #[command(after_help = "The keyspace is `etcd` unless --keyspace names another. It must be new or empty.")]
+    Import(ImportArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    #[command(flatten)]
+    pub source: SourceArgs,
+    /// Cut over right after the copy; etcd's clients have already stopped
+    #[arg(long, conflicts_with = "cut_over_when")]
+    pub cut_over: bool,
+    /// Follow etcd until this file exists, instead of asking at the terminal
+    #[arg(long, value_name = "FILE")]
+    pub cut_over_when: Option<PathBuf>,
+    /// How long the cut-over checks that etcd gets no writes; an idle kube-apiserver writes every 10s
+    #[arg(long, default_value = "12s", value_parser = parse_duration, value_name = "DURATION")]
+    pub quiet_for: Duration,
+    /// The cluster's etcd.timestamp_step, if it has never had an etcd keyspace
+    #[arg(long, default_value = "512", value_parser = parse_step, value_name = "N")]
+    pub timestamp_step: Step,
+}
+
+#[derive(Debug, Args)]
+pub struct SourceArgs {
+    /// The client URL of one etcd member, such as https://10.0.0.1:2379
+    #[allow(rustdoc::bare_urls, reason = "this is help text")]
+    pub url: String,
+    /// Use TLS, and verify etcd with the CAs in this file
+    #[arg(long, value_name = "FILE")]
+    pub etcd_cacert: Option<PathBuf>,
+    /// The client certificate for etcd
+    #[arg(long, requires_all = ["etcd_key", "etcd_cacert"], value_name = "FILE")]
+    pub etcd_cert: Option<PathBuf>,
+    /// The key of that certificate
+    #[arg(long, requires = "etcd_cert", value_name = "FILE")]
+    pub etcd_key: Option<PathBuf>,
+    /// An etcd user who may read all keys
+    #[arg(long, requires = "etcd_password_file", value_name = "NAME")]
+    pub etcd_user: Option<String>,
+    /// A file whose first line is that user's password
+    #[arg(long, requires = "etcd_user", value_name = "FILE")]
+    pub etcd_password_file: Option<PathBuf>,
+}
+
+impl ImportArgs {
+    /// Whether the operator confirms the cut-over at the terminal.
+    pub fn asks(&self) -> bool {
+        !self.cut_over && self.cut_over_when.is_none()
+    }
+}
+
+fn parse_step(text: &str) -> Result<Step, String> {
+    text.parse().ok().and_then(Step::new).ok_or_else(|| format!("expected a power of two up to {}", Step::MAX.get()))
+}

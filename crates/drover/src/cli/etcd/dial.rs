@@ -1,0 +1,95 @@
+//! Connects to etcd. Drover's own dialer would accept only a node's certificate.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use drover_tls::pem::Pem;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::AsyncBufReadExt;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tonic::codegen::http::uri::Authority;
+use tonic::transport::{Channel, Endpoint};
+
+use super::args::SourceArgs;
+use crate::cli::exit::UsageError;
+
+/// How long to wait for the alert with which a TLS 1.3 server refuses a certificate after the handshake.
+const ALERT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A channel that connects on first use, and again after a failure.
+pub fn channel(args: &SourceArgs) -> Result<Channel> {
+    let address = address(&args.url, args.etcd_cacert.is_some());
+    let address = address.map_err(|why| UsageError(format!("{why}; nothing was sent")))?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    let Some(ca) = &args.etcd_cacert else { return Ok(endpoint.connect_lazy()) };
+    let connector = TlsConnector::from(Arc::new(tls_config(ca, args)?));
+    let name = ServerName::try_from(address.host().trim_matches(['[', ']']).to_owned())?;
+    // etcd takes the user from a certificate only if the requests have this scheme.
+    let endpoint = endpoint.origin(format!("https://{address}").parse()?);
+    Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+        let (connector, name, address) = (connector.clone(), name.clone(), address.to_string());
+        async move {
+            let tcp = TcpStream::connect(address).await?;
+            tcp.set_nodelay(true)?;
+            let mut tls = connector.connect(name, tcp).await?;
+            tokio::time::timeout(ALERT_TIMEOUT, tls.fill_buf()).await.ok().transpose()?;
+            Ok::<_, io::Error>(TokioIo::new(tls))
+        }
+    })))
+}
+
+/// The error does not quote the URL, which may contain a password.
+fn address(url: &str, has_ca: bool) -> Result<Authority, &'static str> {
+    let address = match (url.split_once("://"), has_ca) {
+        (Some(("https", _)), false) => return Err("an https URL needs --etcd-cacert"),
+        (Some(("http", _)), true) => return Err("--etcd-cacert needs an https URL"),
+        (Some(("http" | "https", address)), _) => address,
+        _ => url,
+    };
+    let address = address.trim_end_matches('/').parse::<Authority>().ok();
+    address
+        .filter(|address| !address.host().is_empty() && address.port().is_some() && !url.contains(['@', ',']))
+        .ok_or("give the URL of one etcd member, as http://HOST:PORT or https://HOST:PORT")
+}
+
+fn tls_config(ca: &Path, args: &SourceArgs) -> Result<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    for certificate in Pem::read(ca)?.certificates()? {
+        roots.add(certificate.der).with_context(|| format!("{} has an unusable CA", ca.display()))?;
+    }
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs no further build tools")]
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+    let mut config = match args.etcd_cert.as_ref().zip(args.etcd_key.as_ref()) {
+        Some((certificate, key)) => {
+            let chain = Pem::read(certificate)?.certificates()?.into_iter().map(|one| one.der).collect();
+            let config = builder.with_client_auth_cert(chain, Pem::read(key)?.key()?);
+            config.with_context(|| format!("cannot use {} with {}", certificate.display(), key.display()))?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_one_member_and_agrees_with_the_tls_flags() {
+        for (url, has_ca) in [("http://[::1]:1/", false), ("https://[::1]:1", true), ("[::1]:1", true)] {
+            assert_eq!(address(url, has_ca).unwrap(), "[::1]:1");
+        }
+        for url in ["", "a", ":1", "https://a:1", "unix://a:1", "http://a:1/v3", "a:1,b:1", "http://root:secret@a:1"] {
+            assert!(address(url, false).is_err(), "{url}");
+        }
+        assert!(address("http://a:1", true).is_err());
+    }
+}

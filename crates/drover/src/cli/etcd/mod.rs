@@ -1,0 +1,192 @@
+//! `drover etcd import`: copies a live etcd into a served keyspace, with its revisions.
+//!
+//! `source` reads etcd and `feed` its changes. `target` writes the detached keyspace, and `mirror` keeps the two equal.
+//! This file has the phases: copy, follow, and cut over.
+//!
+//! # Invariants
+//!
+//! - etcd's keys and leases are only read.
+//! - Attaching is the last step, so no client sees a part of the import.
+//! - There is no stored progress. A rerun compares every key, and writes those that differ.
+
+mod args;
+mod dial;
+mod feed;
+mod mirror;
+mod source;
+mod target;
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::Result;
+pub use args::Command;
+use args::ImportArgs;
+use drover_client::{Error, Reason};
+use feed::Compacted;
+use indicatif::{ProgressBar, ProgressFinish};
+use mirror::{Mirror, Mismatch, POLL_INTERVAL, Totals};
+use serde_json::json;
+use source::Source;
+use target::Target;
+
+use super::exit::{Exit, UsageError};
+use super::failure::{Syntax, report_error};
+use super::interrupt::Signals;
+use super::output::Output;
+use super::{Global, notice};
+
+/// The pauses between attempts of a request to either side.
+const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
+/// How often etcd may compact unread changes before the import gives up.
+const MAX_RESTARTS: u32 = 5;
+
+pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> Result<Exit> {
+    if args.asks() && !std::io::stdin().is_terminal() {
+        let message = "there is no terminal to confirm the cut-over; nothing was sent; pass --cut-over if etcd's \
+                       clients have stopped, or else --cut-over-when FILE";
+        return Err(UsageError(message.to_owned()).into());
+    }
+    let source = Source::connect(&args.source, global.timeout).await?;
+    let (client, name) = (global.connect_cluster().await?, global.keyspace.as_deref().unwrap_or("etcd"));
+    let (in_flight, mut signals) = Signals::listen()?;
+    let mut has_begun = false;
+    in_flight.set();
+    let work = async {
+        let target = Target::claim(&client, name, source.cluster_id(), args.timestamp_step, global.actor()).await?;
+        has_begun = true;
+        let totals = import(global, &args, &source, &target, output).await?;
+        Ok((totals, target.attach(totals.revision).await?))
+    };
+    let done: Option<Result<_>> = signals.run_cancellable(Box::pin(work)).await;
+    in_flight.clear();
+    let (Totals { keys, leases, revision }, base) = match done {
+        Some(Ok(done)) => done,
+        Some(Err(error)) if !has_begun => return Err(error),
+        Some(Err(error)) if error.is::<Mismatch>() => {
+            // A closed pipe must not turn this into success.
+            let _ = report_error(global, Syntax::Cli(&[], "", ""), output, &unfinished(name, error), Exit::No);
+            return Ok(Exit::No);
+        }
+        Some(Err(error)) => return Err(unfinished(name, error)),
+        None => return Err(unfinished(name, Error::unknown(Reason::TimeoutIndefinite, "interrupted").into())),
+    };
+    match global.json {
+        true => output.json(&json!({
+            "state": "imported", "keyspace": name, "keys": keys, "leases": leases, "revision": revision, "base": base,
+        }))?,
+        false => output.line(&format!(
+            "imported and verified {keys} keys and {leases} leases at revision {revision}; point etcd's clients at the \
+             port of keyspace {name}"
+        ))?,
+    }
+    output.flush()?;
+    Ok(Exit::Done)
+}
+
+fn unfinished(name: &str, error: anyhow::Error) -> anyhow::Error {
+    error.context(format!(
+        "the import into keyspace {name} is unfinished, and etcd is unchanged; repeat the command to continue"
+    ))
+}
+
+fn refusal(message: String) -> anyhow::Error {
+    Error::definite(Reason::FailedPrecondition, message).into()
+}
+
+/// Returns when the keyspace has been verified against an etcd without writers.
+async fn import(
+    global: &Global,
+    args: &ImportArgs,
+    source: &Source,
+    target: &Target,
+    output: &mut Output,
+) -> Result<Totals> {
+    let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    // An unanswered question outlasts a restart, because a read of the terminal cannot be cancelled.
+    let mut confirmation = pin!(confirmed(args));
+    for _ in 0..=MAX_RESTARTS {
+        let attempt = async {
+            let mut mirror = Mirror::copy(source, target, &bar).await?;
+            loop {
+                if !args.cut_over {
+                    // The import matters more than a reader that has left.
+                    let _ = bar.suspend(|| announce(global, args, mirror.revision(), output));
+                }
+                mirror.follow_until(&mut confirmation).await?;
+                confirmation.set(confirmed(args));
+                match mirror.cut_over(args.quiet_for).await {
+                    Err(error) if args.asks() && matches!(error.downcast_ref(), Some(Mismatch::Written(_))) => {
+                        bar.suspend(|| notice(&format!("warning: {error}")));
+                    }
+                    result => return result,
+                }
+            }
+        };
+        match attempt.await {
+            Err(error) if error.is::<Compacted>() => {
+                bar.suspend(|| notice(&format!("warning: {error}; comparing all keys again")));
+            }
+            result => return result,
+        }
+    }
+    Err(refusal(format!("{Compacted}, {} times; compact it less often, or reduce its writes", MAX_RESTARTS + 1)))
+}
+
+fn announce(global: &Global, args: &ImportArgs, revision: i64, output: &mut Output) -> std::io::Result<()> {
+    let step = args.cut_over_when.as_deref().map_or("type yes".to_owned(), |file| format!("create {}", file.display()));
+    let text = format!("following etcd from revision {revision}; to cut over, stop its clients and then {step}");
+    if global.json && args.asks() {
+        notice(&text);
+    }
+    if global.json { output.json(&json!({ "state": "following", "revision": revision })) } else { output.line(&text) }?;
+    output.flush()
+}
+
+/// Waits until the operator says that etcd's clients have stopped.
+async fn confirmed(args: &ImportArgs) -> Result<()> {
+    match &args.cut_over_when {
+        Some(file) => wait_for_file(file).await,
+        None if args.cut_over => Ok(()),
+        None => tokio::task::spawn_blocking(wait_for_yes).await?,
+    }
+}
+
+async fn wait_for_file(file: &Path) -> Result<()> {
+    while !file.try_exists().map_err(|error| anyhow::anyhow!("cannot check for {}: {error}", file.display()))? {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn wait_for_yes() -> Result<()> {
+    for line in std::io::stdin().lines() {
+        if line?.trim().eq_ignore_ascii_case("yes") {
+            return Ok(());
+        }
+        notice("type yes to cut over, or press Ctrl-C to stop");
+    }
+    anyhow::bail!("the input ended before the cut-over was confirmed")
+}
+
+/// Repeats an idempotent request after temporary failures, so that the import outlasts an election.
+async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
+    let mut pauses = BACKOFF_MS.into_iter();
+    loop {
+        match (request().await, pauses.next()) {
+            (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
+            (result, _) => return result,
+        }
+    }
+}
+
+/// A key for a message, which may be too long to print whole.
+fn show_key(key: &[u8]) -> String {
+    const MAX_BYTES: usize = 200;
+    match key.len() {
+        ..=MAX_BYTES => drover_keys::escape(key),
+        size => format!("{}... ({size} bytes)", drover_keys::escape(&key[..MAX_BYTES])),
+    }
+}
