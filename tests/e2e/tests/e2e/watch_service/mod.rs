@@ -50,7 +50,7 @@ async fn metric(cluster: &Cluster, prefix: &str) -> f64 {
     series.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
 }
 
-async fn wait_metric(cluster: &Cluster, prefix: &str, value: u32) {
+pub async fn wait_metric(cluster: &Cluster, prefix: &str, value: u32) {
     let poll = async || match metric(cluster, prefix).await {
         seen if seen == f64::from(value) => Ok(()),
         seen => Err(seen),
