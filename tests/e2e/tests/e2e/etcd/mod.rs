@@ -4,6 +4,7 @@ mod differential;
 mod expiry;
 mod import;
 mod leases;
+mod programs;
 mod recovery;
 mod restore;
 mod served;
