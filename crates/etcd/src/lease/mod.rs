@@ -11,7 +11,7 @@
 //! fit, or if attaches keep conflicting with it.
 //!
 //! One node at a time expires leases. Its driver (`reap`) feeds a watch of these rows to the pure `reaper`, which counts
-//! TTLs on a `clock` that stops during outages.
+//! TTLs on a `clock` that stops during outages. `repair` restores the table above after a recovery.
 //!
 //! # Invariants
 //!
@@ -25,6 +25,7 @@ mod keep_alive;
 mod reap;
 mod reaper;
 mod renewal;
+mod repair;
 mod revoke;
 
 pub(crate) use grant::grant;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::clock::{Clock, HEARTBEAT_MS};
 use super::reaper::{Reaper, Task};
+use super::repair::repair;
 use super::revoke::expire;
 use super::{finish_revocation, read_latest, swap};
 use crate::{Call, Error, Result, Store};
@@ -30,8 +31,12 @@ const CONCURRENT_TASKS: usize = 64;
 /// The timeout for reading all leases, and for revoking one. Either can be far larger than a request.
 const BULK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Expires leases whenever no other node does. Never returns.
+/// Repairs the leases after a recovery, and expires them whenever no other node does. Never returns.
 pub(crate) async fn reap(store: Arc<Store>) {
+    tokio::join!(repair(&store), take_turns(Arc::clone(&store)));
+}
+
+async fn take_turns(store: Arc<Store>) {
     let id = rand::random_range(1..=u64::MAX);
     loop {
         if let Err(error) = async { run(&store, id, stand_by(&store, id).await?).await }.await {
