@@ -1,5 +1,6 @@
 //! The etcd v3 front, and what its tests share.
 
+mod concurrency;
 mod differential;
 mod expiry;
 mod import;
@@ -8,6 +9,7 @@ mod programs;
 mod recovery;
 mod restore;
 mod served;
+mod watch;
 
 use bytes::Bytes;
 use drover_etcdtypes::{Client, pb};
