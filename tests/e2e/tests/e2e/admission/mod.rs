@@ -27,7 +27,7 @@ fn get(key: &'static str) -> v1::GetRequest {
 }
 
 /// Waits until the sum of the series that start with `prefix` satisfies `holds`.
-async fn wait_metric(admin: &str, prefix: &str, holds: impl Fn(u64) -> bool) {
+pub async fn wait_metric(admin: &str, prefix: &str, holds: impl Fn(u64) -> bool) {
     let poll = async || {
         let text = http_get(admin, "/metrics").await.map_err(|error| error.to_string())?.body;
         let series = text.lines().filter(|line| line.starts_with(prefix));

@@ -1,5 +1,6 @@
 //! Users, roles and tokens on nodes that require TLS.
 
+mod etcd;
 mod isolation;
 mod keyspaces;
 mod lifecycle;

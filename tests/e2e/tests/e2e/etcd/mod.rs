@@ -1,11 +1,15 @@
 //! The etcd v3 front, and what its tests share.
 
+mod bad_input;
 mod concurrency;
 mod differential;
 mod expiry;
+mod gateway;
 mod import;
 mod leases;
+mod port;
 mod programs;
+pub mod raw;
 mod recovery;
 mod restore;
 mod served;

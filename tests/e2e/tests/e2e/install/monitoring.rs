@@ -98,7 +98,7 @@ fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashboard_use() {
     // Some series appear with their first event: a planner action, a failed request, a repair without a spare node.
-    let mut cluster = Cluster::builder().with_tls().start_alone(None).await.unwrap();
+    let mut cluster = Cluster::builder().with_tls().etcd().start_alone(None).await.unwrap();
     let cli = Cli::of(&cluster);
     cli.text("balance set interval 300ms").await;
     for _ in 0..2 {

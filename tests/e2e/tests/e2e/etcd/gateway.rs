@@ -1,0 +1,95 @@
+//! The JSON gateway and the probes.
+
+use drover_testkit::etcd::ReferenceEtcd;
+use futures::channel::mpsc;
+use serde_json::{Value, json};
+
+use super::raw::{Raw, next_json, streamed, whole};
+use super::*;
+use crate::admission::wait_metric;
+
+const SCRIPT: &str = r#"GET /version {"patroni":"sends a body"}
+GET /health
+GET /readyz
+GET /livez
+POST /v3/lease/grant {"ID":"9007199254740993","TTL":600}
+POST /v3/lease/grant {"ID":9007199254740993,"TTL":"600"}
+POST /v3/kv/put {"key":"YQ==","value":"_w","lease":"9007199254740993","newer":[1]}
+POST /v3beta/kv/put {"key":"Yg=="}
+POST /v3/kv/range {"key":"AA==","rangeEnd":"AA==","sort_order":"DESCEND","revision":null}
+POST /v3/kv/range {"key":"AA==","range_end":"AA==","limit":1.0,"keys_only":true}
+POST /v3/kv/range {"key":"YQ==","revision":"9000000000000000"}
+POST /v3/kv/range
+POST /v3/kv/range {"key":
+GET /v3/kv/range
+POST /v3/kv/txn {"compare":[{"key":"Yw==","target":"CREATE","create_revision":0}],"success":[{"requestPut":{"key":"Yw=="}}]}
+POST /v3/kv/deleterange {"key":"Yw==","prev_kv":true}
+POST /v3/lease/keepalive {"ID":"9007199254740993"}
+POST /v3/lease/keepalive {"ID":5}
+POST /v3/lock/lock {"name":"bA==","lease":"9007199254740993"}
+POST /v3/election/leader {"name":"ZQ=="}
+POST /v3/kv/lease/leases {}
+POST /v3/kv/lease/timetolive {"ID":5}
+POST /v3/kv/lease/revoke {"ID":"9007199254740993"}
+POST /v3/lease/revoke {"ID":5}
+POST /v3/auth/authenticate {"name":"root","password":"x"}
+POST /v3/auth/status {}
+POST /v3/maintenance/alarm {}"#;
+
+/// Hides ids and revisions, and the fields of an error that this build of etcd lacks.
+fn comparable(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(comparable).collect(),
+        Value::Object(fields) => Value::from_iter(fields.into_iter().filter_map(|(name, value)| match name.as_str() {
+            "error" | "drover" => None,
+            "header" | "create_revision" | "mod_revision" => Some((name, value.is_string().into())),
+            _ => Some((name, comparable(value))),
+        })),
+        other => other,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gateway_answers_as_etcd_does_on_one_connection_of_either_http_version() {
+    let ((etcd, reference), plain) = (tokio::join!(Etcd::single(), ReferenceEtcd::start(&[])), Dialer::default());
+    let (reference, address) = (reference.unwrap(), etcd.address(1));
+    super::port::wait_health(&address, 200).await;
+    let mut theirs = Raw::http1(&plain, &reference.address()).await;
+    for mut ours in [Raw::http1(&plain, &address).await, Raw::http2(&plain, &address).await] {
+        for line in SCRIPT.lines() {
+            let ((status, body), expected) = (ours.json(line).await, theirs.json(line).await);
+            assert_eq!(body["error"], body["message"]);
+            assert_eq!((status, comparable(body)), (expected.0, comparable(expected.1)), "{line}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_has_one_result_per_chunk_and_ends_with_its_client_or_its_attachment() {
+    let (etcd, plain) = (Etcd::single().await, Dialer::default());
+    let (address, admin) = (etcd.address(1), etcd.cluster.node(NodeId(1)).admin_address());
+    let connect = || Raw::http1(&plain, &address);
+    let (parts, body) = mpsc::unbounded();
+    parts.unbounded_send(r#" {"create_request":{"key":"YQ=="}} {"create_req"#.into()).unwrap();
+    let mut watch = connect().await.send("POST", "/v3/watch", streamed(body)).await;
+    assert_eq!(next_json(&mut watch).await["result"]["created"], true);
+    parts.unbounded_send("uest\":{\"key\":\"Yg==\"}}\n".into()).unwrap();
+    drop(parts);
+    assert_eq!(next_json(&mut watch).await["result"]["watch_id"], "1");
+    etcd.client(1).call(put("b", "a")).await.unwrap();
+    assert_eq!(next_json(&mut watch).await["result"]["events"][0]["kv"]["value"], "YQ==");
+
+    let abandoned = connect().await.send("POST", "/v3/watch", whole(r#"{"create_request":{"key":"YQ=="}}"#)).await;
+    let open = r#"drover_protocol_calls_in_flight{method="Watch""#;
+    wait_metric(&admin, open, |open| open == 2).await;
+    drop(abandoned);
+    wait_metric(&admin, open, |open| open == 1).await;
+
+    etcd.native().await.detach_keyspace("etcd", "test").await.unwrap();
+    let error = next_json(&mut watch).await["error"].take();
+    assert_eq!([&error["grpc_code"], &error["http_code"]], [&json!(14), &json!(503)], "{error}");
+    let (status, refusal) = connect().await.json(r#"POST /v3/lease/keepalive {"ID":1}"#).await;
+    assert!(status == 400 && refusal["message"].as_str().unwrap().contains("attach"), "{refusal}");
+    super::port::wait_health(&address, 503).await;
+    wait_metric(&admin, r#"drover_protocol_errors_total{code="Unavailable",method="Watch""#, |count| count == 1).await;
+}
