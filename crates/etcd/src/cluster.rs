@@ -13,6 +13,8 @@ use crate::{Call, Error, Result, pb};
 
 /// Kubernetes enables progress requests from 3.5.13, and Patroni parses three integers.
 pub(crate) const VERSION: &str = "3.5.16";
+/// The estimate of a few rows is zero, but etcd's file is never empty, and tools divide by its size.
+const MIN_SIZE_BYTES: u64 = 4 << 10;
 
 /// What the port reports about the cluster. The node implements it.
 pub trait Cluster: Send + Sync {
@@ -42,7 +44,7 @@ pub(crate) async fn status(node: &Node, call: &Call, _: pb::StatusRequest) -> Re
     let header = call.header().await?;
     let size = node.cluster.size(call.store.attachment.id(), call.deadline.into_std()).await;
     let unknown = "etcdserver: the size is unknown because a group did not respond; run `drover health`";
-    let db_size = size.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+    let db_size = size.map_or(0, |bytes| i64::try_from(bytes.max(MIN_SIZE_BYTES)).unwrap_or(i64::MAX));
     // No single log has all the writes, but the revision also shows progress.
     let index = header.map_or(0, |header| header.revision.unsigned_abs());
     Ok(pb::StatusResponse {

@@ -101,11 +101,9 @@ async fn every_method_and_every_nested_branch_needs_its_grants() {
         wrong
     };
     // `root` comes last, because it revokes a lease.
-    let wrong = [
-        join_all(USERS.split(' ').filter(|user| *user != "root").map(|user| walk(user))).await.concat(),
-        walk("root").await,
-    ]
-    .concat();
+    let wrong =
+        [join_all(USERS.split(' ').filter(|user| *user != "root").map(&walk)).await.concat(), walk("root").await]
+            .concat();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     let admin = etcd.cluster.node(NodeId(1)).admin_address();

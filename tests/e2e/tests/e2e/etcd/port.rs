@@ -22,7 +22,8 @@ pub async fn wait_health(address: &str, expected: u16) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_that_require_a_leader() {
-    let etcd = Etcd::start(Cluster::builder().nodes(3).data_groups(1).etcd_except(NodeId(3))).await;
+    let builder = Cluster::builder().nodes(3).data_groups(1).set("storage.flush_interval_ms", 200);
+    let etcd = Etcd::start(builder.etcd_except(NodeId(3))).await;
     let (cluster, client, address) = (&etcd.cluster, etcd.client(1), etcd.address(1));
     let lists_members = async || {
         let members = client.call(pb::MemberListRequest::default()).await.unwrap().members;
@@ -32,11 +33,11 @@ async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_tha
             .ok_or(format!("{urls:?}"))
     };
     wait_until("the members", TIMEOUT, lists_members).await.unwrap();
-    client.call(put("k", vec![1; 1_000])).await.unwrap();
+    client.call(put("k", Vec::from_iter(rand::random_iter::<u8>().take(100_000)))).await.unwrap();
     let reports_status = async || {
         let leader = cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
         let status = client.call(pb::StatusRequest {}).await.unwrap();
-        (status.leader == leader.0 && status.db_size > 0).then_some(()).ok_or(format!("{status:?}"))
+        (status.leader == leader.0 && status.db_size > 50_000).then_some(()).ok_or(format!("{status:?}"))
     };
     wait_until("the leader and the size", TIMEOUT, reports_status).await.unwrap();
 
