@@ -27,13 +27,14 @@ fn refused(mut command: Command) -> (i32, String) {
 fn invalid_options_are_usage_errors_and_leave_no_files() {
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("some/where");
-    let table: [(&[&str], &str); 6] = [
+    let table: [(&[&str], &str); 7] = [
         (&["--split-at", "b,a"], "ascending order"),
         (&["--split-at", "a"], "3 data groups need 2"),
         (&["--split-at", "\\q,r"], "--split-at \\q"),
         (&["--data-groups", "27"], "there are only 26 letters"),
         (&["--base-port", "65535"], "there are not enough ports above it"),
         (&["--nodes", "0"], "0 is not in 1..=99"),
+        (&["--etcd", "65535"], "node 2 cannot use port 65536"),
     ];
     for (args, why) in table {
         let (code, stderr) = refused(dev(&data, args));

@@ -10,7 +10,8 @@ use tonic_health::pb::health_client::HealthClient;
 use super::raw::{Raw, framed, stalled, status};
 use super::*;
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+/// A stream that never ends by itself.
+const STREAM: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 pub async fn wait_health(address: &str, expected: u16) {
     let poll = async || match http_get(address, "/health").await {
@@ -43,9 +44,9 @@ async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_tha
 
     wait_health(&address, 200).await;
     let mut raw = Raw::http2(&Dialer::default(), &address).await;
-    let patient = raw.open(WATCH, stalled("")).await;
+    let patient = raw.open(STREAM, stalled("")).await;
     raw.headers = vec![("hasleader", "true".to_owned())];
-    let demanding = raw.open(WATCH, stalled("")).await;
+    let demanding = raw.open(STREAM, stalled("")).await;
     for node in [2, 3] {
         cluster.node(NodeId(node)).kill().unwrap();
     }
@@ -53,7 +54,7 @@ async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_tha
     assert_eq!(raw.grpc("/etcdserverpb.KV/Put", stalled("")).await.message(), "etcdserver: no leader");
     raw.headers = vec![("grpc-timeout", "50m".to_owned())];
     assert_eq!(raw.grpc("/etcdserverpb.KV/Put", stalled("")).await.message(), "etcdserver: request timed out");
-    assert_eq!(raw.grpc(WATCH, stalled("")).await.code(), Code::DeadlineExceeded);
+    assert_eq!(raw.grpc(STREAM, stalled("")).await.code(), Code::DeadlineExceeded);
     assert_eq!([raw.json("GET /readyz").await.0, raw.json("GET /health?serializable=true").await.0], [503, 200]);
     lists_members().await.unwrap();
 
