@@ -67,7 +67,7 @@ async fn a_revision_that_is_too_large_cancels_only_its_watch() {
     let deleted = delete_all(&client).await;
     let mut stream = Stream::open(&client, Create { prev_kv: true, ..all_from(deleted) }).await;
     let end = stream.said().await;
-    assert!(end.starts_with("0 canceled one transaction has over 64 MiB"), "{end}");
+    assert!(end.starts_with("0 canceled BATCH_TOO_LARGE: one transaction has over 64 MiB"), "{end}");
     stream.create(all_from(deleted));
     assert_eq!(stream.events(1).await.len(), 70);
 }
