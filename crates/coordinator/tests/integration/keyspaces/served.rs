@@ -7,7 +7,7 @@ use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent, ServedCommand};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator};
-use drover_keys::{Interval, KeyspaceId};
+use drover_keys::{Interval, KeyspaceId, ShardId};
 use drover_kv::{Expectation, Reason, TxnId, TxnStatus};
 use drover_wire::Request;
 
@@ -95,7 +95,8 @@ async fn a_protocol_locks_for_two_seconds_at_a_time() {
     // The read set goes to a group that does not own it, so the commit stays prepared.
     let map = fixture.routes();
     let mut routes: Vec<_> = map.intersecting(&Interval::all()).cloned().collect();
-    routes.last_mut().unwrap().group = LEFT;
+    let last = routes.last_mut().unwrap();
+    (last.group, last.shard) = (LEFT, ShardId(99));
     let node =
         fixture.stale_node(&RouteMap::new(map.version(), routes).unwrap().with_keyspaces(Arc::clone(map.keyspaces())));
     let commit = Request::Commit(request(1, fixture.now().await, vec![set("a", "v")], &["z"]));

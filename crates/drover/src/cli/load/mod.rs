@@ -20,6 +20,7 @@ use std::ops::ControlFlow;
 use anyhow::Context;
 pub use args::Args;
 pub use batch::chunks;
+use drover_client::{Client, Error, Reason};
 use drover_kv::Limits;
 use drover_records::Row;
 use serde_json::json;
@@ -45,6 +46,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         return dry_run(global, &source, output);
     }
     let client = global.connect().await?;
+    check_not_attached(&client).await?;
     source.check().context("nothing was written")?;
     let Counts { rows, malformed } = write::run(&client, source, args.parallel.into()).await?;
     let written = rows - malformed;
@@ -53,6 +55,23 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         false => output.line(&format!("{written} of {rows} rows written, {malformed} malformed"))?,
     }
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
+}
+
+/// The nodes would refuse every row, but only after the whole file has been checked.
+async fn check_not_attached(client: &Client) -> Result<(), Error> {
+    if client.keyspace_id() == 0 {
+        return Ok(());
+    }
+    let name = client.keyspace_name();
+    let Some(served) = client.keyspace_status(name, false).await?.served.filter(|served| served.attached) else {
+        return Ok(());
+    };
+    let message = format!(
+        "keyspace {name:?} accepts writes only from {} clients; nothing was written; to load rows in their stored \
+         format, run `drover keyspace detach {name}` first",
+        served.protocol
+    );
+    Err(Error::definite(Reason::FailedPrecondition, message))
 }
 
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
