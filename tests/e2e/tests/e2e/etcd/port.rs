@@ -22,6 +22,7 @@ pub async fn wait_health(address: &str, expected: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_that_require_a_leader() {
     let builder = Cluster::builder().nodes(3).data_groups(1).set("storage.flush_interval_ms", 200);
     let etcd = Etcd::start(builder.etcd_except(NodeId(3))).await;
