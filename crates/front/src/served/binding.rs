@@ -18,7 +18,7 @@ pub(crate) struct Binding {
     /// A write grant also allows reading.
     pub for_update: bool,
     /// The caller is the protocol itself, which no policy governs.
-    is_background: bool,
+    pub is_background: bool,
 }
 
 impl Binding {

@@ -74,7 +74,7 @@ impl Session {
     /// If the request is invalid or denied, its history is collected, or the node does not admit it.
     pub async fn watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
-        let (create, slot) = stream.watches.admit(request).map_err(|error| stream.report(error))?;
+        let (create, slot) = stream.watches.admit(request, &stream.caller).map_err(|error| stream.report(error))?;
         let batching = Batching::new(create.whole_transactions);
         let watcher = stream.start(create, timeout).await.map_err(|error| stream.report(error))?;
         tokio::spawn(async move {
@@ -113,10 +113,12 @@ impl Watches {
     }
 
     /// Validates a request, and counts its watch until the permit is dropped.
-    fn admit(&self, request: WatchRequest) -> Result<(Create, OwnedSemaphorePermit), Error> {
+    fn admit(&self, request: WatchRequest, caller: &Caller) -> Result<(Create, OwnedSemaphorePermit), Error> {
         self.front.check_serving()?;
         let create = request.validate(self.front.coordinator().limits())?;
-        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
+        // Clients that take every slot must not stop a protocol's own work, such as the expiry of leases.
+        let is_counted = caller.binding().is_none_or(|binding| !binding.is_background);
+        let slot = Arc::clone(&self.slots).try_acquire_many_owned(is_counted.into()).map_err(|_| {
             let message = format!(
                 "this node already has {} watches (watch.max_watchers); the watch was not created; cancel some, or \
                  use another node",

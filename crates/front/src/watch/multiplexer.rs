@@ -60,7 +60,7 @@ impl Multiplexer {
             WatchCommand::Create(id, _) if self.watches.contains_key(&id) => {
                 return Err(WireError::Contradiction("the id belongs to a running watch"));
             }
-            WatchCommand::Create(id, request) => match stream.watches.admit(request) {
+            WatchCommand::Create(id, request) => match stream.watches.admit(request, &stream.caller) {
                 Ok((create, slot)) => {
                     let control = Arc::new(Control::new(WATCH_CREDIT_BYTES.cast_signed()));
                     let task = self.tasks.spawn(watch(Arc::clone(stream), id, create, Arc::clone(&control)));

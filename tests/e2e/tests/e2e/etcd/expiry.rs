@@ -66,7 +66,10 @@ async fn confine_renewals(etcd: &Etcd) {
     for (group, node) in [(1, 1), (2, 1), (3, 3)] {
         etcd.cluster.lead(GroupId(group), NodeId(node), TIMEOUT).await.unwrap();
     }
-    churn.client.remove_replicas(GroupId(3), &[NodeId(1), NodeId(2)], "test").await.unwrap();
+    for node in [1, 2] {
+        let remove = async || churn.client.remove_replicas(GroupId(3), &[NodeId(node)], "test").await;
+        wait_until("the removal of a replica", TIMEOUT, remove).await.unwrap();
+    }
     let is_alone = async || {
         let replicas = etcd.cluster.node_status(NodeId(3)).await.unwrap().replicas;
         replicas.iter().any(|replica| replica.voters == [3]).then_some(()).ok_or(format!("{replicas:?}"))

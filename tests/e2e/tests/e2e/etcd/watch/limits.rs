@@ -10,7 +10,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_thousand_watches_get_a_large_revision_before_progress_in_bounded_memory() {
-    let etcd = Etcd::start(Cluster::builder().nodes(1).set("watch.max_watchers", 1_001)).await;
+    let etcd = Etcd::start(Cluster::builder().nodes(1).set("watch.max_watchers", 1_000)).await;
     wait_watches(&etcd, 0).await;
     let (client, node) = (etcd.client(1), &etcd.cluster.nodes()[0]);
     let mut stream = Stream::open(&client, all_from(0)).await;

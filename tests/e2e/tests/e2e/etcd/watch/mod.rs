@@ -110,7 +110,7 @@ async fn compact(client: &Client, revision: i64) {
     client.call(pb::CompactionRequest { revision, physical: false }).await.unwrap();
 }
 
-/// Waits until a single node has this many watches besides the lease reaper's.
+/// Waits until a single node has this many watches.
 pub async fn wait_watches(etcd: &Etcd, count: u32) {
-    wait_metric(&etcd.cluster, "drover_watchers", count + 1).await;
+    wait_metric(&etcd.cluster, "drover_watchers", count).await;
 }
