@@ -48,7 +48,16 @@ pub(crate) async fn range(call: &Call, request: pb::RangeRequest) -> Result<pb::
 }
 
 pub(crate) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
-    match alone(call, request.into()).await? {
+    let lease = pb::LeaseTimeToLiveRequest { id: request.lease, keys: false };
+    let result = alone(call, request.into()).await;
+    // Outside a Txn, etcd reports a missing lease before a missing key.
+    if lease.id != 0
+        && result.as_ref().is_err_and(|error| *error == Error::KEY_NOT_FOUND)
+        && Box::pin(crate::lease::time_to_live(call, lease)).await?.ttl < 0
+    {
+        return Err(Error::LEASE_NOT_FOUND);
+    }
+    match result? {
         (header, Some(Response::ResponsePut(response))) => Ok(pb::PutResponse { header, ..response }),
         _ => Err(Error::unexpected()),
     }

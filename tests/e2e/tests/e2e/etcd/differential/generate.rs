@@ -156,7 +156,7 @@ impl Generator {
         pb::WatchCreateRequest {
             key: if self.one_in(10) { Bytes::new() } else { key },
             range_end,
-            start_revision: tolerated::comparable_start(self.revision(), *self.retained.start()),
+            start_revision: tolerated::comparable_start(self.revision(), &self.retained),
             progress_notify: self.one_in(4),
             filters: self.sometimes(3, |this| this.pick::<&[i32]>(&[&[0], &[1], &[0, 1], &[2]]).to_vec()),
             prev_kv: self.one_in(2),

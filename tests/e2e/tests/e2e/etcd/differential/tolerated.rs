@@ -1,7 +1,9 @@
 //! The differences from etcd that the test allows, besides sparse revisions. `docs/using/etcd.md` lists them for users.
 //!
 //! Some are removed from responses, and some requests are not generated. The test at the end shows both systems'
-//! responses to those. Unknown sort options are never sent, because etcd 3.5 crashes on an unknown target.
+//! responses to such KV requests. Unknown sort options are never sent, because etcd 3.5 does not validate them.
+
+use std::ops::RangeInclusive;
 
 use drover_etcdtypes::pb::range_request::{SortOrder, SortTarget};
 use drover_etcdtypes::pb::{self, request_op};
@@ -61,9 +63,12 @@ pub fn comparable_range(mut range: pb::RangeRequest, in_txn: bool) -> pb::RangeR
     range
 }
 
-/// A watch from a negative revision fails as compacted. Until its first compaction, etcd's own mark is -1.
-pub fn comparable_start(revision: i64, mark: i64) -> i64 {
-    if mark > 1 { revision } else { revision.max(0) }
+pub fn comparable_start(revision: i64, retained: &RangeInclusive<i64>) -> i64 {
+    // A client would resume too early after a progress response below its watch's start. etcd 3.5.16 sends one, but
+    // 3.5.21 and Drover do not.
+    let revision = revision.min(retained.end() + 1);
+    // A watch from a negative revision fails as compacted. Until its first compaction, etcd accepts -1.
+    if *retained.start() > 1 { revision } else { revision.max(0) }
 }
 
 /// etcd's check for duplicate keys misses a put that is also deleted, if the delete has no upper bound or is in a later
