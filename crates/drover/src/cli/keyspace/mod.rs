@@ -68,13 +68,13 @@ pub enum Command {
         name: String,
         mode: Legacy,
     },
-    /// Close a served keyspace to its protocol's clients, and allow native writes
+    /// Close a served keyspace to its clients, and allow native writes
     Detach {
         /// The keyspace
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Open a served keyspace to its protocol's clients, and refuse native writes
+    /// Open a served keyspace to its clients, and refuse native writes
     Attach {
         /// The keyspace
         #[arg(value_parser = parse_name)]
