@@ -111,7 +111,9 @@ fn check_variable(name: &str, value: &str) -> Result<()> {
     let is_word = value.bytes().all(|byte| byte.is_ascii_graphic());
     let is_url = || {
         let has_scheme = value.starts_with("http://") || value.starts_with("https://");
-        is_word && has_scheme && !value.contains(['@', '?', '#']) && Url::parse(value).is_ok()
+        // The URL parser is built without international names, and asserts on some that are percent-encoded.
+        let host = value.split(['/', '\\']).filter(|part| !part.is_empty()).nth(1).unwrap_or_default();
+        is_word && has_scheme && !host.contains('%') && !value.contains(['@', '?', '#']) && Url::parse(value).is_ok()
     };
     let why = match name {
         "AWS_ACCESS_KEY_ID" | "AWS_SESSION_TOKEN" if !is_word => "printable ASCII without spaces or line breaks",
@@ -166,6 +168,7 @@ mod tests {
             ("s3://b", &[(KEYS[0], "MARKER\n")], KEYS[0]),
             ("s3://b", &[("AWS_REGION", "a b")], "AWS_REGION"),
             ("s3://b", &[(ENDPOINTS[1], "127.0.0.1:1")], ENDPOINTS[1]),
+            ("s3://b", &[(ENDPOINTS[1], "http://%41MARKER")], ENDPOINTS[1]),
             ("s3://b", &[(ENDPOINTS[1], "http://a:MARKER@127.0.0.1:1")], ENDPOINTS[1]),
         ];
         for (text, changes, expected) in table {
