@@ -57,6 +57,14 @@ pub(crate) async fn finish_revocation(call: &Call, id: i64) -> Result<()> {
 
 /// Deletes or closes an open lease. Returns the commit timestamp.
 async fn begin(call: &Call, id: i64, renewed: Option<Timestamp>) -> Result<(Step, Timestamp)> {
+    match try_begin(call, id, renewed, CLOSE_AFTER_CONFLICTS).await {
+        // The index can have more deleted rows than a commit validates.
+        Err(error) if error == Error::TOO_LARGE => try_begin(call, id, renewed, 0).await,
+        result => result,
+    }
+}
+
+async fn try_begin(call: &Call, id: i64, renewed: Option<Timestamp>, close_after: u32) -> Result<(Step, Timestamp)> {
     let (runs, is_client) = (&AtomicU32::new(0), renewed.is_none());
     let step = call.transact(|txn, view| async move {
         txn.add_read_key(&lease_key(id));
@@ -71,9 +79,11 @@ async fn begin(call: &Call, id: i64, renewed: Option<Timestamp>) -> Result<(Step
             return Ok(Step::Skipped);
         };
         txn.delete(renewal_key(id));
-        if runs.fetch_add(1, Ordering::Relaxed) < CLOSE_AFTER_CONFLICTS {
+        if runs.fetch_add(1, Ordering::Relaxed) < close_after {
             let batch = Batch::read(view, id).await?;
             if batch.is_last {
+                // Attaching, reassigning or deleting a key writes its index row, and so conflicts.
+                txn.add_read_range(index_range(id));
                 // The session authorizes the deletes.
                 return batch.delete(&txn, view).await.map(|()| Step::Deleted);
             }
@@ -110,6 +120,8 @@ fn finish(caller: &Call, id: i64) -> BoxFuture<'_, Result<Timestamp>> {
                 }
                 txn.add_read_key(&lease_key(id));
                 let batch = Batch::read(view, id).await?;
+                // The whole index may be too large to validate, and a closed lease gains no keys.
+                batch.keys.iter().for_each(|key| txn.add_read_key(&index_key(id, key)));
                 batch.delete(&txn, view).await.map(|()| batch.is_last)
             });
             if let (true, view) = step.await? {
@@ -128,16 +140,16 @@ struct Batch {
 
 impl Batch {
     async fn read(view: View<'_>, id: i64) -> Result<Self> {
-        let &Limits { txn_mutations, batch_bytes, .. } = view.call.store.attachment.limits();
-        // The lease and each of its keys take two deletes.
-        let max_keys = (txn_mutations / 2).saturating_sub(1).max(1);
+        let &Limits { txn_mutations, txn_reads, batch_bytes, .. } = view.call.store.attachment.limits();
+        // The lease and each of its keys take two deletes and one read.
+        let max_keys = (txn_mutations / 2).min(txn_reads).saturating_sub(1).max(1);
         let (mut batch, mut bytes) = (Self { id, keys: Vec::new(), is_last: true }, RESERVED_BYTES);
         view.scan(&index_range(id), false, max_keys as u64 + 1, |rows| {
             for row in rows {
-                bytes += 2 * (row.key.len() + Marker::OVERHEAD_BYTES);
+                bytes += 3 * (row.key.len() + Marker::OVERHEAD_BYTES);
                 batch.is_last &= batch.keys.is_empty() || batch.keys.len() < max_keys && bytes <= batch_bytes;
                 if batch.is_last {
-                    view.call.hold(2 * (row.key.len() + ITEM_BYTES))?;
+                    view.call.hold(3 * (row.key.len() + ITEM_BYTES))?;
                     batch.keys.extend(indexed_key(&row.key));
                 }
             }
@@ -149,8 +161,6 @@ impl Batch {
 
     /// Deletes the keys and their index rows, and the lease row with the last batch.
     async fn delete(&self, txn: &Transaction, view: View<'_>) -> Result<()> {
-        // Attaching, reassigning or deleting a key writes its index row, and so conflicts.
-        txn.add_read_range(index_range(self.id));
         let (mut rest, mut count) = (&self.keys[..], READ_KEYS);
         while !rest.is_empty() {
             let keys = &rest[..count.min(rest.len())];

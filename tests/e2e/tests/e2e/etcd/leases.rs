@@ -134,10 +134,11 @@ async fn a_revoke_that_races_with_puts_leaves_no_attached_key_and_deletes_no_oth
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_lease_beyond_the_transaction_limits_takes_several_revisions() {
     let builder = Cluster::builder().nodes(1).data_groups(2).set("txn.max_mutations", 22);
+    let builder = builder.set("txn.max_reads", 11).set("txn.max_validated_rows", 11);
     let etcd = Etcd::start(builder.set("limits.batch_bytes", 32 << 10).set("limits.value_bytes", 16 << 10)).await;
     let client = etcd.client(1);
     etcd.churn().await.place(b"0", GroupId(2)).await.unwrap();
-    for (keys, key_bytes, in_last_revision) in [(10, 2, 10), (25, 2, 5), (10, 4_000, 1)] {
+    for (keys, key_bytes, in_last_revision) in [(10, 2, 10), (25, 2, 5), (9, 4_000, 1)] {
         let id = grant(&client, LONG_TTL).await;
         for n in 0..keys {
             let request = put(format!("{n:0key_bytes$}"), vec![0; 10_000]);
