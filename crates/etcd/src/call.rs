@@ -22,7 +22,7 @@ const LARGE_BYTES: usize = 16 << 20;
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
 
-/// Dropping a call releases the charge of its rows, so its response must be charged without waiting.
+/// Dropping a call releases the charge of its rows, so it must last until its response is charged.
 pub(crate) struct Call {
     pub store: Arc<Store>,
     /// Bound to the store's attachment.
@@ -58,6 +58,11 @@ impl Call {
     /// response reveals.
     pub fn for_update(&self) -> Self {
         Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout())
+    }
+
+    /// Takes over the charges of a call whose rows are in this one's response.
+    pub fn adopt(&self, other: Self) {
+        self.held.lock().charges.extend(other.held.into_inner().charges);
     }
 
     fn bound(session: Session, store: Arc<Store>, timeout: Option<Duration>) -> Self {

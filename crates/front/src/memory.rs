@@ -55,12 +55,12 @@ impl Memory {
         self.responses().force(bytes)
     }
 
-    /// Charges a response that the protocol assembles.
+    /// Waits for the memory of a response that the protocol has assembled. It must be charged as a request meanwhile.
     ///
     /// # Errors
-    /// `OVERLOADED` if it does not fit now.
-    pub fn try_charge_response(&self, bytes: usize) -> Result<Charge, Error> {
-        self.responses().try_charge(bytes).ok_or_else(|| self.responses().refuse())
+    /// `OVERLOADED` if too many responses wait already.
+    pub async fn wait_for_response(&self, bytes: usize) -> Result<Charge, Error> {
+        self.responses().charge(bytes).await.ok_or_else(|| self.responses().refuse())
     }
 
     /// Whether a client that sends slowly keeps memory that others need.

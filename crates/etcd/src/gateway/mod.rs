@@ -84,7 +84,7 @@ pub(crate) async fn respond(flow: &Arc<Flow>, schema: &'static Schema, reply: Re
         Bytes::from((text + after).into_bytes().into_boxed_slice())
     };
     let mut responses = match reply {
-        Reply::One(message) => return Ok(whole(flow, StatusCode::OK, JSON, text("", message, ""))),
+        Reply::One(message, _charge) => return Ok(whole(flow, StatusCode::OK, JSON, text("", message, ""))),
         Reply::Stream(responses) => responses,
     };
     let (flow, first) = (Arc::clone(flow), responses.try_next().await?);

@@ -73,15 +73,21 @@ pub(crate) async fn delete_range(call: &Call, request: pb::DeleteRangeRequest) -
 pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnResponse> {
     let access = validate::txn(&request)?;
     call.check(&access.reads, &access.writes).await?;
-    let call = &call.for_update();
+    let updating = call.for_update();
+    let response = run(&updating, &request, &access).await?;
+    call.adopt(updating);
+    Ok(response)
+}
+
+async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -> Result<pb::TxnResponse> {
     let (mut turn, mut applied) = (None, None);
     if let Some(key) = access.only_key() {
         turn = Some(call.store.queues.wait(key, call.deadline).await?);
-        applied = one_key::commit(call, &request, key).await?;
+        applied = one_key::commit(call, request, key).await?;
     }
     let applied = match applied {
         Some(applied) => applied,
-        None => Box::pin(commit::commit(call, &request, &access)).await?,
+        None => Box::pin(commit::commit(call, request, access)).await?,
     };
     drop(turn);
     respond::respond(applied).await

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::Operation;
+use drover_front::budget::{Charge, SMALL_BYTES};
 use drover_socket::grpc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use hyper::HeaderMap;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
 use super::connection::Connection;
@@ -24,7 +25,8 @@ use crate::{Call, Error, Responses, Result, auth};
 
 /// The responses of a call, each encoded after its gRPC header.
 pub(crate) enum Reply {
-    One(Bytes),
+    /// A large response comes with its charge.
+    One(Bytes, Option<Charge>),
     Stream(Responses<Bytes>),
 }
 
@@ -54,7 +56,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             let running = pin!(async {
                 let call = head.admit(timeout).await?;
                 let (request, _charge) = read(body, server.message_bytes).await?;
-                handler(head.node, &call, request)?.await.map(Reply::One)
+                charged(&call, handler(head.node, &call, request)?.await?).await
             });
             match backstop {
                 Some(backstop) => tokio::time::timeout(backstop, running).await.unwrap_or(Err(Error::TIMED_OUT)),
@@ -66,7 +68,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             let (request, _charge) = read(body, server.message_bytes).await?;
             tokio::select! {
                 biased;
-                response = handler(head.node, &call, request)? => response.map(Reply::One),
+                response = handler(head.node, &call, request)? => Ok(Reply::One(response?, None)),
                 error = head.interrupted(&call) => Err(error),
             }
         }
@@ -82,8 +84,20 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
         Handler::Authenticate => {
             let (request, _charge) = read(body, PUBLIC_BYTES).await?;
             let response = Box::pin(auth::authenticate(head.node, slot, info, decode(&request)?)).await?;
-            Ok(Reply::One(grpc::encode(&response)))
+            Ok(Reply::One(grpc::encode(&response), None))
         }
+    }
+}
+
+/// Waits for the memory of a large response. Its rows stay charged to `call` meanwhile, which holds off further ones.
+async fn charged(call: &Call, message: Bytes) -> Result<Reply> {
+    if message.len() <= SMALL_BYTES {
+        return Ok(Reply::One(message, None));
+    }
+    match Box::pin(timeout_at(call.deadline, call.session.memory().wait_for_response(message.len()))).await {
+        Ok(Ok(charge)) => Ok(Reply::One(message, Some(charge))),
+        // The call may have written, so this must not look like a refusal.
+        Ok(Err(_)) | Err(_) => Err(Error::TIMED_OUT),
     }
 }
 

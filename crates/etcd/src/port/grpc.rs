@@ -15,7 +15,7 @@ const CAUSE_CHARS: usize = 1 << 10;
 
 pub(super) fn respond(flow: &Arc<Flow>, reply: Result<Reply>) -> Response<Outbound> {
     match reply {
-        Ok(Reply::One(message)) => grpc::unary(flow.charge(message, None)),
+        Ok(Reply::One(message, charge)) => grpc::unary(flow.charge(message, charge)),
         Ok(Reply::Stream(messages)) => {
             let flow = Arc::clone(flow);
             grpc::streamed(messages.map_ok(move |message| flow.charge(message, None)).map_err(status))

@@ -50,7 +50,7 @@ pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Out
 
 pub(super) async fn grpc_check(server: &Server, body: Inbound) -> Result<Reply> {
     check_service(body).await?;
-    Ok(Reply::One(encode(&serving(server))))
+    Ok(Reply::One(encode(&serving(server)), None))
 }
 
 pub(super) async fn grpc_watch(server: &Arc<Server>, body: Inbound) -> Result<Reply> {

@@ -110,3 +110,21 @@ async fn a_stalled_client_loses_what_others_need() {
         clients.push(client);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_responses_that_consist_of_small_reads_hold_off_further_ones() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("limits.inflight_bytes", "16MiB");
+    let etcd = Etcd::start(builder.set("server.slow_client_timeout_ms", "10m")).await;
+    etcd.client(1).call(put("a", vec![0; 15 << 10])).await.unwrap();
+    let request = pb::TxnRequest { success: vec![range("a").into(); 128], ..Default::default() }.encode_to_vec();
+    let (mut raw, mut unread) = (Raw::http2(&Dialer::default(), &etcd.address(1)).await, Vec::new());
+    raw.headers.push(("grpc-timeout", "3S".to_owned()));
+    loop {
+        let response = raw.open("/etcdserverpb.KV/Txn", framed(&request)).await;
+        if let Some(status) = response.headers().get("grpc-status") {
+            break assert_eq!(Code::from_bytes(status.as_bytes()), Code::Unavailable);
+        }
+        unread.push(response);
+        assert!(unread.len() < 10, "more than the whole budget is unread");
+    }
+}
