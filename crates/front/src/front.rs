@@ -16,6 +16,8 @@ use drover_wire::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::describe::Keys;
+
 /// Why a founder refuses clients.
 pub const DISPUTED: &str = "this node founded a new cluster in an empty data directory, but a node of another \
     cluster has called its address, so it refuses clients. Restart it on its real directory, or on an empty one with \
@@ -134,6 +136,21 @@ impl Front {
             let message = format!("the commit task failed: {error}; check the transaction's status");
             Err(Error::unknown(Reason::Internal, message))
         })
+    }
+
+    /// Whether this node's disk is full, but it would only forward a write of `keys` to leaders that check their own.
+    pub(crate) fn is_full_but_forwards(&self, keyspace: KeyspaceId, keys: Keys<'_>) -> bool {
+        let coordinator = &self.parts.coordinator;
+        let leads =
+            |group| coordinator.dispatcher().directory().serving(group).is_ok_and(|group| group.leadership().is_ok());
+        let forwards = |key: &Bytes| coordinator.group_in(keyspace, key).is_some_and(|group| !leads(group));
+        let is_full = self.parts.disk.borrow().full;
+        is_full
+            && match keys {
+                Keys::Write(key) | Keys::ReadWrite(key) => forwards(&Bytes::copy_from_slice(key)),
+                Keys::Commit(mutations, _) => mutations.iter().all(|mutation| forwards(&mutation.key)),
+                _ => false,
+            }
     }
 
     fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {

@@ -52,6 +52,9 @@ impl Session {
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         let renamed =
             id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
+        // The clients of other protocols do not try another node when one is full.
+        let is_forwarded = self.caller.binding().is_some() && front.is_full_but_forwards(keyspace, keys);
+        let disk = if is_forwarded { DiskUse::Negligible } else { disk };
 
         let timer = front.metrics().requests.start(name);
         let result = match (self.charge_keys(keys.count(), &received), response) {

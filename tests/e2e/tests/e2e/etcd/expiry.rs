@@ -15,6 +15,7 @@ use tonic::Code;
 
 use super::leases::{LONG_TTL, attach, count, grant, list, renew};
 use super::{Etcd, range_all};
+use crate::admission::wait_metric;
 use crate::disk_full::SmallDisk;
 
 const TTL: Duration = Duration::from_secs(4);
@@ -55,6 +56,16 @@ async fn assert_outage_is_not_counted(etcd: &Etcd, begin: impl AsyncFnOnce(i64),
 /// Three nodes, of which node 3 has no etcd port.
 fn three_nodes() -> ClusterBuilder {
     Cluster::builder().data_groups(2).etcd_except(NodeId(3))
+}
+
+async fn with_small_disk(node: NodeId) -> (Etcd, SmallDisk) {
+    let builder = three_nodes().set("disk.reserve_bytes", 32 << 20).set("disk.check_interval_ms", 50);
+    let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);
+    let etcd = Etcd { cluster: builder.prepare().unwrap() };
+    let disk = SmallDisk::mount(etcd.cluster.node(node).data_dir(), 128);
+    etcd.cluster.start_all(TIMEOUT).await.unwrap();
+    etcd.wait_serving().await;
+    (etcd, disk)
 }
 
 /// Leaves the renewal rows on node 3 alone. The clock row and the keys stay available without that node.
@@ -163,13 +174,8 @@ async fn a_lease_outlasts_an_outage_of_its_renewal_row_or_of_group_1() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_lease_outlasts_a_full_disk_as_root() {
-    let builder = three_nodes().set("disk.reserve_bytes", 32 << 20).set("disk.check_interval_ms", 50);
-    let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);
-    let etcd = Etcd { cluster: builder.prepare().unwrap() };
+    let (etcd, disk) = with_small_disk(NodeId(3)).await;
     let (client, dir) = (etcd.client(1), etcd.cluster.node(NodeId(3)).data_dir());
-    let disk = SmallDisk::mount(dir, 128);
-    etcd.cluster.start_all(TIMEOUT).await.unwrap();
-    etcd.wait_serving().await;
     confine_renewals(&etcd).await;
     let fill = async |id| {
         disk.leave_free(28);
@@ -180,6 +186,20 @@ async fn a_lease_outlasts_a_full_disk_as_root() {
         wait_until("keep-alives to be refused", TIMEOUT, is_refused).await.unwrap();
     };
     assert_outage_is_not_counted(&etcd, fill, async || std::fs::remove_file(dir.join("ballast")).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_full_node_forwards_the_writes_of_its_clients_as_root() {
+    let (etcd, disk) = with_small_disk(NodeId(1)).await;
+    disk.leave_free(28);
+    wait_metric(&etcd.cluster.node(NodeId(1)).admin_address(), "drover_disk_full", |full| full == 1).await;
+    for group in etcd.cluster.groups() {
+        etcd.cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
+    }
+    let (client, id) = (etcd.client(1), grant(&etcd.client(1), LONG_TTL).await);
+    client.call(attach("key", id)).await.unwrap();
+    assert_eq!(renew(&client, &[id]).await.unwrap(), [LONG_TTL]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
