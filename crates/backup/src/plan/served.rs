@@ -73,6 +73,13 @@ impl ServedPiece {
         (row.key != CLOCK_KEY && row.key != IMPORT_KEY).then_some(row)
     }
 
+    /// Whether a restore can have set `found`. A keyspace that a listener has created again lacks the clock margin.
+    pub fn is_restored(&self, found: Revisions) -> bool {
+        let limit = Timestamp::new(found.origin.physical().saturating_add_ms(CLOCK_MARGIN_MS / 2), 0);
+        let others = self.known.iter().filter(|known| **known != found).chain([&self.revisions]);
+        others.map(|other| other.revision(limit)).all(|revision| found.base > revision)
+    }
+
     /// An upper bound on the revisions that the source has issued, even if it ran until `now`.
     pub fn last_revision(&self, now: Timestamp) -> i64 {
         let limit = Timestamp::new(now.physical().saturating_add_ms(CLOCK_MARGIN_MS), 0);

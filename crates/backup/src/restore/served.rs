@@ -4,7 +4,7 @@ use drover_client::Interval;
 
 use crate::error::refuse;
 use crate::plan::served::ServedPiece;
-use crate::{RestoreJob, Result, Runner, ServedChange};
+use crate::{Id, RestoreJob, Result, Runner, ServedChange};
 
 impl Runner {
     /// Leaves the keyspace detached and marked as importing. Returns false if an earlier run has already attached it.
@@ -13,7 +13,9 @@ impl Runner {
         let found = self.cluster.keyspaces().await?.get(&target.name).and_then(|found| found.served.clone());
         if let Some(found) = found.filter(|found| !found.importing) {
             if self.first_key(Some(&target.name), &Interval::all()).await?.is_some() {
-                let is_restored = found.revisions.is_some_and(|new| new.base > piece.revisions.revision(job.at));
+                // Ids sort by time. A read-only repository does not record when the job began.
+                let is_since_job = |at| self.repository.is_read_only || Id::new(at, u32::MAX) >= job.id;
+                let is_restored = found.revisions.is_some_and(|new| piece.is_restored(new) && is_since_job(new.origin));
                 return if is_resumed && is_restored { Ok(false) } else { not_empty(&target.name) };
             }
             self.cluster.change_served(target, ServedChange::Detach).await?;
@@ -36,6 +38,7 @@ impl Runner {
 pub(super) fn not_empty<T>(name: &str) -> Result<T> {
     refuse!(
         "the served keyspace {name} is not empty; nothing was changed in it; use --keyspace with --to-keyspace, or stop \
-         its clients and delete it with `drover keyspace detach {name}` and `drover keyspace drop {name}`"
+         its clients and delete it with `drover keyspace detach {name}` and `drover keyspace drop {name}`, which also \
+         deletes the grants on it"
     )
 }

@@ -89,6 +89,22 @@ async fn a_served_keyspace_opens_only_whole_and_a_resume_from_any_step_keeps_lat
 }
 
 #[tokio::test]
+async fn a_resume_does_not_take_a_recreated_keyspace_for_a_restored_one() {
+    let world = world().await;
+    world.backup(full()).await;
+    let target = Model::starting_at(LATER_MS);
+    serve(&target, served(&world.source).revisions.unwrap().revision(ts(LATER_MS))).await;
+    for step in 0.. {
+        world.until(step, &target, async |runner| runner.restore(&only()).await).await;
+        if world.catalog().await.open_restores().next().is_some() {
+            break;
+        }
+    }
+    put(&target, "z");
+    assert_fails(world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only() }).await, "is not empty");
+}
+
+#[tokio::test]
 async fn a_chain_across_an_import_restores_each_time_by_its_own_mapping_or_not_at_all() {
     const IMPORTED: i64 = 1 << 50;
     let world = world().await;
