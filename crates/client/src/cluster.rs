@@ -243,8 +243,14 @@ pub(crate) fn address_error(at: &str, status: &Status) -> Error {
         return Error::definite(Reason::Unavailable, message);
     }
     if status.code() == Code::Unimplemented {
-        let message =
-            format!("{at} does not know this request; nothing was changed; upgrade it to this client's release");
+        let message = match status.message().starts_with("etcdserver: ") {
+            true => {
+                format!("{at} is a node's etcd port; nothing was changed; use its gRPC port, which is 7400 by default")
+            }
+            false => {
+                format!("{at} does not know this request; nothing was changed; upgrade it to this client's release")
+            }
+        };
         return Error::definite(Reason::FailedPrecondition, message);
     }
     let error = status_to_error(status);

@@ -48,7 +48,7 @@ pub(super) async fn run(
 async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMap, body: Reader) -> Result<Reply> {
     let Connection { server, slot, info, .. } = connection;
     server.acceptor.check_transport(info, "an https:// endpoint and the cluster's ca.crt")?;
-    let head = Head { connection, node: server.node()?, headers, timeout: grpc::timeout(headers) };
+    let head = Head { connection, node: server.started_node().await?, headers, timeout: grpc::timeout(headers) };
     let read = |body: Reader, limit| body.into_one(endpoint.request, limit, slot.memory());
     match endpoint.method.handler {
         Handler::Unary(handler) => {

@@ -22,7 +22,7 @@ mod probes;
 mod reader;
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_config::Config;
@@ -30,6 +30,7 @@ use drover_front::{Port, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics};
 use drover_socket::{Acceptor, HttpSettings, accept};
 use tokio::net::TcpListener;
+use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Code;
@@ -44,6 +45,8 @@ pub(crate) use node::Node;
 pub const PROTOCOL: &str = "etcd";
 /// Allowance for the parts of a request that are not written, such as its compares.
 const OVERHEAD_BYTES: usize = 1 << 20;
+/// How long a call waits for a starting node, because etcd's clients do not retry a write.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node waits for its connections to close.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -55,7 +58,7 @@ pub struct Server {
     message_bytes: usize,
     grpc: HashMap<&'static str, Route>,
     gateway: HashMap<&'static str, Route>,
-    node: OnceLock<Arc<Node>>,
+    node: SetOnce<Arc<Node>>,
     stopping: CancellationToken,
     connections: TaskTracker,
 }
@@ -72,7 +75,7 @@ struct Endpoint {
 }
 
 impl Server {
-    /// Starts to accept connections. Until [`Server::open`], calls learn that the node is starting.
+    /// Starts to accept connections. Until [`Server::open`], calls wait briefly and then fail.
     pub fn start(
         config: &Config,
         listener: TcpListener,
@@ -103,7 +106,7 @@ impl Server {
             message_bytes: config.request_limits().batch_bytes + OVERHEAD_BYTES,
             grpc,
             gateway,
-            node: OnceLock::new(),
+            node: SetOnce::new(),
             stopping: stop.child_token(),
             connections: TaskTracker::new(),
         });
@@ -137,6 +140,14 @@ impl Server {
         self.connections.close();
         // A client that does not read keeps its connection open.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+    }
+
+    async fn started_node(&self) -> Result<&Arc<Node>> {
+        if !self.node.initialized() {
+            // `node` reports a timeout.
+            let _ = Box::pin(tokio::time::timeout(START_TIMEOUT, self.node.wait())).await;
+        }
+        self.node()
     }
 
     fn node(&self) -> Result<&Arc<Node>> {

@@ -9,6 +9,7 @@ use drover_front::ServedKeyspace;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use crate::store::Stores;
 use crate::{Cluster, Error, Result};
@@ -18,6 +19,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long probes must keep failing before there is no leader. An election must not make Kubernetes list again.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
+/// How long the keyspace must be refused before the operator is warned. A new cluster has no version at first.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// What calls need of a node that has joined its cluster.
 pub(crate) struct Node {
@@ -25,6 +28,7 @@ pub(crate) struct Node {
     pub cluster: Box<dyn Cluster>,
     /// Whether every caller must authenticate.
     pub enforces: bool,
+    configured_step: Option<u64>,
     last_probe: Mutex<Result<()>>,
     leaderless: watch::Sender<bool>,
 }
@@ -35,6 +39,7 @@ impl Node {
             stores: Stores::new(keyspace, config.cluster.id.0.as_slice().get_u64(), config.node.id.0),
             cluster,
             enforces: config.enforces_authentication(),
+            configured_step: config.etcd.timestamp_step,
             last_probe: Mutex::new(Err(Error::NO_LEADER)),
             leaderless: watch::Sender::new(false),
         }
@@ -42,7 +47,7 @@ impl Node {
 
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.stores.maintain(), self.keep_probing());
+        tokio::join!(self.stores.maintain(), self.keep_probing(), self.log_start());
     }
 
     /// Why the node could not serve a read at its last probe. Health checks need no credentials, so they cause no work.
@@ -59,6 +64,29 @@ impl Node {
     pub async fn leader_lost(&self) {
         // The sender outlives this call.
         let _ = self.leaderless.subscribe().wait_for(|leaderless| *leaderless).await;
+    }
+
+    /// Tells the operator what keeps the port from serving, and then which step is in force.
+    async fn log_start(&self) {
+        let mut warn_at = Some(Instant::now() + WARN_AFTER);
+        let step = loop {
+            match self.stores.current(Some(PROBE_TIMEOUT)).await {
+                Ok(store) => break store.revisions.step,
+                Err(error)
+                    if error.code == Code::FailedPrecondition && warn_at.is_some_and(|at| at <= Instant::now()) =>
+                {
+                    tracing::warn!(%error, "the etcd port refuses all requests");
+                    warn_at = None;
+                }
+                Err(_) => {}
+            }
+            sleep(PROBE_INTERVAL).await;
+        };
+        let max_timestamps_per_second = 1_000 * (u64::from(u16::MAX) + 1) / step;
+        tracing::info!(step, max_timestamps_per_second, "serving etcd's API");
+        if self.configured_step.is_some_and(|configured| configured != step) {
+            tracing::warn!(step, "etcd.timestamp_step has no effect, because the cluster already has another step");
+        }
     }
 
     async fn keep_probing(&self) {

@@ -83,7 +83,10 @@ pub async fn admit(connection: &Connection, head: &Parts) -> Result<Admitted, St
     let session = connection.authenticate_for(credentials(info, &head.headers), method.map(Method::operation)).await;
     let session = session.map_err(|error| error_to_status(&error))?;
     // A newer client takes this code to mean an older node.
-    let method = method.ok_or_else(|| Status::unimplemented("this node has no rule for the method"))?;
+    let method = method.ok_or_else(|| match head.uri.path().starts_with("/etcdserverpb.") {
+        true => Status::unimplemented("this port serves Drover's own API; etcd clients need the port of --etcd-listen"),
+        false => Status::unimplemented("this node has no rule for the method"),
+    })?;
     Ok(Admitted { session: Some(session), method })
 }
 

@@ -51,6 +51,10 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
     }
     let source = Source::connect(&args.source, global.timeout).await?;
     let (client, name) = (global.connect_cluster().await?, global.keyspace.as_deref().unwrap_or("etcd"));
+    if client.cluster_id().await?.0.starts_with(&source.cluster_id().to_be_bytes()) {
+        let message = "the URL is this cluster's own etcd port; nothing was changed; pass the URL of the etcd to copy";
+        return Err(UsageError(message.to_owned()).into());
+    }
     let (in_flight, mut signals) = Signals::listen()?;
     let mut has_begun = false;
     in_flight.set();

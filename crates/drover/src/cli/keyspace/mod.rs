@@ -185,7 +185,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             report::dropped(global, output, &name, is_gone)?;
             if let Some(served) = dropping.served.as_ref().filter(|_| !global.json) {
                 output.line(&format!(
-                    "a node that serves {name} on its {} port creates it again, empty",
+                    "a node that serves {name} on its {} port creates it again, empty and without grants",
                     served.protocol
                 ))?;
             }

@@ -224,3 +224,12 @@ async fn an_import_copes_with_large_values_moves_and_leases_that_expire_during_t
     setup.assert_imported().await;
     assert_eq!(attached_keys(&setup.drover.client(1), 1).await, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_from_the_clusters_own_port_is_refused_and_leaves_it_open() {
+    let drover = Etcd::single().await;
+    let result =
+        Cli::of(&drover.cluster).run(&format!("etcd import {} --timeout 60s --cut-over", drover.address(1))).await;
+    assert!(result.code != 0 && result.err.contains("own etcd port"), "{}", result.err);
+    drover.client(1).call(put("a", "v")).await.unwrap();
+}
