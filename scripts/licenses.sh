@@ -7,6 +7,8 @@ crate_licenses() {
     local target="$1" crates crate license repository name sources names=()
     crates="$(cargo tree --locked --package drover --edges normal,no-proc-macro --prefix none --color never \
         --format '{p}|{l}|{r}' | grep -v -e ' (/' -e '(\*)$' -e '^$' | sort -u)"
+    # A build dependency, whose C++ code is linked.
+    crates+=$'\n'"$(cargo tree --locked --package luau0-src --depth 0 --color never --format '{p}|{l}|{r}')"
     while IFS='|' read -r crate license repository; do
         name="${crate/ v/-}"
         sources=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name")

@@ -1,0 +1,1 @@
+//! A sandbox for the Lua scripts of Redis.
