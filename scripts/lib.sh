@@ -66,6 +66,10 @@ ETCD_RELEASE=3.5.16
 KUBERNETES_RELEASE=1.34.3
 export PATH="$CACHE/etcd-$ETCD_RELEASE:$CACHE/kubernetes-$KUBERNETES_RELEASE:$PATH"
 export ETCD_CLIENTS="$CACHE/etcd-clients"
+REDIS_RELEASE=7.0.15
+VALKEY_RELEASE=9.1.0
+export PATH="$CACHE/redis-$REDIS_RELEASE/bin:$CACHE/valkey-$VALKEY_RELEASE/bin:$PATH"
+export REDIS_CLIENTS="$CACHE/redis-clients"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]

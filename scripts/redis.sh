@@ -1,0 +1,46 @@
+# Installs Redis, Valkey and the programs that test the Redis port, for scripts/setup. lib.sh has their versions and puts
+# them on the PATH.
+# shellcheck shell=bash
+
+# Unpacks Debian 12's programs with their libraries. Installing them would start a server.
+install_redis() (
+    ! { reports "$REDIS_RELEASE" redis-server --version && reports "$REDIS_RELEASE" redis-cli --version; } || return 0
+    directory="$CACHE/redis-$REDIS_RELEASE"
+    say "installing Redis into $directory"
+    enter_temporary_directory
+    debian_get deb bookworm download redis-{server,tools}="5:$REDIS_RELEASE-*" libatomic1 libjemalloc2 liblzf1 ||
+        die "cannot download Redis $REDIS_RELEASE from Debian 12; put redis-server, redis-cli and redis-benchmark on the PATH"
+    mkdir -p "$directory/bin"
+    for package in ./*.deb; do
+        dpkg-deb -x "$package" "$directory"
+    done
+    libraries=("$directory"/usr/lib/*-linux-gnu)
+    for program in redis-{benchmark,cli,server}; do
+        printf '#!/bin/bash\nLD_LIBRARY_PATH=%q exec %q "$@"\n' "${libraries[0]}" "$directory/usr/bin/$program" >"$program"
+        install -t "$directory/bin" "$program"
+    done
+)
+
+# Links only Valkey's own programs, to keep those of its dependencies off the PATH.
+install_valkey() {
+    local directory="$CACHE/valkey-$VALKEY_RELEASE"
+    ! reports "$VALKEY_RELEASE" valkey-server --version || return 0
+    conda_install "$directory/packages" "valkey-server=$VALKEY_RELEASE" ||
+        die "the tests need valkey-server $VALKEY_RELEASE; put it on the PATH, or install micromamba to get it from conda-forge"
+    mkdir -p "$directory/bin"
+    ln -sf -t "$directory/bin" "$directory"/packages/bin/valkey-{benchmark,cli,server}
+}
+
+# Installs Tcl, and the tests of Redis's source package.
+install_tcl_tests() (
+    have tclsh8.6 || install_packages tcl8.6 || die "the deep tier needs Tcl; run: sudo apt-get install -y tcl8.6"
+    directory="$REDIS_CLIENTS/redis-$REDIS_RELEASE"
+    [[ ! -e "$directory/.complete" ]] || return 0
+    say "installing Redis's tests into $directory"
+    enter_temporary_directory
+    debian_get deb-src bookworm source --download-only --tar-only redis ||
+        die "cannot download the source of Redis $REDIS_RELEASE from Debian 12"
+    mkdir -p "$directory"
+    tar -xf "redis_$REDIS_RELEASE.orig.tar.gz" -C "$REDIS_CLIENTS" --no-same-owner "redis-$REDIS_RELEASE/tests"
+    touch "$directory/.complete"
+)
