@@ -16,6 +16,8 @@ pub enum Privilege {
     Admin,
     /// Act as a member of the cluster.
     Node,
+    /// Load and run Lua scripts on the Redis port.
+    Script,
 }
 
 /// A named operation, and the privileges that allow it.
@@ -48,6 +50,7 @@ impl Operation {
             Privilege::Backup => "the backup grant",
             Privilege::Admin => "role admin",
             Privilege::Node => "a node certificate",
+            Privilege::Script => "role redis-scripts",
         });
         Err(format!("call {}, which needs {}", self.name, sources.collect::<Vec<_>>().join(" or ")))
     }

@@ -7,16 +7,19 @@ use drover_catalog::Route;
 use drover_catalog::access::{ADMIN, Access, Grant, MONITOR, OPERATOR};
 use drover_catalog::keyspace::Keyspaces;
 
-use super::Privilege::{self, Admin, Backup, Monitor, Node, Operate};
+use super::Privilege::{self, Admin, Backup, Monitor, Node, Operate, Script};
 use super::key_set::KeySet;
 use super::rights::Rights;
 
+/// The role whose users may run scripts. An administrator creates it, so to the catalog it is a custom role.
+const SCRIPTS: &str = "redis-scripts";
+
 /// The permissions of a node, and of every caller of a node that does not enforce.
 pub(super) static UNLIMITED: LazyLock<Arc<Permissions>> =
-    LazyLock::new(|| Permissions::on_all_keys(vec![Monitor, Operate, Backup, Admin, Node]));
+    LazyLock::new(|| Permissions::on_all_keys(vec![Monitor, Operate, Backup, Admin, Script, Node]));
 /// The permissions of `root` and of role `admin`.
 pub(super) static ADMINISTRATOR: LazyLock<Arc<Permissions>> =
-    LazyLock::new(|| Permissions::on_all_keys(vec![Monitor, Operate, Backup, Admin]));
+    LazyLock::new(|| Permissions::on_all_keys(vec![Monitor, Operate, Backup, Admin, Script]));
 
 /// A principal's privileges and keys.
 #[derive(Debug)]
@@ -34,6 +37,7 @@ impl Permissions {
                 ADMIN => return Arc::clone(&ADMINISTRATOR),
                 OPERATOR => privileges.extend([Monitor, Operate]),
                 MONITOR => privileges.push(Monitor),
+                SCRIPTS => privileges.push(Script),
                 _ => {}
             }
         }
