@@ -64,22 +64,74 @@ impl ServedKeyspace {
     /// `FAILED_PRECONDITION` below cluster version 0.4, or if the keyspace is detached or not this protocol's. Other
     /// errors are temporary. All are definite.
     pub async fn attachment(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
-        let latest = self.latest.read().clone();
-        match latest.filter(|latest| !latest.has_ended()) {
+        match self.cached() {
             Some(attachment) => Ok(attachment),
             None => self.attach(timeout).await.map_err(Error::for_read),
         }
     }
 
+    /// Like [`ServedKeyspace::attachment`], but creates nothing. `None` means that the name was free during the call.
+    ///
+    /// # Errors
+    /// As [`ServedKeyspace::attachment`].
+    pub async fn existing(&self, timeout: Option<Duration>) -> Result<Option<Attachment>, Error> {
+        if let Some(attachment) = self.cached() {
+            return Ok(Some(attachment));
+        }
+        let front = self.ingress.front()?;
+        self.look_up(front, front.deadline(0, timeout)).await.map_err(Error::for_read)
+    }
+
+    /// Waits until this node learns that the keyspace is attached. Sends no request.
+    pub async fn attached(&self) -> Attachment {
+        let front = self.ingress.front.wait().await;
+        let routes = front.coordinator().routes();
+        let mut versions = routes.versions();
+        loop {
+            if let Ok(Found::Attached(attachment)) = self.find(front, &routes.current()) {
+                return self.keep(attachment);
+            }
+            versions.changed().await.expect("the front keeps the route cache");
+        }
+    }
+
+    /// The right to serve `NAME-number`, for a protocol that has several databases.
+    #[must_use]
+    pub fn numbered(&self, number: u8) -> Self {
+        self.ingress.serve(&format!("{}-{number}", self.name), self.protocol, self.step)
+    }
+
+    fn cached(&self) -> Option<Attachment> {
+        let latest = self.latest.read().clone();
+        latest.filter(|latest| !latest.has_ended())
+    }
+
     fn attach(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Attachment, Error>> {
         async move {
             let front = self.ingress.front()?;
-            let (coordinator, deadline) = (front.coordinator(), front.deadline(0, timeout));
+            let deadline = front.deadline(0, timeout);
+            loop {
+                match self.look_up(front, deadline).await? {
+                    Some(attachment) => return Ok(attachment),
+                    None => self.create(front, deadline).await?,
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn look_up<'a>(
+        &'a self,
+        front: &'a Arc<Front>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Option<Attachment>, Error>> {
+        async move {
+            let coordinator = front.coordinator();
             loop {
                 let routes = coordinator.current_routes(deadline).await?;
                 match self.find(front, &routes)? {
-                    Found::Attached(attachment) => return Ok(self.keep(attachment)),
-                    Found::Free => self.create(front, deadline).await?,
+                    Found::Attached(attachment) => return Ok(Some(self.keep(attachment))),
+                    Found::Free => return Ok(None),
                     Found::Changing if coordinator.routes().newer_than(routes.version(), deadline).await => {}
                     Found::Changing => return Err(self.not_ready()),
                 }
