@@ -1,0 +1,50 @@
+//! Commits a transaction, and settles it if the response is lost.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_front::{Request, Session};
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, TxnStatus};
+use drover_wire::CommitRequest;
+use tokio::time::Instant;
+
+use crate::{Result, Store};
+
+const SETTLE_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A definite error means that the transaction will never commit. One without writes takes effect at its snapshot.
+pub(crate) async fn commit(
+    store: &Store,
+    session: &Session,
+    id: TxnId,
+    start_ts: Timestamp,
+    (mutations, reads): (Vec<Mutation>, ReadSet),
+) -> Result<()> {
+    let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
+    let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
+    match store.execute(session, Request::Commit(request), None).await {
+        Err(error) if error.is_unknown() => match Box::pin(settle(store, session, id, start_ts, primary)).await {
+            Some(TxnStatus::Committed { .. }) => Ok(()),
+            Some(TxnStatus::RolledBack { .. }) => {
+                let message = "the commit was interrupted and rolled back; nothing was changed; try again";
+                Err(Error::definite(Reason::TxnAborted, message))
+            }
+            _ => Err(error),
+        },
+        result => result.map(drop),
+    }
+}
+
+/// Rolls the transaction back unless it has committed. Returns `None` if its group does not answer in time.
+async fn settle(store: &Store, session: &Session, id: TxnId, start_ts: Timestamp, primary: Bytes) -> Option<TxnStatus> {
+    let deadline = Instant::now() + store.attachment().default_timeout();
+    loop {
+        let remaining = deadline.checked_duration_since(Instant::now())?;
+        match session.abort(store.attachment().id(), id, primary.clone(), start_ts, Some(remaining)).await {
+            Ok(status) => return Some(status),
+            Err(error) if error.is_unknown() || error.is_transient() => tokio::time::sleep(SETTLE_BACKOFF).await,
+            Err(_) => return None,
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! A command on its way from a client to a batch and back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_front::{Received, Session};
+use drover_hlc::Timestamp;
+use drover_kv::Error;
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::{Result, Txn};
+
+/// A function of a transaction. It may run several times, so it must have no other effect.
+pub trait Command<T>: Send + Sync + 'static {
+    /// An error rolls the command back and is final. One that depends on the data, such as a failed condition, belongs
+    /// in `T`, which is delivered only once the reads are validated.
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<T>>;
+}
+
+impl<T, F> Command<T> for F
+where
+    F: for<'a> Fn(&'a mut Txn) -> BoxFuture<'a, Result<T>> + Send + Sync + 'static,
+{
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<T>> {
+        self(txn)
+    }
+}
+
+/// A command, and the rows that it expects to use. It may use others too.
+pub struct Job<T> {
+    reads: Vec<Bytes>,
+    writes: Vec<Bytes>,
+    command: Box<dyn Command<T>>,
+}
+
+impl<T> Job<T> {
+    /// The batch fetches `reads` and `writes` in one request. The job queues behind others with any of the same `writes`.
+    pub fn new(reads: Vec<Bytes>, writes: Vec<Bytes>, command: impl Command<T>) -> Self {
+        Self { reads, writes, command: Box::new(command) }
+    }
+
+    /// Like [`Job::new`], for a closure.
+    pub fn from_fn<F>(reads: Vec<Bytes>, writes: Vec<Bytes>, command: F) -> Self
+    where
+        F: for<'a> Fn(&'a mut Txn) -> BoxFuture<'a, Result<T>> + Send + Sync + 'static,
+    {
+        Self::new(reads, writes, command)
+    }
+}
+
+/// The result of a job that took effect. Its memory is charged until it is dropped.
+#[non_exhaustive]
+pub struct Done<T> {
+    /// What the command returned.
+    pub output: T,
+    /// The timestamp of its snapshot. Every change that it did not see is later, including those of its own batch.
+    pub snapshot: Timestamp,
+    _charges: Arc<[Received]>,
+}
+
+/// The snapshot and the memory of a batch that took effect.
+pub(crate) type Receipt = (Timestamp, Arc<[Received]>);
+
+/// The jobs that one client sent together.
+pub(crate) struct Pipeline {
+    /// Bound to the store's attachment.
+    pub session: Session,
+    /// No run starts after this.
+    pub deadline: Instant,
+    pub steps: Vec<Step>,
+}
+
+/// A job of any output type.
+pub(crate) struct Step {
+    pub reads: Vec<Bytes>,
+    pub writes: Vec<Bytes>,
+    /// Set once the command has failed. It does not run again.
+    pub failure: Option<Error>,
+    pub call: Box<dyn Call>,
+}
+
+pub(crate) trait Call: Send + Sync {
+    /// Runs the command and keeps its output.
+    fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<()>>;
+    /// Delivers the output or an error. `None` says that the job did not run.
+    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>);
+    fn is_withdrawn(&self) -> bool;
+}
+
+type Response<T> = Option<Result<Done<T>>>;
+
+struct TypedCall<T> {
+    command: Box<dyn Command<T>>,
+    output: Option<T>,
+    client: oneshot::Sender<Response<T>>,
+}
+
+impl<T: Send + Sync + 'static> Call for TypedCall<T> {
+    fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<()>> {
+        self.output = None;
+        Box::pin(async move { self.command.run(txn).await.map(|output| self.output = Some(output)) })
+    }
+
+    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>) {
+        let Self { output, client, .. } = *self;
+        let done = |(snapshot, _charges)| Done { output: output.expect("the command succeeded"), snapshot, _charges };
+        let _ = client.send(outcome.map(|outcome| outcome.map(done)));
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        self.client.is_closed()
+    }
+}
+
+impl Step {
+    pub fn new<T: Send + Sync + 'static>(job: Job<T>) -> (Self, oneshot::Receiver<Response<T>>) {
+        let (Job { reads, writes, command }, (client, response)) = (job, oneshot::channel());
+        (Self { reads, writes, failure: None, call: Box::new(TypedCall { command, output: None, client }) }, response)
+    }
+}
+
+impl Pipeline {
+    pub fn is_withdrawn(&self) -> bool {
+        self.steps.first().is_none_or(|step| step.call.is_withdrawn())
+    }
+
+    /// Gives the first `count` jobs their results, and returns the others to the client.
+    pub fn answer(self, count: usize, outcome: &Result<Receipt>) {
+        // In reverse, so that the client wakes once.
+        for (index, step) in self.steps.into_iter().enumerate().rev() {
+            step.call.answer((index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err)));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Runs the commands of other protocols as transactions on a served keyspace
+//! (`docs/internals/design/0026-adapter.md`).
+//!
+//! # Model
+//!
+//! A protocol writes each command as a function of a [`Txn`], and gives it to a [`Store`] as a [`Job`]. Jobs that write
+//! the same rows wait for each other and then share one transaction, so a hot key costs one commit per batch.
+//!
+//! ```text
+//! Store::run ── queue ── batch ──┬── Txn       one snapshot, a cache, buffered writes, savepoints
+//!               (pure)           └── commit    settles unknown outcomes
+//! ```
+//!
+//! # Invariants
+//!
+//! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
+//! - A batch runs again only if its last run can never commit.
+//! - A job that fails has no effect, and does not fail the others in its batch.
+//! - Every access, cached or not, is checked against the session of the job that makes it.
+//! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
+//!
+//! This crate knows no wire protocol and no row layout.
+
+mod batch;
+mod commit;
+mod job;
+mod queue;
+mod store;
+mod txn;
+
+use drover_kv::{Error, Reason};
+pub use job::{Command, Done, Job};
+pub use store::Store;
+pub use txn::{Row, Savepoint, Txn};
+
+/// The result of a job, or of a step in one.
+pub type Result<T> = std::result::Result<T, Error>;
+
+fn unexpected() -> Error {
+    Error::definite(Reason::Internal, "the coordinator returned a response of the wrong type")
+}

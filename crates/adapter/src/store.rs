@@ -1,0 +1,169 @@
+//! One node's access to one served keyspace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_front::{Answer, Attachment, Request, Session};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
+use drover_txn::is_conflict;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::batch::{self, Contention};
+use crate::job::{Pipeline, Step};
+use crate::queue::Queue;
+use crate::{Done, Job, Result, Row, commit, unexpected};
+
+/// Further hints are dropped, and the sweeper's walk finds their rows.
+const MAX_HINTS: usize = 1024;
+/// How long writes that read nothing reuse a snapshot timestamp.
+const BLIND_SNAPSHOT_AGE: Duration = Duration::from_millis(500);
+
+/// Runs jobs on a served keyspace until its attachment ends.
+pub struct Store {
+    attachment: Attachment,
+    /// The node's own session. It reads and commits for batches, whose jobs may belong to different users.
+    pub(crate) background: Session,
+    pub(crate) queue: Mutex<Queue<Pipeline>>,
+    pub(crate) contention: Mutex<Contention>,
+    pub(crate) hints: mpsc::Sender<Interval>,
+    discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
+    blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
+}
+
+impl Store {
+    /// Creates the store. A node should have one for each attachment, because only its jobs share batches.
+    pub fn new(attachment: Attachment) -> Arc<Self> {
+        let (hints, discarded) = mpsc::channel(MAX_HINTS);
+        Arc::new(Self {
+            background: attachment.background(),
+            attachment,
+            queue: Mutex::default(),
+            contention: Mutex::default(),
+            hints,
+            discarded: discarded.into(),
+            blind_snapshot: Mutex::default(),
+        })
+    }
+
+    /// The keyspace.
+    pub fn attachment(&self) -> &Attachment {
+        &self.attachment
+    }
+
+    /// Runs as many of the jobs as fit one transaction, at least one, in order. Returns their results; the caller sends
+    /// the others again. Dropping the future withdraws the jobs, unless their commit has begun.
+    ///
+    /// An error is unknown only if the outcome of the commit could not be settled.
+    pub async fn run<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        jobs: Vec<Job<T>>,
+    ) -> Vec<Result<Done<T>>> {
+        let (steps, responses): (Vec<_>, Vec<_>) = jobs.into_iter().map(Step::new).unzip();
+        self.submit(session, steps);
+        let mut results = Vec::with_capacity(responses.len());
+        for response in responses {
+            match response.await {
+                Ok(result) => results.extend(result),
+                Err(_) => results.push(Err(Error::unknown(Reason::Internal, "the batch ended without a result"))),
+            }
+        }
+        results
+    }
+
+    /// Runs one job.
+    ///
+    /// # Errors
+    /// As in [`Store::run`].
+    pub async fn run_one<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        job: Job<T>,
+    ) -> Result<Done<T>> {
+        self.run(session, vec![job]).await.pop().expect("the first job always gets a result")
+    }
+
+    fn submit(self: &Arc<Self>, session: &Session, steps: Vec<Step>) {
+        // A user must not be able to delay the writers of rows that it may not write.
+        let keys =
+            steps.iter().flat_map(|step| &step.writes).filter(|key| self.may_write(session, key)).cloned().collect();
+        let deadline = Instant::now() + self.attachment.default_timeout();
+        let pipeline = Pipeline { session: self.attachment.bind(session), deadline, steps };
+        let ready = self.queue.lock().arrive(keys, pipeline);
+        if let Some(ready) = ready {
+            batch::start(self, ready);
+        }
+    }
+
+    /// Reads the latest version of a row with one request. It needs a read grant.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn get(&self, session: &Session, key: Bytes) -> Result<Option<Row>> {
+        let request = Request::Get { key, options: Default::default() };
+        match self.execute(&self.attachment.bind(session), request, None).await? {
+            Answer::Get { version, .. } => Ok(version.map(Row::from)),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Overwrites a row with one request, without reading it or queueing.
+    ///
+    /// # Errors
+    /// As in [`Store::run`].
+    pub async fn put(&self, session: &Session, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> Result<()> {
+        let update: Update = drover_wire::checked_put(value, ttl_ms, None)?;
+        let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
+        let deadline = Instant::now() + self.attachment.default_timeout();
+        let mut recent = self.blind_snapshot.lock().filter(|(_, taken)| taken.elapsed() < BLIND_SNAPSHOT_AGE);
+        loop {
+            let (start_ts, _) = match recent.take() {
+                Some(recent) => recent,
+                None => {
+                    let fresh = (self.background.timestamp(None).await?, Instant::now());
+                    *self.blind_snapshot.lock().insert(fresh)
+                }
+            };
+            let changes = (vec![mutation.clone()], ReadSet::default());
+            match commit::commit(self, &session, TxnId(rand::random()), start_ts, changes).await {
+                Err(error) if !error.is_unknown() && is_conflict(error.reason) && Instant::now() < deadline => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Runs a native request in the keyspace. `session` must be bound to the attachment.
+    ///
+    /// # Errors
+    /// As [`Session::execute`].
+    pub fn execute<'a>(
+        &self,
+        session: &'a Session,
+        request: Request,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        let request = request.in_keyspace(self.attachment.id());
+        Box::pin(async move { Ok(session.execute(request, timeout).await?.answer) })
+    }
+
+    /// Waits for a range that a committed transaction of this node has [discarded](crate::Txn::discard).
+    pub async fn discarded(&self) -> Interval {
+        self.discarded.lock().await.recv().await.expect("the store keeps a sender")
+    }
+
+    /// Whether the policy at hand grants writing `key`. A refusal needs [`Session::check`], which looks for a newer one.
+    pub(crate) fn may_write(&self, session: &Session, key: &[u8]) -> bool {
+        session.caller().permissions().is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.contains(key))
+    }
+
+    /// Like [`Store::may_write`], for a range.
+    pub(crate) fn may_write_all(&self, session: &Session, range: &Interval) -> bool {
+        session.caller().permissions().is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.covers(range))
+    }
+}

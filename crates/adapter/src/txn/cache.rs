@@ -1,0 +1,97 @@
+//! The rows of the snapshot that a transaction has fetched. Forgetting them is safe, because a snapshot is repeatable.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use drover_keys::Interval;
+
+use super::writes::Rows;
+use super::{ROW_BYTES, Row, payload_bytes};
+
+/// A cache above this size is emptied before it takes more rows.
+const MAX_BYTES: usize = 4 << 20;
+
+#[derive(Default)]
+pub(super) struct Cache {
+    rows: Rows,
+    /// The ranges of which `rows` has every row, by their start. One may hide another, which costs only a fetch.
+    complete: BTreeMap<Bytes, Interval>,
+    memory_bytes: usize,
+}
+
+impl Cache {
+    pub fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Adds rows, which are all that exist in the range `complete`.
+    pub fn insert(&mut self, rows: impl IntoIterator<Item = (Bytes, Option<Row>)>, complete: Option<Interval>) {
+        if self.memory_bytes > MAX_BYTES {
+            *self = Self::default();
+        }
+        for (key, row) in rows {
+            self.memory_bytes += ROW_BYTES + payload_bytes(&key, row.as_ref());
+            self.rows.insert(key, row);
+        }
+        if let Some(range) = complete {
+            self.memory_bytes += ROW_BYTES + 2 * range.start().len();
+            self.complete.insert(range.start().clone(), range);
+        }
+    }
+
+    /// Returns `None` if it is unknown whether the row exists.
+    pub fn get(&self, key: &Bytes) -> Option<Option<&Row>> {
+        match self.rows.get(key) {
+            Some(row) => Some(row.as_ref()),
+            None => self.last_complete(Bound::Included(key))?.contains(key).then_some(None),
+        }
+    }
+
+    /// The part of `range` that a scan can read before it must fetch.
+    pub fn leading_part(&self, range: &Interval, reverse: bool) -> Option<Interval> {
+        let (start, end) = bounds(range);
+        let part = self.last_complete(if reverse { end } else { start })?.intersection(range)?;
+        (!reverse || part.end() == range.end()).then_some(part)
+    }
+
+    fn last_complete(&self, until: Bound<&Bytes>) -> Option<&Interval> {
+        self.complete.range::<Bytes, _>((Bound::Unbounded, until)).next_back().map(|(_, range)| range)
+    }
+}
+
+pub(super) fn bounds(range: &Interval) -> (Bound<&Bytes>, Bound<&Bytes>) {
+    (Bound::Included(range.start()), range.end().as_key().map_or(Bound::Unbounded, Bound::Excluded))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_keys::End;
+
+    use super::*;
+
+    fn range(letters: &'static str) -> Interval {
+        Interval::new(&letters[..1], End::Key(letters[1..].into())).unwrap()
+    }
+
+    #[test]
+    fn only_a_complete_range_proves_absence_or_starts_a_scan() {
+        let mut cache = Cache::default();
+        cache.insert([], Some(range("cf")));
+        assert_eq!(["b", "c", "f"].map(|key| cache.get(&key.into())), [None, Some(None), None]);
+        for (wanted, forward, reverse) in [
+            ("az", None, None),
+            ("dz", Some("df"), None),
+            ("af", None, Some("cf")),
+            ("ac", None, None),
+            ("fz", None, None),
+        ] {
+            assert_eq!(cache.leading_part(&range(wanted), false), forward.map(range), "{wanted}");
+            assert_eq!(cache.leading_part(&range(wanted), true), reverse.map(range), "{wanted}");
+        }
+    }
+}

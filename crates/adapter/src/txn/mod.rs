@@ -1,0 +1,291 @@
+//! The transaction that the jobs of a batch share.
+//!
+//! # Model
+//!
+//! A read looks in `writes`, then in `cache`, then asks the `snapshot`. Only [`Txn::get`], [`Txn::get_many`] and
+//! [`Txn::validate_range`] add to the read set. The other reads are for rows that a validated row guards: the protocol
+//! must rewrite that row whenever it changes them.
+//!
+//! A write grant also allows reading, because a command reads a row to update it. A protocol calls [`Txn::check`] before
+//! it shows data to a client.
+
+mod cache;
+mod ranges;
+mod reads;
+mod snapshot;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cache::Cache;
+use drover_front::{Received, Session};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
+use snapshot::Snapshot;
+use writes::Writes;
+
+use crate::job::Receipt;
+use crate::{Result, Store, commit};
+
+/// The memory of a row besides its key and value.
+const ROW_BYTES: usize = 96;
+/// Memory is charged in units of at least this size.
+const CHARGE_BYTES: usize = 64 << 10;
+/// A transaction that holds this much is told that its own size is the problem.
+const LARGE_BYTES: usize = 24 << 20;
+/// The limit of a transaction without a node, and so without a budget.
+const UNCHARGED_BYTES: usize = 64 << 20;
+
+/// A live row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Row {
+    /// The value.
+    pub value: Bytes,
+    /// The first time at which the row no longer exists.
+    pub expire_at: Option<Timestamp>,
+    /// `None` for the transaction's own write.
+    commit_ts: Option<Timestamp>,
+}
+
+impl From<Versioned> for Row {
+    fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
+        Self { value, expire_at, commit_ts: Some(commit_ts) }
+    }
+}
+
+fn payload_bytes(key: &[u8], row: Option<&Row>) -> usize {
+    key.len() + row.map_or(0, |row| row.value.len())
+}
+
+/// A state to return to. Ending a savepoint also ends the later ones.
+#[must_use]
+pub struct Savepoint {
+    depth: usize,
+    held: usize,
+    discarded: usize,
+}
+
+/// One snapshot and the writes on top of it. All errors are definite.
+#[derive(Default)]
+pub struct Txn {
+    /// `None` if the keyspace does not exist.
+    snapshot: Option<Snapshot>,
+    now: Timestamp,
+    limits: Limits,
+    id: [u8; 16],
+    issued_ids: u32,
+    /// A scan fetches at least this many rows, because the next jobs probably want the next rows.
+    read_ahead: usize,
+    cache: Cache,
+    writes: Writes,
+    /// The read set. Each entry says whether its reader may write it, and so may reserve it.
+    read_keys: BTreeMap<Bytes, bool>,
+    read_ranges: Vec<(Interval, bool)>,
+    read_bytes: usize,
+    discarded: Vec<Interval>,
+    /// The memory that the commands hold.
+    held: usize,
+    charged: usize,
+    charges: Vec<Received>,
+}
+
+impl Txn {
+    /// A transaction on an empty keyspace. It does no I/O, checks no grants and cannot commit.
+    pub fn empty(now: Timestamp) -> Self {
+        Self { now, id: rand::random(), ..Self::default() }
+    }
+
+    /// The timestamp of the snapshot. It is the only clock that a command may use.
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// The size limits of rows and transactions.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Whether any job has written a row.
+    pub fn has_writes(&self) -> bool {
+        !self.writes.rows().is_empty()
+    }
+
+    /// Returns bytes that no other call returns. They ascend within a transaction.
+    pub fn unique_id(&mut self) -> [u8; 20] {
+        self.issued_ids += 1;
+        let mut id = [0; 20];
+        id[..16].copy_from_slice(&self.id);
+        id[16..].copy_from_slice(&self.issued_ids.to_be_bytes());
+        id
+    }
+
+    /// Checks that the job's user has a read grant on `reads` and a write grant on `writes`.
+    pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
+        let Some(snapshot) = &self.snapshot else { return Ok(()) };
+        snapshot.check(reads, writes).await
+    }
+
+    /// Buffers a put, or a delete if `expire_at` has passed. Fails beyond a limit. Expiries end in the year 4199.
+    pub fn put(&mut self, key: Bytes, value: Bytes, expire_at: Option<Timestamp>) -> Result<()> {
+        if expire_at.is_some_and(|at| at <= self.now) {
+            return self.delete(key);
+        }
+        self.limits.check_value(&value)?;
+        drover_wire::checked_put(Bytes::new(), None, expire_at)?;
+        self.write(key, Some(Row { value, expire_at, commit_ts: None }))
+    }
+
+    /// Buffers a delete. Fails beyond a limit.
+    pub fn delete(&mut self, key: Bytes) -> Result<()> {
+        self.write(key, None)
+    }
+
+    fn write(&mut self, key: Bytes, row: Option<Row>) -> Result<()> {
+        self.limits.check_key(&key)?;
+        self.writes.write(key, row);
+        check_count("writes", self.writes.rows().len(), self.limits.txn_mutations, "txn.max_mutations")?;
+        self.limits.check_batch(self.writes.payload_bytes() + self.read_bytes)?;
+        self.hold(0)
+    }
+
+    /// Tells the sweeper, after the commit, that no transaction will use `range` again.
+    pub fn discard(&mut self, range: Interval) {
+        self.discarded.push(range);
+    }
+
+    /// Charges memory until the enclosing savepoint ends. Reads charge the rows that they return, except for
+    /// [`Txn::walk`]. Call it before allocating anything whose size the client chooses.
+    pub fn hold(&mut self, bytes: usize) -> Result<()> {
+        let total = self.memory_bytes().saturating_add(bytes);
+        let missing = total.saturating_sub(self.charged);
+        match &self.snapshot {
+            None if total > UNCHARGED_BYTES => return Err(too_much(total)),
+            Some(snapshot) if missing >= CHARGE_BYTES => {
+                let memory = snapshot.store.background.memory();
+                if total > memory.request_capacity() {
+                    return Err(too_much(total));
+                }
+                self.charges.push(
+                    memory
+                        .receive(missing)
+                        .map_err(|error| if total < LARGE_BYTES { error } else { too_much(total) })?,
+                );
+                self.charged = total;
+            }
+            _ => {}
+        }
+        self.held += bytes;
+        Ok(())
+    }
+
+    /// Starts a savepoint.
+    pub fn savepoint(&mut self) -> Savepoint {
+        Savepoint { depth: self.writes.begin(), held: self.held, discarded: self.discarded.len() }
+    }
+
+    /// Keeps the writes since `savepoint`, and frees the memory held since then. [`Txn::hold`] what is still in use.
+    pub fn release(&mut self, savepoint: Savepoint) {
+        self.writes.release(savepoint.depth);
+        self.held = savepoint.held;
+    }
+
+    /// Undoes the writes since `savepoint`. The reads are still validated.
+    pub fn rollback(&mut self, savepoint: Savepoint) {
+        self.writes.rollback(savepoint.depth);
+        self.discarded.truncate(savepoint.discarded);
+        self.held = savepoint.held;
+    }
+}
+
+/// The steps that a batch takes.
+impl Txn {
+    /// Takes a snapshot, and fetches the `declared` rows with the same request if they fit.
+    pub(crate) async fn begin(store: &Arc<Store>, id: TxnId, declared: BTreeSet<Bytes>, jobs: usize) -> Result<Self> {
+        let (snapshot, rows) = Snapshot::take(store, declared.into_iter().collect()).await?;
+        let (now, limits) = (snapshot.at, *store.attachment().limits());
+        let mut txn = Self { snapshot: Some(snapshot), now, limits, id: id.0, read_ahead: jobs, ..Self::default() };
+        txn.cache.insert(rows, None);
+        txn.hold(0)?;
+        Ok(txn)
+    }
+
+    /// Checks the following accesses against `session`.
+    pub(crate) fn act_for(&mut self, session: Session) {
+        self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
+    }
+
+    /// Keeps a job's writes if it succeeded and its user may make them.
+    pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
+        if result.is_ok() {
+            let doubtful = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
+            let doubtful: Vec<_> = doubtful.cloned().map(Interval::point).collect();
+            result = self.check(&[], &doubtful).await;
+        }
+        match result {
+            Ok(()) => self.writes.release(savepoint.depth),
+            Err(_) => self.rollback(savepoint),
+        }
+        result
+    }
+
+    pub(crate) async fn commit(&mut self) -> Result<()> {
+        let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
+        let mut mutations = Vec::with_capacity(self.writes.rows().len());
+        for (key, row) in self.writes.rows() {
+            let put = |row: &Row| drover_wire::checked_put(row.value.clone(), None, row.expire_at);
+            mutations.push(Mutation { key: key.clone(), update: row.as_ref().map_or(Ok(Update::Delete), put)? });
+        }
+        let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
+        let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
+        commit::commit(store, &store.background, TxnId(self.id), self.now, (mutations, reads)).await?;
+        for range in self.discarded.drain(..) {
+            let _ = store.hints.try_send(range);
+        }
+        Ok(())
+    }
+
+    /// The part of the read set that may be reserved.
+    pub(crate) fn footprint(self) -> Vec<Interval> {
+        let keys = self.read_keys.into_iter().map(|(key, writable)| (Interval::point(key), writable));
+        keys.chain(self.read_ranges).filter_map(|(range, writable)| writable.then_some(range)).collect()
+    }
+
+    pub(crate) fn into_receipt(self) -> Receipt {
+        (self.now, self.charges.into())
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let entries = self.writes.rows().len() + self.read_keys.len() + self.read_ranges.len() + self.discarded.len();
+        self.held + self.cache.memory_bytes() + self.writes.payload_bytes() + self.read_bytes + entries * ROW_BYTES
+    }
+
+    fn may_write(&self, key: &[u8]) -> bool {
+        self.snapshot.as_ref().is_none_or(|snapshot| snapshot.store.may_write(&snapshot.user, key))
+    }
+
+    fn may_write_all(&self, range: &Interval) -> bool {
+        self.snapshot.as_ref().is_none_or(|snapshot| snapshot.store.may_write_all(&snapshot.user, range))
+    }
+}
+
+fn check_count(verb: &str, rows: usize, limit: usize, setting: &str) -> Result<()> {
+    if rows <= limit {
+        return Ok(());
+    }
+    let message =
+        format!("the command {verb} more than {limit} rows ({setting}); nothing was changed; work in smaller steps");
+    Err(Error::definite(Reason::BatchTooLarge, message))
+}
+
+fn too_much(bytes: usize) -> Error {
+    let message = format!(
+        "the command needs over {} MiB, which is more than this node has free; nothing was changed; request less at a \
+         time, or raise limits.inflight_bytes",
+        bytes >> 20
+    );
+    Error::definite(Reason::BatchTooLarge, message)
+}

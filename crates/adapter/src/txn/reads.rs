@@ -1,0 +1,107 @@
+//! Reads of single rows.
+
+use std::slice;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::Reason;
+use futures::future::BoxFuture;
+
+use super::{ROW_BYTES, Row, Txn, check_count};
+use crate::Result;
+
+impl Txn {
+    /// Reads a row. The transaction runs again if the row changes or expires before the commit.
+    pub async fn get(&mut self, key: &Bytes) -> Result<Option<Row>> {
+        Ok(self.get_many(slice::from_ref(key)).await?.pop().flatten())
+    }
+
+    /// Like [`Txn::get`], with few requests for many rows.
+    pub async fn get_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
+        let rows = self.peek_many(keys).await?;
+        keys.iter().try_for_each(|key| self.validate(key))?;
+        Ok(rows)
+    }
+
+    /// Reads a row that a validated row guards.
+    pub async fn peek(&mut self, key: &Bytes) -> Result<Option<Row>> {
+        Ok(self.peek_many(slice::from_ref(key)).await?.pop().flatten())
+    }
+
+    /// Like [`Txn::peek`], with few requests for many rows. A key that is too long to store is absent.
+    pub fn peek_many<'a>(&'a mut self, keys: &'a [Bytes]) -> BoxFuture<'a, Result<Vec<Option<Row>>>> {
+        Box::pin(async move {
+            tokio::task::consume_budget().await;
+            let doubtful: Vec<_> =
+                keys.iter().filter(|key| !self.may_write(key)).cloned().map(Interval::point).collect();
+            if !doubtful.is_empty() {
+                self.check(&doubtful, &[]).await?;
+            }
+            let (mut rows, mut places, mut missing) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
+            for (place, key) in keys.iter().enumerate() {
+                let known = self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key));
+                if known.is_none() && key.len() <= self.limits.key_bytes {
+                    places.push(place);
+                    missing.push(key.clone());
+                }
+                rows.push(known.flatten().cloned());
+            }
+            self.hold(keys.len() * ROW_BYTES + value_bytes(&rows))?;
+            let mut done = 0;
+            while let Some(snapshot) = self.snapshot.as_ref().filter(|_| done < missing.len()) {
+                let fetched = snapshot.get(&missing[done..], self.now).await?;
+                self.cache.insert(missing[done..].iter().cloned().zip(fetched.iter().cloned()), None);
+                self.hold(value_bytes(&fetched))?;
+                for row in fetched {
+                    rows[places[done]] = row;
+                    done += 1;
+                }
+            }
+            Ok(rows)
+        })
+    }
+
+    /// Whether a row was written, deleted or expired after `since`, by this batch or another. Also true if the history
+    /// no longer reaches back that far. The row counts as read.
+    pub async fn changed_since(&mut self, key: &Bytes, since: Timestamp) -> Result<bool> {
+        let snapshot = match (self.get(key).await?, &self.snapshot) {
+            _ if self.writes.rows().contains_key(key) => return Ok(true),
+            (Some(row), _) => return Ok(row.commit_ts > Some(since)),
+            (None, None) => return Ok(false),
+            (None, Some(snapshot)) => snapshot,
+        };
+        if snapshot.latest_commit(key).await? > Some(since) {
+            return Ok(true);
+        }
+        // This read comes second, so that its success proves that no later tombstone had been collected.
+        match snapshot.get(slice::from_ref(key), since).await {
+            Err(error) if error.reason == Reason::SnapshotTooOld => Ok(true),
+            then => Ok(then?.iter().any(Option::is_some)),
+        }
+    }
+
+    fn validate(&mut self, key: &Bytes) -> Result<()> {
+        if key.len() <= self.limits.key_bytes && !self.read_keys.contains_key(key) {
+            self.count_read(key.len())?;
+            self.read_keys.insert(key.clone(), self.may_write(key));
+        }
+        Ok(())
+    }
+
+    /// Makes sure that the read set can take one more entry.
+    pub(super) fn count_read(&mut self, bytes: usize) -> Result<()> {
+        check_count(
+            "reads",
+            self.read_keys.len() + self.read_ranges.len() + 1,
+            self.limits.txn_reads,
+            "txn.max_reads",
+        )?;
+        self.read_bytes += bytes;
+        Ok(())
+    }
+}
+
+fn value_bytes(rows: &[Option<Row>]) -> usize {
+    rows.iter().flatten().map(|row| row.value.len()).sum()
+}

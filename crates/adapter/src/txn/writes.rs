@@ -1,0 +1,103 @@
+//! Buffered writes with nested savepoints.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{Row, payload_bytes};
+
+/// `None` is a deleted or absent row.
+pub(super) type Rows = BTreeMap<Bytes, Option<Row>>;
+
+#[derive(Default)]
+pub(super) struct Writes {
+    rows: Rows,
+    payload_bytes: usize,
+    /// For each open savepoint, the entries of `rows` before their first change. Rewriting a row adds nothing.
+    undo: Vec<BTreeMap<Bytes, Option<Option<Row>>>>,
+}
+
+impl Writes {
+    pub fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    pub fn payload_bytes(&self) -> usize {
+        self.payload_bytes
+    }
+
+    pub fn write(&mut self, key: Bytes, row: Option<Row>) {
+        let before = self.replace(&key, Some(row));
+        if let Some(undo) = self.undo.last_mut() {
+            undo.entry(key).or_insert(before);
+        }
+    }
+
+    /// Opens a savepoint and returns its depth.
+    pub fn begin(&mut self) -> usize {
+        self.undo.push(BTreeMap::new());
+        self.undo.len() - 1
+    }
+
+    /// The keys written since the savepoint at `depth`.
+    pub fn since(&self, depth: usize) -> impl Iterator<Item = &Bytes> {
+        self.undo[depth..].iter().flat_map(BTreeMap::keys)
+    }
+
+    pub fn release(&mut self, depth: usize) {
+        let ended = self.undo.split_off(depth);
+        if let Some(outer) = self.undo.last_mut() {
+            for (key, before) in ended.into_iter().flatten() {
+                outer.entry(key).or_insert(before);
+            }
+        }
+    }
+
+    pub fn rollback(&mut self, depth: usize) {
+        for (key, before) in self.undo.split_off(depth).into_iter().rev().flatten() {
+            self.replace(&key, before);
+        }
+    }
+
+    fn replace(&mut self, key: &Bytes, entry: Option<Option<Row>>) -> Option<Option<Row>> {
+        let bytes = |entry: &Option<Option<Row>>| entry.as_ref().map_or(0, |row| payload_bytes(key, row.as_ref()));
+        self.payload_bytes += bytes(&entry);
+        let before = match entry {
+            Some(row) => self.rows.insert(key.clone(), row),
+            None => self.rows.remove(key),
+        };
+        self.payload_bytes -= bytes(&before);
+        before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_rollback_restores_the_state_at_its_savepoint(events in prop::collection::vec((0..6, 0..3u8, 0..4usize), 0..40)) {
+            let (mut writes, mut copies) = (Writes::default(), Vec::new());
+            for (event, key, number) in events {
+                match event {
+                    0 | 1 => copies.insert(writes.begin(), (writes.rows.clone(), writes.payload_bytes)),
+                    2 if number < copies.len() => {
+                        writes.release(number);
+                        copies.truncate(number);
+                    }
+                    3 if number < copies.len() => {
+                        writes.rollback(number);
+                        prop_assert_eq!(&(writes.rows.clone(), writes.payload_bytes), &copies.split_off(number)[0]);
+                    }
+                    _ => {
+                        let row = Row { value: vec![0; number].into(), expire_at: None, commit_ts: None };
+                        writes.write(vec![key].into(), (number > 0).then_some(row));
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Why a command failed, and how the client learns of it.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+use drover_kv::Reason;
+
+use crate::Reply;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Error {
+    /// An error that Redis has too. The text starts with its code.
+    Redis(Cow<'static, str>),
+    /// A denial, a limit or a failure of the cluster.
+    Cluster(drover_kv::Error),
+}
+
+impl Error {
+    pub const SYNTAX: Self = Self::fixed("ERR syntax error");
+    pub const WRONG_TYPE: Self = Self::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub const NOT_INTEGER: Self = Self::fixed("ERR value is not an integer or out of range");
+    pub const NOT_FLOAT: Self = Self::fixed("ERR value is not a valid float");
+    pub const NO_SUCH_KEY: Self = Self::fixed("ERR no such key");
+    pub const OVERFLOW: Self = Self::fixed("ERR increment or decrement would overflow");
+
+    /// `line` starts with its code.
+    pub const fn fixed(line: &'static str) -> Self {
+        Self::Redis(Cow::Borrowed(line))
+    }
+
+    /// An error with the code `ERR`.
+    pub fn new(message: impl Display) -> Self {
+        Self::coded("ERR", message)
+    }
+
+    pub fn coded(code: &str, message: impl Display) -> Self {
+        Self::Redis(format!("{code} {message}").into())
+    }
+
+    pub fn arity(command: &str) -> Self {
+        Self::new(format_args!("wrong number of arguments for '{command}' command"))
+    }
+
+    /// A limit or other refusal that Redis does not have.
+    pub fn fatal(message: impl Into<String>) -> Self {
+        Self::Cluster(drover_kv::Error::definite(Reason::FailedPrecondition, message))
+    }
+
+    /// Whether the enclosing `EXEC` or script must have no effect. Programs do not expect a command to fail where it
+    /// succeeds in Redis, so the others must not commit without it.
+    pub fn is_fatal(&self) -> bool {
+        matches!(self, Self::Cluster(error) if !error.is_permission_denied())
+    }
+
+    /// Whether the command may have taken effect. No reply can say so, and the connection must close.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, Self::Cluster(error) if error.is_unknown())
+    }
+
+    /// The reply of a command in a transaction, or the error that rolls its whole job back.
+    pub fn into_reply(self) -> Result<Reply, drover_kv::Error> {
+        match (self.is_fatal(), self) {
+            (true, Self::Cluster(error)) => Err(error),
+            (_, error) => Ok(error.into()),
+        }
+    }
+}
+
+impl From<drover_kv::Error> for Error {
+    fn from(error: drover_kv::Error) -> Self {
+        Self::Cluster(error)
+    }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Self {
+        let line = match error {
+            Error::Redis(line) => line.into_owned(),
+            Error::Cluster(error) => format!("{} {}", code(&error), error.message),
+        };
+        Reply::Error(line.into())
+    }
+}
+
+fn code(error: &drover_kv::Error) -> &'static str {
+    match error.reason {
+        _ if error.is_permission_denied() => "NOPERM",
+        _ if error.is_unauthenticated() => "NOAUTH",
+        Reason::DiskFull => "OOM",
+        Reason::Timeout | Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld => "TRYAGAIN",
+        _ if error.is_transient() => "TRYAGAIN",
+        _ => "ERR",
+    }
+}

@@ -1,0 +1,46 @@
+//! Serves Redis's protocol from served keyspaces (`docs/internals/design/0027-redis.md`).
+//!
+//! # Model
+//!
+//! ```text
+//! port ── dispatch ──┬── server, multi, blocking, pubsub    commands of the connection
+//!            │       └── commands, script ── rows           functions of a transaction
+//!          table                              └── drover_adapter: batches, commits, reruns
+//! ```
+//!
+//! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire.
+//!
+//! # Invariants
+//!
+//! - A data command has no effect outside its [`Db`], because it runs again after a conflict.
+//! - Every change to a key rewrites its head, so validating the head validates the whole collection.
+//! - An error reply means that the command changed nothing. As in Redis, a script that raises an error keeps its earlier
+//!   writes. An unknown outcome closes the connection.
+
+mod args;
+mod blocking;
+mod client;
+mod commands;
+mod cursor;
+mod databases;
+mod db;
+mod dispatch;
+mod error;
+mod glob;
+mod multi;
+mod node;
+mod port;
+mod pubsub;
+mod rows;
+mod script;
+mod server;
+mod table;
+#[cfg(test)]
+mod testing;
+
+use args::Args;
+use client::Client;
+use db::{Context, Db};
+use drover_resp::Reply;
+use error::{Error, Result};
+use node::Node;

@@ -1,0 +1,5 @@
+//! Redis's wire protocol, RESP.
+
+mod reply;
+
+pub use reply::Reply;
