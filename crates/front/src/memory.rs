@@ -63,6 +63,11 @@ impl Memory {
         self.responses().charge(bytes).await.ok_or_else(|| self.responses().refuse())
     }
 
+    /// The most that one request should hold. [`Memory::receive`] admits a message of any size while memory is free.
+    pub fn request_capacity(&self) -> usize {
+        self.requests().large_capacity()
+    }
+
     /// Whether a client that sends slowly keeps memory that others need.
     pub fn are_requests_exhausted(&self) -> bool {
         self.requests().is_exhausted()

@@ -145,6 +145,11 @@ impl Pool {
         Self { node: Arc::clone(&self.node), share: Some(share) }
     }
 
+    /// The node's capacity for the largest messages.
+    pub(crate) fn large_capacity(&self) -> usize {
+        self.node.lanes[lane_of(usize::MAX)].capacity
+    }
+
     /// Charges `bytes` if that needs no wait.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         (lane_of(bytes)..self.node.lanes.len()).find_map(|lane| {
