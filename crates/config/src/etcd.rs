@@ -8,6 +8,12 @@ use super::value::{Address, Kind, SettingValue};
 #[serde(try_from = "String")]
 pub struct KeyspaceName(String);
 
+impl KeyspaceName {
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
 impl TryFrom<String> for KeyspaceName {
     type Error = String;
 
@@ -27,7 +33,7 @@ impl SettingValue for KeyspaceName {
 impl Config {
     /// The keyspace that the etcd port serves.
     pub fn etcd_keyspace(&self) -> &str {
-        self.etcd.keyspace.as_ref().map_or("etcd", |name| &name.0)
+        self.etcd.keyspace.as_ref().map_or("etcd", KeyspaceName::as_str)
     }
 
     /// The timestamp step that the etcd port sets if the cluster has none.

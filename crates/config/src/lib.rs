@@ -2,7 +2,8 @@
 //!
 //! # Model
 //!
-//! [`SECTIONS`] lists all settings; the same macro declares the typed [`Config`]. The setting `raft.heartbeat_ms` is
+//! [`SECTIONS`] lists all settings; the same macro declares the typed sections of [`Config`].
+//! The setting `raft.heartbeat_ms` is
 //! `heartbeat_ms` in section `[raft]` of the file, the variable `DROVER_RAFT_HEARTBEAT_MS` and the flag
 //! `--raft-heartbeat-ms`. Precedence, highest first: flag, variable, file, default.
 //!
@@ -25,8 +26,10 @@ pub mod fuzzing;
 mod hosts;
 mod kubernetes;
 mod read;
+mod redis;
 pub mod render;
 mod rules;
+mod sections;
 mod startup;
 mod table;
 mod tiling;
@@ -43,10 +46,10 @@ use file::read_file;
 pub use hosts::HostNames;
 use read::Reader;
 pub use read::Sources;
+pub use sections::{Config, Extensions};
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
 pub use table::{
-    Bootstrap, Cluster, Config, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage,
-    Tls, all,
+    Bootstrap, Cluster, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage, Tls, all,
 };
 pub use tiling::TilingError;
 pub use tls::TlsStage;

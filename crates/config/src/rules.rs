@@ -4,13 +4,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::Config;
 use super::read::Reader;
-use super::table::Config;
 
 /// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
     etcd(config, reader);
+    redis(config, reader);
     tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
@@ -37,7 +38,12 @@ fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
 fn addresses(config: &Config, reader: &mut Reader<'_>) {
     let mut ports =
         vec![("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
-    ports.extend(config.etcd.listen.map(|listen| ("etcd.listen", listen)));
+    for (setting, listen) in [("etcd.listen", config.etcd.listen), ("redis.listen", config.redis.listen)] {
+        if listen.is_some_and(|listen| listen.port() == 0) {
+            reader.refuse(setting, "clients cannot connect to port 0; choose a port");
+        }
+        ports.extend(listen.map(|listen| (setting, listen)));
+    }
     for (index, &(setting, own)) in ports.iter().enumerate().filter(|(_, (_, own))| own.port() != 0) {
         for &(holder, other) in &ports[..index] {
             if own.port() == other.port() && (covers(own.ip(), other.ip()) || covers(other.ip(), own.ip())) {
@@ -48,12 +54,19 @@ fn addresses(config: &Config, reader: &mut Reader<'_>) {
     }
 }
 
-fn etcd(Config { etcd, .. }: &Config, reader: &mut Reader<'_>) {
-    if etcd.listen.is_some_and(|listen| listen.port() == 0) {
-        reader.refuse("etcd.listen", "clients cannot connect to port 0; choose a port");
-    }
-    if let Some(step) = etcd.timestamp_step.filter(|step| !step.is_power_of_two()) {
+fn etcd(config: &Config, reader: &mut Reader<'_>) {
+    if let Some(step) = config.etcd.timestamp_step.filter(|step| !step.is_power_of_two()) {
         reader.refuse("etcd.timestamp_step", format!("{step} is not a power of two, such as 16 or 512"));
+    }
+}
+
+fn redis(config: &Config, reader: &mut Reader<'_>) {
+    let (names, etcd) = (config.redis_keyspaces(), config.etcd_keyspace());
+    if let Err(why) = names.iter().rev().try_for_each(|name| drover_catalog::keyspace::check_name(name)) {
+        reader.refuse("redis.keyspace", format!("with a database's number, {why}"));
+    } else if config.etcd.listen.and(config.redis.listen).is_some() && names.iter().any(|name| name == etcd) {
+        let message = format!("the etcd port serves the keyspace {etcd:?}; use another name");
+        reader.refuse_constraint("redis.keyspace", &["etcd.keyspace"], message);
     }
 }
 

@@ -231,10 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn the_etcd_port_advertises_a_reachable_address_and_can_expose_the_node() {
+    fn the_etcd_port_advertises_a_reachable_address_and_any_port_can_expose_the_node() {
         for (file, advertised, is_exposed) in [
             ("", None, false),
             ("etcd.listen = '127.0.0.1:5'", Some("127.0.0.1:5"), false),
+            ("redis.listen = '127.0.0.1:5'", None, false),
+            ("redis.listen = '0.0.0.0:5'", None, true),
             ("etcd.listen = '0.0.0.0:5'", Some("a:5"), true),
             ("etcd = { listen = '[::]:5', advertise = 'b:6' }", Some("b:6"), true),
         ] {
@@ -268,6 +270,9 @@ mod tests {
             ("etcd.listen = '127.0.0.1:0'", "", "port 0"),
             ("etcd.keyspace = 'default'", "", "always exists"),
             ("etcd.timestamp_step = 500", "", "not a power of two"),
+            ("redis.listen = '127.0.0.1:0'", "", "port 0"),
+            ("etcd.listen = '[::]:5'\nredis.listen = '127.0.0.1:5'", "", "is taken by etcd.listen"),
+            ("etcd = { listen = '[::1]:5', keyspace = 'redis-3' }\nredis.listen = '[::1]:6'", "", "etcd port serves"),
             ("node.id = 1", "join=a:1", "not given: cluster.id"),
             ("cluster.id = '00000000000000000000000000000001'", "join=a:1", "not given: node.id"),
         ];

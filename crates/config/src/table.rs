@@ -1,4 +1,4 @@
-//! The table of all settings. It generates the fields of [`Config`], the flags of `drover server`, the variable names,
+//! The table of all settings. It generates the type of each section, the flags of `drover server`, the variable names,
 //! the example file and the reference page.
 
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::etcd::KeyspaceName;
 use super::hosts::HostNames;
 use super::read::Reader;
+use super::sections::Extensions;
 use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
@@ -90,7 +91,7 @@ macro_rules! optional {
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])+
-        $section:ident: $Section:ident {
+        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? {
             $(
                 $(#[doc = $doc:literal])+
                 $name:literal => $field:ident: $ty:ty
@@ -103,27 +104,18 @@ macro_rules! settings {
             #[derive(Debug, Clone, PartialEq, Eq)]
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $field: $ty, )+
+                $( pub(super) $extra: $Extra, )?
             }
 
             impl $Section {
-                fn read(reader: &mut Reader<'_>) -> Self {
-                    Self { $( $field: reader.take::<$ty>(concat!(stringify!($section), ".", $name)), )+ }
+                pub(super) fn read(reader: &mut Reader<'_>) -> Self {
+                    Self {
+                        $( $field: reader.take::<$ty>(concat!(stringify!($section), ".", $name)), )+
+                        $( $extra: $Extra::read(reader), )?
+                    }
                 }
             }
         )+
-
-        /// A node's configuration. The setting `section.name_ms` is the [`Duration`] field `section.name`.
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub struct Config {
-            $( $(#[doc = $section_doc])+ pub $section: $Section, )+
-        }
-
-        impl Config {
-            /// Reads all settings. Invalid ones get placeholders, and `reader` records their problems.
-            pub(super) fn read(reader: &mut Reader<'_>) -> Self {
-                Self { $( $section: $Section::read(reader), )+ }
-            }
-        }
 
         /// All sections, in documentation order.
         pub static SECTIONS: &[Section] = &[$(
@@ -439,7 +431,7 @@ group = 3
         /// Maximum client connections per port; calls on further ones fail with `OVERLOADED`. Peers are exempt. The
         /// node lowers it so that all connections take at most half of the open file limit.
         "max_connections" => max_connections: u64, default "10000", range 1..=1_000_000;
-        /// Time that a new gRPC connection has to start HTTP/2.
+        /// Time that a new gRPC connection has to start HTTP/2, and a Redis connection to authenticate.
         "handshake_timeout_ms" => handshake_timeout: Duration, default "10s", range 100..=60 * MINUTE;
         /// Time that a client has to transfer each 256KiB while `limits.inflight_bytes` is exhausted. A slower sender
         /// is refused, and a slower reader is disconnected.
@@ -458,7 +450,7 @@ group = 3
     }
 
     /// Access to the HTTP API and the console. Health probes and metrics ignore these settings.
-    admin: Admin {
+    admin: Admin with extensions: Extensions {
         /// Whether a node that does not authenticate callers serves more than loopback. Anyone who reaches the admin
         /// port can then operate the cluster.
         "allow_remote" => allow_remote: bool, default "false";
@@ -479,6 +471,14 @@ group = 3
         /// which then issues at most 65,536,000 / step timestamps a second. Defaults to 512, which keeps revisions
         /// below 10^14 for 24 years; 16 keeps them below 2^53 for 69 years.
         "timestamp_step" => timestamp_step: Option<u64>, range 1..=4096;
+    }
+
+    /// The port for Redis clients; see `docs/using/redis.md`.
+    redis: Redis {
+        /// Listen address for Redis's protocol, such as `127.0.0.1:6379`. The port is off without it.
+        "listen" => listen: Option<SocketAddr>;
+        /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
+        "keyspace" => keyspace: Option<KeyspaceName>;
     }
 
     /// Logging to standard error.

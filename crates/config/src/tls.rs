@@ -49,7 +49,7 @@ impl Config {
 
     /// Whether other hosts can connect to any port.
     pub fn is_exposed(&self) -> bool {
-        let mut ports = [self.node.grpc_listen, self.node.admin_listen].into_iter().chain(self.etcd.listen);
-        ports.any(|listen| !listen.ip().to_canonical().is_loopback())
+        let ports = [Some(self.node.grpc_listen), Some(self.node.admin_listen), self.etcd.listen, self.redis.listen];
+        ports.into_iter().flatten().any(|listen| !listen.ip().to_canonical().is_loopback())
     }
 }

@@ -1,7 +1,7 @@
 //! The types of settings and their parsers.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -208,8 +208,12 @@ impl SettingValue for SocketAddr {
     const KIND: Kind = Kind::Text("IP address and port");
 
     fn from_text(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| format!("{text:?} is not an IP address and port as in \"127.0.0.1:7400\" or \"[::]:7400\""))
+        text.parse().map_err(|_| {
+            // The last group of an IPv6 address is no port.
+            let last = text.rsplit(':').next().filter(|_| text.parse::<IpAddr>().is_err());
+            let port = last.filter(|port| port.parse::<u16>().is_ok()).unwrap_or("PORT");
+            format!("{text:?} is not an IP address and port as in \"127.0.0.1:{port}\" or \"[::]:{port}\"")
+        })
     }
 }
 
@@ -463,6 +467,14 @@ mod tests {
             durations.into_iter().chain([("-1s", None), ("", None), ("10us", None), ("3 potatoes", None)])
         {
             assert_eq!(Duration::from_text(text).ok().and_then(|d| d.magnitude()), expect, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_listen_address_is_corrected_with_its_own_port() {
+        for (text, port) in [("2379", "2379"), (":6379", "6379"), ("localhost:1", "1"), ("::1", "PORT"), ("", "PORT")] {
+            let error = SocketAddr::from_text(text).unwrap_err();
+            assert!(error.contains(&format!("\"127.0.0.1:{port}\"")), "{error}");
         }
     }
 

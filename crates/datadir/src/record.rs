@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, KeyspaceName, TlsStage, Zone};
+use drover_config::{Address, Addresses, Config, Extensions, KeyspaceName, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -40,6 +40,8 @@ pub struct StartRecord {
     etcd_advertise: Option<Address>,
     etcd_keyspace: Option<KeyspaceName>,
     etcd_timestamp_step: Option<u64>,
+    redis_listen: Option<SocketAddr>,
+    redis_keyspace: Option<KeyspaceName>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -67,6 +69,8 @@ impl StartRecord {
             etcd_advertise: config.etcd.advertise.clone(),
             etcd_keyspace: config.etcd.keyspace.clone(),
             etcd_timestamp_step: config.etcd.timestamp_step,
+            redis_listen: config.redis.listen,
+            redis_keyspace: config.redis.keyspace.clone(),
             certs_dir,
             tls_stage,
             insecure,
@@ -82,19 +86,23 @@ impl StartRecord {
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
         }
-        let etcd = &mut config.etcd;
-        let has_addresses = has_addresses || etcd.listen.is_some();
+        let Extensions { etcd, redis, .. } = &mut **config;
+        let has_any_address = has_addresses || etcd.listen.or(redis.listen).is_some();
         if !has_addresses {
+            redis.listen = redis.listen.or(self.redis_listen);
+        }
+        if !has_addresses && etcd.listen.is_none() {
             (etcd.listen, etcd.advertise) = (self.etcd_listen, etcd.advertise.take().or(self.etcd_advertise));
         }
         // A new address must not lead clients to another, empty keyspace.
         etcd.keyspace = etcd.keyspace.take().or(self.etcd_keyspace);
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
+        redis.keyspace = redis.keyspace.take().or(self.redis_keyspace);
         // Only `--insecure` turns TLS off, and new addresses need it again.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
             (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
-            tls.insecure = self.insecure && !has_addresses;
+            tls.insecure = self.insecure && !has_any_address;
         }
         if config.cluster.join.0.is_empty() {
             config.cluster.join = Addresses(self.join);
@@ -154,6 +162,21 @@ join = ["a:1", "b:1"]
             toml::from_str::<StartRecord>(&saved).unwrap().restore(&mut next, has_addresses);
             assert_eq!((next.etcd.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
             assert_eq!(next.etcd_keyspace(), "k8s");
+        }
+    }
+
+    #[test]
+    fn the_redis_port_is_restored_beside_a_new_etcd_port() {
+        let first = config(&[("redis.listen", "0.0.0.0:1"), ("redis.keyspace", "jobs"), ("tls.insecure", "true")]);
+        for (mut next, has_addresses, port, insecure) in [
+            (config(&[]), false, Some(1), true),
+            (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(1), false),
+            (config(&[("redis.listen", "0.0.0.0:2")]), false, Some(2), false),
+            (config(&[]), true, None, false),
+        ] {
+            StartRecord::new(Role::Founder, &first).restore(&mut next, has_addresses);
+            assert_eq!((next.redis.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
+            assert_eq!(next.redis_keyspaces()[..2], ["jobs", "jobs-1"]);
         }
     }
 

@@ -42,7 +42,7 @@ impl Memory {
         if let Some(charge) = self.requests().try_charge(bytes) {
             return self.received(Some(charge));
         }
-        let _buffered = self.ingress().budget().backlog.try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
+        let _buffered = self.backlog().try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
         self.received(Box::pin(self.requests().charge(bytes)).await)
     }
 
@@ -76,6 +76,11 @@ impl Memory {
     /// Whether a client that reads slowly keeps memory that others need.
     pub fn are_responses_exhausted(&self) -> bool {
         self.responses().is_exhausted()
+    }
+
+    /// The pool for input that a protocol buffers before it makes requests of it.
+    pub fn backlog(&self) -> &Pool {
+        &self.ingress().budget().backlog
     }
 
     pub(crate) fn ingress(&self) -> &Ingress {

@@ -38,6 +38,7 @@ use prometheus::{
 pub use admission::PortMetrics;
 pub use jobs::JobMetrics;
 pub use parking::ParkingMetrics;
+pub use process::resident_bytes;
 pub use protocol::{MethodMetrics, OpenCall};
 pub use replica::{ReplicaMetrics, ReplicaSample};
 pub use requests::{RequestMetrics, RequestTimer};

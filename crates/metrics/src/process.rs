@@ -62,6 +62,11 @@ fn count_entries(directory: &str) -> Option<i64> {
     Some(gauge_value(std::fs::read_dir(directory).ok()?.count() as u64))
 }
 
+/// The resident memory of this process, if the kernel reports it.
+pub fn resident_bytes() -> Option<u64> {
+    memory_bytes().map(|(_, resident)| resident)
+}
+
 /// Virtual and resident memory in bytes, or `None` if the kernel does not report them.
 fn memory_bytes() -> Option<(u64, u64)> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;

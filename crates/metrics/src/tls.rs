@@ -22,7 +22,8 @@ impl TlsMetrics {
         let by_file = |name, help| families.gauges(name, help, &["file"]);
         Self {
             refusals: families.counter("drover_tls_refusals_total", "Refused handshakes and plaintext requests"),
-            plaintext: families.gauge("drover_tls_plaintext_connections", "Open gRPC and etcd connections without TLS"),
+            plaintext: families
+                .gauge("drover_tls_plaintext_connections", "Open gRPC, etcd and Redis connections without TLS"),
             expiry: by_file("drover_tls_expiry_timestamp_seconds", "Unix time of the first expiry of a certificate"),
             lifetime: by_file("drover_tls_lifetime_seconds", "Lifetime of the certificate that expires first"),
             reload_failing: families.gauge("drover_tls_reload_failing", "1 while a certificate file is unusable"),

@@ -14,7 +14,7 @@ use crate::outbound::Progress;
 use crate::{Chunk, HttpSettings};
 
 /// A client is slow if it transfers less than this per `server.slow_client_timeout_ms`.
-pub(super) const MIN_PROGRESS_BYTES: usize = 256 << 10;
+pub const MIN_PROGRESS_BYTES: usize = 256 << 10;
 /// Streams per connection that may wait for request memory. The connection's flow control window is four times a
 /// stream's, so their unread data cannot block the requests that they wait for.
 const WAITING_STREAMS: usize = 2;

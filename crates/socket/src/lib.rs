@@ -23,7 +23,7 @@ mod outbound;
 mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};
-pub use flow::Flow;
+pub use flow::{Flow, MIN_PROGRESS_BYTES};
 pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};
 pub use inbound::{Inbound, ReadError};
 pub use outbound::{Chunk, Outbound};

@@ -27,6 +27,8 @@ pub enum Protocol {
     Http,
     /// HTTP/2 or HTTP/1.
     AnyHttp,
+    /// Redis's protocol, which has no ALPN name.
+    Resp,
 }
 
 impl Protocol {
@@ -35,6 +37,7 @@ impl Protocol {
             Self::Grpc => vec![b"h2".to_vec()],
             Self::Http => vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()],
             Self::AnyHttp => [Self::Grpc.alpn(), Self::Http.alpn()].concat(),
+            Self::Resp => Vec::new(),
         }
     }
 }

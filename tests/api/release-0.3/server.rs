@@ -74,6 +74,8 @@ named!(any::<BootstrapRoute>(), BootstrapRoute { route, shard, interval, group }
 named!(any::<Cluster>(), Cluster { id, join });
 named!(any::<Config>(), Config { node, cluster, tls, bootstrap, raft, storage, limits, txn, watch, migration,
     statistics, oracle, disk, server, admin, log });
+let Config { node: _, cluster: _, tls: _, bootstrap: _, raft: _, storage: _, limits: _, txn: _, watch: _, migration: _,
+    statistics: _, oracle: _, disk: _, server: _, admin: _, log: _ } = any::<Config>();
 members!(Config: tls_stage, enforces_authentication);
 members!(Config: load, advertised_grpc, advertised_admin);
 members!(Config: request_limits);

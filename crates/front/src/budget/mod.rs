@@ -30,7 +30,7 @@ const CONNECTION_SHARE: usize = 4;
 pub struct Budget {
     /// Client requests, from their first byte until they have run.
     pub(crate) requests: Pool,
-    /// The flow control windows of sessions that wait for `requests`.
+    /// The flow control windows of sessions that wait for `requests`, and the input of Redis connections.
     pub(crate) backlog: Pool,
     /// Responses to clients, until they are written to the socket.
     pub(crate) responses: Pool,
