@@ -44,3 +44,10 @@ install_tcl_tests() (
     tar -xf "redis_$REDIS_RELEASE.orig.tar.gz" -C "$REDIS_CLIENTS" --no-same-owner "redis-$REDIS_RELEASE/tests"
     touch "$directory/.complete"
 )
+
+# Installs RQ and Celery, and the foreign test suites.
+install_redis_clients() {
+    python_environment "$REDIS_CLIENTS/python" tests/e2e/programs/redis/requirements.txt
+    python_sources "$REDIS_CLIENTS" tests/e2e/programs/redis/sources.txt
+    install_tcl_tests
+}
