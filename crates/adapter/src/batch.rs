@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::job::{Pipeline, Receipt};
 use crate::queue::{Keys, Ready};
+use crate::wait::Woken;
 use crate::{Result, Store, Txn};
 
 /// A transaction takes no further job once it has this many, holds this much memory, or has run this long.
@@ -124,43 +125,58 @@ impl Batch {
             Ok(txn) => txn,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
         };
-        let (jobs, pipelines) = self.run_jobs(&mut txn).await;
-        if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn) {
-            return;
+        let mut woken = Woken::new(&self.store);
+        let (jobs, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
+        if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn) || woken.is_withdrawn() {
+            return woken.finish(None);
         }
-        match txn.commit().await {
-            Err(error) if error.is_unknown() => self.answer(jobs, &Err(error)),
+        let size = jobs + woken.count();
+        let outcome = match txn.commit().await {
+            Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
                 (self.conflicts, self.footprint, self.took) = (self.conflicts + 1, txn.footprint(), started.elapsed());
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
+                return woken.finish(None);
             }
-            Err(error) if jobs > 1 && !error.is_transient() && error.reason != Reason::Timeout => {
-                self.max_jobs = jobs / 2
+            Err(error) if size > 1 && !error.is_transient() && error.reason != Reason::Timeout => {
+                self.max_jobs = size / 2;
+                return woken.finish(None);
             }
-            result => self.answer(jobs, &result.map(|()| txn.into_receipt())),
-        }
+            result => result.map(|()| txn.into_receipt()),
+        };
+        woken.finish(Some(&outcome));
+        self.answer(jobs, &outcome);
     }
 
-    /// Runs jobs in order until the transaction is full. Returns how many ran, and of how many pipelines.
-    async fn run_jobs(&mut self, txn: &mut Txn) -> (usize, usize) {
+    /// Runs jobs in order, and the waiters that they wake, until the transaction is full. Returns how many jobs ran, and
+    /// of how many pipelines.
+    async fn run_jobs(&mut self, txn: &mut Txn, woken: &mut Woken) -> (usize, usize) {
         let (started, mut jobs, mut pipelines) = (Instant::now(), 0, 0);
+        let is_full = |txn: &Txn, size: usize| {
+            size > 0 && (size >= self.max_jobs || txn.memory_bytes() > MAX_BYTES || started.elapsed() > MAX_RUN)
+        };
+        // Another node may have written these rows, and the waiters came before the jobs.
+        woken.note(self.keys.iter());
+        woken.serve(txn, 0, &is_full).await;
         for (index, Pipeline { session, steps, .. }) in self.pipelines.iter_mut().enumerate() {
-            txn.act_for(session.clone());
             for step in steps {
-                if jobs > 0 && (jobs == self.max_jobs || txn.memory_bytes() > MAX_BYTES || started.elapsed() > MAX_RUN)
-                {
+                let size = jobs + woken.count();
+                if is_full(txn, size) {
                     return (jobs, pipelines);
                 }
                 if step.failure.is_none() {
+                    txn.act_for(session.clone());
                     let savepoint = txn.savepoint();
                     let result = step.call.run(txn).await;
+                    woken.note(txn.written_since(&savepoint));
                     match txn.end_job(savepoint, result).await {
                         // It may fit a transaction of its own.
-                        Err(error) if jobs > 0 && error.reason == Reason::BatchTooLarge => return (jobs, pipelines),
+                        Err(error) if size > 0 && error.reason == Reason::BatchTooLarge => return (jobs, pipelines),
                         result => step.failure = result.err(),
                     }
                 }
                 (jobs, pipelines) = (jobs + 1, index + 1);
+                woken.serve(txn, jobs, &is_full).await;
             }
         }
         (jobs, pipelines)

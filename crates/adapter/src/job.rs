@@ -60,6 +60,12 @@ pub struct Done<T> {
     _charges: Arc<[Received]>,
 }
 
+impl<T> Done<T> {
+    pub(crate) fn new(output: T, (snapshot, _charges): Receipt) -> Self {
+        Self { output, snapshot, _charges }
+    }
+}
+
 /// The snapshot and the memory of a batch that took effect.
 pub(crate) type Receipt = (Timestamp, Arc<[Received]>);
 
@@ -105,7 +111,7 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
 
     fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>) {
         let Self { output, client, .. } = *self;
-        let done = |(snapshot, _charges)| Done { output: output.expect("the command succeeded"), snapshot, _charges };
+        let done = |receipt| Done::new(output.expect("the command succeeded"), receipt);
         let _ = client.send(outcome.map(|outcome| outcome.map(done)));
     }
 

@@ -11,6 +11,8 @@
 //!               (pure)           └── commit    settles unknown outcomes
 //! ```
 //!
+//! A command that finds nothing can [`Store::wait`] for a row. The batch that writes the row then runs it too.
+//!
 //! # Invariants
 //!
 //! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
@@ -27,11 +29,13 @@ mod job;
 mod queue;
 mod store;
 mod txn;
+mod wait;
 
 use drover_kv::{Error, Reason};
 pub use job::{Command, Done, Job};
 pub use store::Store;
 pub use txn::{Row, Savepoint, Txn};
+pub use wait::Waiting;
 
 /// The result of a job, or of a step in one.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::batch::{self, Contention};
 use crate::job::{Pipeline, Step};
 use crate::queue::Queue;
+use crate::wait::{Attempt, Lines};
 use crate::{Done, Job, Result, Row, commit, unexpected};
 
 /// Further hints are dropped, and the sweeper's walk finds their rows.
@@ -31,6 +32,7 @@ pub struct Store {
     pub(crate) background: Session,
     pub(crate) queue: Mutex<Queue<Pipeline>>,
     pub(crate) contention: Mutex<Contention>,
+    pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
@@ -45,6 +47,7 @@ impl Store {
             attachment,
             queue: Mutex::default(),
             contention: Mutex::default(),
+            lines: Mutex::default(),
             hints,
             discarded: discarded.into(),
             blind_snapshot: Mutex::default(),

@@ -218,6 +218,15 @@ impl Txn {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
     }
 
+    pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
+        self.writes.since(savepoint.depth)
+    }
+
+    /// Whether the transaction knows, without a read, that the row does not exist.
+    pub(crate) fn is_known_absent(&self, key: &Bytes) -> bool {
+        self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)) == Some(None)
+    }
+
     /// Keeps a job's writes if it succeeded and its user may make them.
     pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
         if result.is_ok() {

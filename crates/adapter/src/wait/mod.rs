@@ -1,0 +1,143 @@
+//! Commands that wait for a row to change, such as a blocking pop or a long poll.
+//!
+//! # Model
+//!
+//! A command that found nothing is parked in the `lines` of its rows. A batch that uses such a row runs the waiters in its
+//! own transaction (`woken`): before its first job, and after each job that writes the row. A push and the pop that it
+//! enables therefore share one commit. For the writes of other nodes, each line has one `watch`, which starts a batch.
+//!
+//! # Invariants
+//!
+//! - After every change that a waiter has not seen, a batch serves its line. A row that does not exist wakes no waiter.
+//! - A waiter is in at most one transaction. Once that may commit, the waiter gets its outcome, even if it was stopped.
+//! - The waiters of one row and class succeed in order of arrival. There is no order among nodes.
+
+mod lines;
+mod watch;
+mod woken;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_front::Session;
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use futures::future::BoxFuture;
+pub(crate) use lines::Lines;
+use lines::WaiterId;
+use tokio::sync::oneshot;
+pub(crate) use woken::Woken;
+
+use crate::job::Receipt;
+use crate::{Command, Done, Result, Store, Txn};
+
+type Response<T> = Option<Result<Done<T>>>;
+
+/// A parked command. Dropping it withdraws the command, unless its commit has begun.
+#[must_use]
+pub struct Waiting<T> {
+    store: Arc<Store>,
+    id: WaiterId,
+    response: oneshot::Receiver<Response<T>>,
+}
+
+impl Store {
+    /// Parks a command that found nothing at the snapshot `after`. It runs when one of `rows` is written, until it returns
+    /// `Some`. A run that returns `None` has no effect.
+    ///
+    /// Waiters of one `class` compete for the same thing: when one finds nothing, those behind it do not run. A waiter
+    /// without a class runs after every change.
+    ///
+    /// # Errors
+    /// If the command or the node waits for too many rows.
+    pub fn wait<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        mut rows: Vec<Bytes>,
+        after: Timestamp,
+        class: Option<u8>,
+        command: impl Command<Option<T>>,
+    ) -> Result<Waiting<T>> {
+        rows.retain(|row| row.len() <= self.attachment().limits().key_bytes);
+        let (session, (client, response)) = (self.attachment().bind(session), oneshot::channel());
+        let attempt = Box::new(TypedAttempt { session, command: Box::new(command), output: None, client });
+        let (id, opened) = self.lines.lock().park(rows, after, class, attempt)?;
+        for (row, due) in opened {
+            tokio::spawn(watch::run(Arc::clone(self), row, after, due));
+        }
+        Ok(Waiting { store: Arc::clone(self), id, response })
+    }
+}
+
+impl<T> Waiting<T> {
+    /// Returns the command's result, or `None` if it has had no effect when `stop` completes. A commit in flight is
+    /// awaited. Temporary failures do not end the wait.
+    ///
+    /// # Errors
+    /// As in [`Store::run`], or if the attachment ends or the node stops.
+    pub async fn until(mut self, stop: impl Future<Output = ()>) -> Result<Option<Done<T>>> {
+        let lost = |_| Error::unknown(Reason::Internal, "the batch ended without a result");
+        let stopped = tokio::select! {
+            biased;
+            response = &mut self.response => return response.map_err(lost)?.transpose(),
+            () = stop => Ok(None),
+            error = closed(&self.store) => Err(error),
+        };
+        let parked = self.store.lines.lock().remove(self.id);
+        if parked.is_some() {
+            return stopped;
+        }
+        (&mut self.response).await.map_err(lost)?.map_or(stopped, |result| result.map(Some))
+    }
+}
+
+impl<T> Drop for Waiting<T> {
+    fn drop(&mut self) {
+        let _attempt = self.store.lines.lock().remove(self.id);
+    }
+}
+
+/// Completes when the store can serve no further waiter.
+async fn closed(store: &Store) -> Error {
+    tokio::select! {
+        () = store.attachment().ended() => Error::definite(
+            Reason::FailedPrecondition,
+            "the keyspace was detached or dropped while the command waited; nothing was changed; check `drover keyspace \
+             status`",
+        ),
+        () = store.background.drained() => {
+            Error::definite(Reason::ShuttingDown, "this node is stopping; nothing was changed; use another node")
+        }
+    }
+}
+
+/// A waiter's command, of any output type.
+pub(crate) trait Attempt: Send + Sync {
+    /// Runs the command as its user, keeps its output, and returns whether it has one.
+    fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<bool>>;
+    /// Delivers the output or an error. `None` says that the command has had no effect.
+    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>);
+}
+
+struct TypedAttempt<T> {
+    session: Session,
+    command: Box<dyn Command<Option<T>>>,
+    output: Option<T>,
+    client: oneshot::Sender<Response<T>>,
+}
+
+impl<T: Send + Sync + 'static> Attempt for TypedAttempt<T> {
+    fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            txn.act_for(self.session.clone());
+            self.output = self.command.run(txn).await?;
+            Ok(self.output.is_some())
+        })
+    }
+
+    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>) {
+        let Self { output, client, .. } = *self;
+        let done = |receipt| Done::new(output.expect("the command succeeded"), receipt);
+        let _ = client.send(outcome.map(|outcome| outcome.map(done)));
+    }
+}

@@ -1,0 +1,128 @@
+//! The waiters that take part in one transaction.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_kv::{Error, Reason};
+use drover_txn::is_conflict;
+
+use super::{Attempt, WaiterId};
+use crate::job::Receipt;
+use crate::{Result, Store, Txn};
+
+/// The pause before a line is served again after a failure.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// Must end with [`Woken::finish`].
+pub(crate) struct Woken {
+    store: Arc<Store>,
+    /// The rows whose lines are yet to be served.
+    rows: VecDeque<Bytes>,
+    /// The waiters whose effects are in the transaction.
+    served: Vec<(WaiterId, Box<dyn Attempt>)>,
+    /// The rows whose lines were served.
+    visited: BTreeSet<Bytes>,
+    /// Whether a waiter has had a temporary failure.
+    has_failed: bool,
+}
+
+impl Woken {
+    pub fn new(store: &Arc<Store>) -> Self {
+        Self {
+            store: Arc::clone(store),
+            rows: VecDeque::new(),
+            served: Vec::new(),
+            visited: BTreeSet::new(),
+            has_failed: false,
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.served.len()
+    }
+
+    /// Notes rows that may have something for their waiters.
+    pub fn note<'a>(&mut self, rows: impl Iterator<Item = &'a Bytes>) {
+        let lines = self.store.lines.lock();
+        self.rows.extend(rows.filter(|row| lines.has_waiters(row)).cloned());
+    }
+
+    /// Runs the waiters of the noted rows, and of the rows that those write. `jobs` have run before, and `is_full` gets
+    /// the number of jobs and waiters so far. Afterwards the transaction acts for any user.
+    pub async fn serve(&mut self, txn: &mut Txn, jobs: usize, is_full: &(impl Fn(&Txn, usize) -> bool + Sync)) {
+        while let Some(row) = self.rows.pop_front() {
+            let mut place = WaiterId::default();
+            while !txn.is_known_absent(&row) {
+                if is_full(txn, jobs + self.count()) {
+                    self.store.lines.lock().retry(&row);
+                    break;
+                }
+                let Some((id, attempt)) = self.store.lines.lock().claim(&row, place, txn.now()) else { break };
+                place = Box::pin(self.run(txn, id, attempt, jobs + self.count() == 0)).await;
+            }
+            self.visited.insert(row);
+        }
+    }
+
+    /// Returns the place at which the line continues.
+    async fn run(&mut self, txn: &mut Txn, id: WaiterId, mut attempt: Box<dyn Attempt>, is_first: bool) -> WaiterId {
+        let savepoint = txn.savepoint();
+        let result = attempt.run(txn).await;
+        if result == Ok(false) {
+            txn.rollback(savepoint);
+            self.put_back(id, attempt);
+            return id.past_competitors();
+        }
+        self.note(txn.written_since(&savepoint));
+        match txn.end_job(savepoint, result.map(drop)).await {
+            Ok(()) => self.served.push((id, attempt)),
+            Err(error) if is_temporary(&error) || (error.reason == Reason::BatchTooLarge && !is_first) => {
+                self.has_failed = true;
+                self.put_back(id, attempt);
+                return id.past_competitors();
+            }
+            Err(error) => self.answer(id, attempt, Err(error)),
+        }
+        id
+    }
+
+    /// Whether a served waiter has been stopped, so that the transaction must not commit.
+    pub fn is_withdrawn(&self) -> bool {
+        self.served.iter().any(|(id, _)| !self.store.lines.lock().contains(*id))
+    }
+
+    /// Answers the served waiters. They wait again if the transaction was abandoned (`None`) or failed temporarily.
+    pub fn finish(mut self, outcome: Option<&Result<Receipt>>) {
+        for (id, attempt) in std::mem::take(&mut self.served) {
+            match outcome.filter(|outcome| !outcome.as_ref().is_err_and(is_temporary)) {
+                Some(outcome) => self.answer(id, attempt, outcome.clone()),
+                None => self.put_back(id, attempt),
+            }
+        }
+        // What this transaction took is still there, and no further change may come to report it.
+        if !self.visited.is_empty() && (self.has_failed || !matches!(outcome, Some(Ok(_)))) {
+            tokio::spawn(async move {
+                tokio::time::sleep(BACKOFF).await;
+                self.visited.iter().for_each(|row| self.store.lines.lock().retry(row));
+            });
+        }
+    }
+
+    fn answer(&self, id: WaiterId, attempt: Box<dyn Attempt>, outcome: Result<Receipt>) {
+        self.store.lines.lock().remove(id);
+        attempt.answer(Some(outcome));
+    }
+
+    fn put_back(&self, id: WaiterId, attempt: Box<dyn Attempt>) {
+        let stopped = self.store.lines.lock().put_back(id, attempt);
+        if let Some(attempt) = stopped {
+            attempt.answer(None);
+        }
+    }
+}
+
+fn is_temporary(error: &Error) -> bool {
+    !error.is_unknown() && (error.is_transient() || is_conflict(error.reason) || error.reason == Reason::Timeout)
+}
