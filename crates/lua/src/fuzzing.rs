@@ -1,0 +1,55 @@
+//! Entry points for the fuzz targets. Each returns whether its input was accepted.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_resp::Reply;
+
+use crate::{Abort, Sandbox};
+
+thread_local! {
+    static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new(Duration::from_secs(1)));
+}
+
+pub fn json(input: &[u8]) -> bool {
+    round_trip("cjson.decode, cjson.encode", input)
+}
+
+pub fn json_texts() -> Vec<Vec<u8>> {
+    vec![br#"{"a": [1, -2.5e3, 0x1f, true, null, {}], "b\n": "\ud83d\ude00\u00e9"}"#.to_vec()]
+}
+
+pub fn msgpack(input: &[u8]) -> bool {
+    round_trip("cmsgpack.unpack, cmsgpack.pack", input)
+}
+
+pub fn msgpack_values() -> Vec<Vec<u8>> {
+    vec![b"\x82\xa1a\x94\x01\xd1\xfe\x00\xca\x3f\x00\x00\x00\xc3\xd9\x01b\xdc\x00\x01\xc0".to_vec()]
+}
+
+pub fn source(input: &[u8]) -> bool {
+    crate::source::compile(input).is_ok()
+}
+
+pub fn sources() -> Vec<Vec<u8>> {
+    vec![b"#!lua flags=no-writes\n--[=[ ' ]=] return '\\x', [[\"]] -- \"".to_vec()]
+}
+
+/// Checks that a decoded value encodes to something that decodes. Only a key that is nested too deeply is lost.
+fn round_trip(functions: &str, input: &[u8]) -> bool {
+    let script = format!(
+        "local decode, encode = {functions}
+         cjson.encode_invalid_numbers(true)
+         local accepted, value = pcall(decode, ARGV[1])
+         if not accepted then return 0 end
+         local ok, err = pcall(decode, encode(value))
+         return (ok or err:find('index is nil')) and 1 or err"
+    );
+    let args = [Bytes::copy_from_slice(input)];
+    match SANDBOX.with_borrow_mut(|sandbox| sandbox.run(script.as_bytes(), &[], &args, &mut |_, _| None)) {
+        Ok(Reply::Integer(accepted)) => accepted == 1,
+        Err(Abort::Depth | Abort::Memory | Abort::Time(_)) => false,
+        other => panic!("{other:?}"),
+    }
+}

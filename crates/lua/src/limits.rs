@@ -1,0 +1,105 @@
+//! The limits of one run.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// The stack that a [`Sandbox`](crate::Sandbox)'s thread needs for the deepest source text, JSON and callbacks.
+pub const STACK_BYTES: usize = 32 << 20;
+/// The heap of a virtual machine, including its garbage.
+pub(crate) const HEAP_BYTES: usize = 64 << 20;
+/// Any one thing that is built outside that heap: a command, a reply, or encoded text.
+const OUTPUT_BYTES: usize = 32 << 20;
+
+/// Why a script was stopped where Redis would have continued. The caller must undo its commands.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Abort {
+    /// The thread's CPU time, which includes that of the commands.
+    #[error("the script used more than {0:?} of CPU time")]
+    Time(Duration),
+    /// The heap, or one value outside it.
+    #[error("the script needs more than {} MiB of memory, or {} MiB for one result", HEAP_BYTES >> 20, OUTPUT_BYTES >> 20)]
+    Memory,
+    /// The stack.
+    #[error("the script nests calls or values too deeply")]
+    Depth,
+    /// A match that is too deep, or has a step that could run for too long.
+    #[error("the script matches a pattern that is too complex for its text")]
+    Pattern,
+    /// The host returned no reply.
+    #[error("a command of the script failed")]
+    Host,
+    /// A fault of the sandbox.
+    #[error("the Lua interpreter failed: {0}")]
+    Internal(String),
+}
+
+impl Abort {
+    /// Recognizes Luau's own limits, which reach a script as plain strings.
+    pub(crate) fn of_message(message: &[u8]) -> Option<Self> {
+        let endings = [
+            ("not enough memory", Self::Memory),
+            ("block too big", Self::Memory),
+            ("resulting string too large", Self::Memory),
+            ("stack overflow", Self::Depth),
+            ("error in error handling", Self::Depth),
+            ("pattern too complex", Self::Pattern),
+        ];
+        endings.into_iter().find_map(|(ending, abort)| message.ends_with(ending.as_bytes()).then_some(abort))
+    }
+}
+
+/// Measures a run, and remembers the first reason to stop it.
+///
+/// It counts CPU time and not instructions, because one instruction can copy megabytes.
+pub(crate) struct Meter {
+    limit: Duration,
+    cpu_deadline: Cell<Duration>,
+    /// The limit cannot be reached before this. Reading the CPU clock takes a system call.
+    next_check: Cell<Instant>,
+    abort: RefCell<Option<Abort>>,
+}
+
+impl Meter {
+    pub fn new(limit: Duration) -> Self {
+        Self { limit, cpu_deadline: (cpu_time() + limit).into(), next_check: Instant::now().into(), abort: None.into() }
+    }
+
+    pub fn restart(&self) {
+        self.next_check.set(Instant::now() + self.limit);
+        self.cpu_deadline.set(cpu_time() + self.limit);
+    }
+
+    /// Fails if the run must stop.
+    pub fn check(&self) -> mlua::Result<()> {
+        if let Some(abort) = self.aborted() {
+            return Err(self.abort(abort));
+        }
+        let now = Instant::now();
+        if now >= self.next_check.get() {
+            let left = self.cpu_deadline.get().checked_sub(cpu_time());
+            self.next_check.set(now + left.ok_or_else(|| self.abort(Abort::Time(self.limit)))?);
+        }
+        Ok(())
+    }
+
+    /// Like [`Meter::check`], while building something of this size outside the heap.
+    pub fn check_output(&self, bytes: usize) -> mlua::Result<()> {
+        if bytes > OUTPUT_BYTES { Err(self.abort(Abort::Memory)) } else { self.check() }
+    }
+
+    /// Stops the run, and returns an error to unwind it with.
+    pub fn abort(&self, abort: Abort) -> mlua::Error {
+        mlua::Error::runtime(self.abort.borrow_mut().get_or_insert(abort))
+    }
+
+    pub fn aborted(&self) -> Option<Abort> {
+        self.abort.borrow().clone()
+    }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().expect("CPU time is not negative")
+}
