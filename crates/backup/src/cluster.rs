@@ -66,7 +66,7 @@ pub enum ServedChange {
     Attach,
     /// Creates the keyspace unless it exists detached, and marks it as importing.
     BeginImport,
-    /// Attaches the keyspace. If it is still importing, its revisions continue above `last_revision`.
+    /// Attaches the keyspace. If it is still importing, any revisions continue above `last_revision`.
     EndImport {
         last_revision: i64,
     },
@@ -143,7 +143,10 @@ impl Connection {
             }
             ServedChange::EndImport { last_revision } => {
                 let (found, mut options) = (client.keyspace_status(name, false).await?, AttachOptions::default());
-                options.revisions_above = found.served.is_some_and(|found| found.importing).then_some(last_revision);
+                match found.served.filter(|found| found.importing) {
+                    Some(found) if found.revisions.is_some() => options.revisions_above = Some(last_revision),
+                    importing => options.force = importing.is_some(),
+                }
                 client.attach_keyspace(name, options, actor).await
             }
         };

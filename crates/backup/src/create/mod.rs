@@ -120,6 +120,9 @@ impl Runner {
                 cluster.probe(&job.range).await?;
                 keyspace.splits = plan::splits(&job.range, cluster.route_starts().await?);
             }
+            if let Some(served) = keyspace.served.as_mut().filter(|served| served.revisions.is_none()) {
+                served.restored_at = self.restore_mark(&keyspace.name).await?.map(|mark| mark.commit_ts);
+            }
             job.keyspaces.push(keyspace);
         }
         self.repository.record(&[Fact::Begun(job)]).await

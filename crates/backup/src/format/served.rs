@@ -16,6 +16,9 @@ pub struct Served {
     pub importing: bool,
     pub history_ms: u64,
     pub revisions: Option<Revisions>,
+    /// When the last restore ended, if there are no revisions to show that.
+    #[serde(default, with = "text", skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Timestamp>,
 }
 
 /// Maps the commit timestamps from `origin` on to revisions. An import or a restore starts a new mapping.
@@ -40,6 +43,6 @@ impl From<drover_client::Served> for Served {
         let revisions = revisions.and_then(|drover_client::Revisions { base, origin, step, .. }| {
             Some(Revisions { base, origin: Timestamp::from_raw(origin), step: NonZeroU64::new(step)? })
         });
-        Self { protocol, attached, importing, history_ms, revisions }
+        Self { protocol, attached, importing, history_ms, revisions, restored_at: None }
     }
 }

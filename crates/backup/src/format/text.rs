@@ -57,6 +57,18 @@ impl Text for Timestamp {
     }
 }
 
+impl<T: Text> Text for Option<T> {
+    type Json = Option<T::Json>;
+
+    fn to_json(&self) -> Self::Json {
+        self.as_ref().map(T::to_json)
+    }
+
+    fn from_json(json: Self::Json) -> Result<Self, String> {
+        json.map(T::from_json).transpose()
+    }
+}
+
 impl Text for Interval {
     type Json = (String, Option<String>);
 

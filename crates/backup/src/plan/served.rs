@@ -5,19 +5,25 @@ use drover_etcdtypes::row::{CLOCK_KEY, Envelope, IMPORT_KEY, user_key};
 
 use super::pieces::Piece;
 use crate::error::refuse;
-use crate::format::served::Revisions;
-use crate::{Catalog, Keyspace, Keyspaces, Result, Row};
+use crate::format::served::{Revisions, Served};
+use crate::{Catalog, Keyspace, Keyspaces, RestoreJob, Result, Row};
 
 /// How far the source's time may be ahead of the target's.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
-/// An etcd keyspace to restore.
+/// The last row that a restore writes to a keyspace without revisions.
+pub const MARK_KEY: &[u8] = b"\0\0r";
+/// Redis's internal rows. Only its scripts are of use in another cluster or at another time.
+const INTERNAL_PREFIX: &[u8] = b"\0\0";
+const SCRIPT_PREFIX: &[u8] = b"\0\0s";
+
+/// A served keyspace to restore.
 #[derive(Debug)]
 pub struct ServedPiece {
     /// The source, under its name in the cluster.
     pub target: Keyspace,
-    /// The source's mapping at the time to restore.
-    pub revisions: Revisions,
+    /// The source's mapping at the time to restore. Redis has none.
+    pub revisions: Option<Revisions>,
     /// Every mapping that the repository has under either name. A later one may have reached higher revisions.
     known: Vec<Revisions>,
 }
@@ -26,7 +32,14 @@ pub struct ServedPiece {
 pub fn is_unusable(keyspace: &Keyspace, at: Timestamp) -> bool {
     // Only the first mapping has base 1, and the keyspace had no rows before it.
     let is_later = |revisions: Revisions| revisions.origin > at && revisions.base > 1;
-    keyspace.served.as_ref().is_some_and(|served| served.importing || served.revisions.is_some_and(is_later))
+    let opened_later = |served: &Served| served.revisions.is_some_and(is_later) || served.restored_at > Some(at);
+    keyspace.served.as_ref().is_some_and(|served| served.importing || opened_later(served))
+}
+
+/// The row that says that all rows of `job` are written. It omits the job's id, which a read-only repository lacks.
+pub fn mark(job: &RestoreJob) -> Row {
+    let value = format!("{} {}", job.backup, job.at);
+    Row { key: MARK_KEY.into(), commit_ts: job.at, value: Some(value.into()), expire_at: None }
 }
 
 impl ServedPiece {
@@ -44,10 +57,10 @@ impl ServedPiece {
         let Some((source, served)) = source.and_then(|source| Some((source, source.served.as_ref()?))) else {
             return Ok(None);
         };
-        let (from, protocol) = (&source.name, &served.protocol);
-        let Some(revisions) = served.revisions.filter(|_| protocol == "etcd") else {
+        let (from, protocol, revisions) = (&source.name, &served.protocol, served.revisions);
+        if !matches!((protocol.as_str(), revisions), ("etcd", Some(_)) | ("redis", None)) {
             refuse!("this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed");
-        };
+        }
         if piece.stored != Interval::all() || piece.target != Interval::all() {
             refuse!(
                 "keyspace {from} serves {protocol}, so a part of it cannot be restored; nothing was changed; restore all \
@@ -65,9 +78,12 @@ impl ServedPiece {
 
     /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.
     pub fn convert(&self, mut row: Row) -> Option<Row> {
+        let Some(revisions) = self.revisions else {
+            return (!row.key.starts_with(INTERNAL_PREFIX) || row.key.starts_with(SCRIPT_PREFIX)).then_some(row);
+        };
         // A native client may have written something else while the keyspace was detached. That stays as it is.
         if let Some((key, envelope)) = user_key(&row.key).zip(Envelope::decode(row.value.clone()?).ok()) {
-            let revision = self.revisions.revision(row.commit_ts);
+            let revision = revisions.revision(row.commit_ts);
             row.value = Some(Envelope::of(&envelope.into_key_value(key, revision)).encode());
         }
         (row.key != CLOCK_KEY && row.key != IMPORT_KEY).then_some(row)
@@ -76,13 +92,13 @@ impl ServedPiece {
     /// Whether a restore can have set `found`. A keyspace that a listener has created again lacks the clock margin.
     pub fn is_restored(&self, found: Revisions) -> bool {
         let limit = Timestamp::new(found.origin.physical().saturating_add_ms(CLOCK_MARGIN_MS / 2), 0);
-        let others = self.known.iter().filter(|known| **known != found).chain([&self.revisions]);
+        let others = self.known.iter().filter(|known| **known != found).chain(&self.revisions);
         others.map(|other| other.revision(limit)).all(|revision| found.base > revision)
     }
 
     /// An upper bound on the revisions that the source has issued, even if it ran until `now`.
     pub fn last_revision(&self, now: Timestamp) -> i64 {
         let limit = Timestamp::new(now.physical().saturating_add_ms(CLOCK_MARGIN_MS), 0);
-        self.known.iter().map(|known| known.revision(limit)).fold(self.revisions.revision(limit), i64::max)
+        self.known.iter().chain(&self.revisions).map(|known| known.revision(limit)).fold(0, i64::max)
     }
 }

@@ -11,7 +11,6 @@ mod write;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 use drover_keys::escape;
@@ -108,7 +107,7 @@ impl Runner {
         self.check_open(&job.id).await?;
         // The settings may take the right to attach from the caller.
         for served in detached {
-            self.end_served(served).await?;
+            self.end_served(&job, served).await?;
         }
         if let Some(settings) = settings {
             for name in self.cluster.set_settings(&settings).await? {
@@ -148,7 +147,7 @@ impl Runner {
     }
 
     async fn check_empty(&self, keyspace: Option<&str>, target: &Interval, found: &Keyspaces) -> Result<()> {
-        let Some(key) = self.first_key(keyspace, target).await? else { return Ok(()) };
+        let Some(Row { key, .. }) = self.first_row(keyspace, target).await? else { return Ok(()) };
         let name = keyspace.unwrap_or(DEFAULT_KEYSPACE);
         if found.get(name).is_some_and(|found| found.served.is_some()) {
             return served::not_empty(name);
@@ -160,13 +159,13 @@ impl Runner {
         )
     }
 
-    async fn first_key(&self, keyspace: Option<&str>, target: &Interval) -> Result<Option<Bytes>> {
+    async fn first_row(&self, keyspace: Option<&str>, target: &Interval) -> Result<Option<Row>> {
         let at = self.cluster.now().await?;
         let cluster = self.in_keyspace(keyspace).await?.cluster;
         let mut pages = cluster.read(Read { interval: target.clone(), at, since: None, after: None });
         while let Some(page) = pages.try_next().await? {
-            if let Some(row) = page.first() {
-                return Ok(Some(row.key.clone()));
+            if let Some(row) = page.into_iter().next() {
+                return Ok(Some(row));
             }
         }
         Ok(None)

@@ -5,6 +5,7 @@ mod damage;
 mod keyspaces;
 mod model;
 mod prune;
+mod redis;
 mod restore;
 mod served;
 mod steps;

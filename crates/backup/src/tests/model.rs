@@ -262,7 +262,8 @@ impl Cluster for Model {
             ServedChange::BeginImport => (served.attached, served.importing) = (false, true),
             ServedChange::Detach => served.attached = false,
             ServedChange::EndImport { last_revision } if served.importing => {
-                served.revisions = Some(Revisions { base: last_revision + 1, origin, step: 512.try_into().unwrap() });
+                let revisions = Revisions { base: last_revision + 1, origin, step: 512.try_into().unwrap() };
+                served.revisions = (served.protocol == "etcd").then_some(revisions);
                 (served.attached, served.importing) = (true, false);
             }
             ServedChange::Attach | ServedChange::EndImport { .. } => served.attached = true,

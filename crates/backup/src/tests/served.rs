@@ -4,9 +4,15 @@ use drover_etcdtypes::row::{CLOCK_KEY, Envelope, Lease, lease_key, user_key};
 use super::*;
 use crate::format::served::Served;
 
+pub(super) fn keyspace_of(protocol: &str) -> Keyspace {
+    let (name, protocol) = (protocol.to_owned(), protocol.to_owned());
+    let served =
+        Served { protocol, attached: true, importing: false, history_ms: 7, revisions: None, restored_at: None };
+    Keyspace { name, served: Some(served), ..Keyspace::default() }
+}
+
 fn etcd() -> Keyspace {
-    let served = Served { protocol: "etcd".into(), attached: true, importing: false, history_ms: 7, revisions: None };
-    Keyspace { name: "etcd".into(), served: Some(served), ..Keyspace::default() }
+    keyspace_of("etcd")
 }
 
 fn only() -> RestoreOptions {

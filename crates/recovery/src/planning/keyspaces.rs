@@ -117,7 +117,7 @@ pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planne
             decided.outcome = "it was dropped, or its name and prefix are lost; only its rows survived".to_owned();
         }
         raise_floor(&mut keyspace, &mut decided, ceiling);
-        planned.warnings.extend(served_warning(&keyspace, &findings));
+        planned.warnings.extend(served_warning(&keyspace, &findings, decided.condition));
         planned.warnings.extend(prefix_warning(&keyspace, decided.condition));
         if known.get(id) != Some(&keyspace) {
             keyspace.version = evidence.next_version();
@@ -219,11 +219,17 @@ fn raise_floor(keyspace: &mut Keyspace, decided: &mut plan::Keyspace, ceiling: T
     }
 }
 
-fn served_warning(keyspace: &Keyspace, findings: &Findings) -> Option<String> {
+fn served_warning(keyspace: &Keyspace, findings: &Findings, condition: Condition) -> Option<String> {
     let (name, served) = (&keyspace.name, keyspace.served.as_ref().filter(|_| keyspace.state != Dropping)?);
     if served.importing {
         return Some(format!(
             "Keyspace {name} stays detached, because no survivor saw its import or restore finish. Drop it and repeat that."
+        ));
+    }
+    if served.protocol == "redis" && condition == Condition::Damaged {
+        return Some(format!(
+            "A Redis collection of keyspace {name} that spans groups may disagree with its own length. Delete such a key, \
+             or restore a backup."
         ));
     }
     (served.revisions.is_some() && !findings.is_certain && findings.primary.is_ahead).then(|| {

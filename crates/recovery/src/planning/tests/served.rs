@@ -36,3 +36,12 @@ fn an_import_that_is_unfinished_or_may_have_been_missed_is_reported() {
     let (plan, recovered) = recover(&served, "liI");
     assert!(recovered.importing && !recovered.attached && plan.warnings[0].contains("stays detached"));
 }
+
+#[test]
+fn a_redis_database_stays_attached_and_torn_collections_are_reported() {
+    let served = Served::new("redis".into(), true, None);
+    for (groups, warns) in [("iiD", true), ("liI", false)] {
+        let (plan, recovered) = recover(&served, groups);
+        assert_eq!((plan.warnings[0].contains("Redis collection"), &recovered), (warns, &served), "{groups}");
+    }
+}

@@ -1,0 +1,72 @@
+use super::served::keyspace_of;
+use super::*;
+
+fn only() -> RestoreOptions {
+    RestoreOptions { keyspace: Some("redis".into()), ..RestoreOptions::default() }
+}
+
+/// Creates the keyspace, as a port does.
+async fn serve(cluster: &Model) {
+    cluster.change_served(&keyspace_of("redis"), ServedChange::Attach).await.unwrap();
+}
+
+fn is_attached(cluster: &Model) -> bool {
+    cluster.data().keyspaces.get("redis").unwrap().served.as_ref().unwrap().attached
+}
+
+fn keys(cluster: &Model) -> Vec<bytes::Bytes> {
+    cluster.named("redis").rows().into_iter().map(|row| row.key).collect()
+}
+
+async fn world() -> World {
+    let world = World::default();
+    serve(&world.source).await;
+    for key in ["\0\0cursor", "\0\0message", "\0\0r", "\0\0script", "\0\0w", "a", "b", "c"] {
+        world.source.named("redis").put(key.into(), "v".into());
+    }
+    world.backup(full()).await;
+    world
+}
+
+#[tokio::test]
+async fn a_database_opens_only_whole_and_a_resume_from_any_step_keeps_later_writes() {
+    const RESTORED: [&str; 5] = ["\0\0r", "\0\0script", "a", "b", "c"];
+    let world = world().await;
+    for step in 0.. {
+        let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
+        let target = Model::starting_at(LATER_MS);
+        serve(&target).await;
+        let mut stopped = world.until(step, &target, async |runner| runner.restore(&only()).await).await;
+        let is_open = is_attached(&target) && !keys(&target).is_empty();
+        if is_open {
+            assert_eq!(keys(&target), RESTORED, "step {step}");
+            target.named("redis").write("c", None, None);
+        }
+        let resume = world.catalog().await.open_restores().next().is_some();
+        if resume || !is_open {
+            world.runner(&target).await.restore(&RestoreOptions { resume, ..only() }).await.unwrap();
+        }
+        // Whether the first run fails or not, it changes nothing.
+        let _ = stopped.wake().await;
+        assert_eq!(keys(&target), RESTORED[..5 - usize::from(is_open)], "step {step}");
+        assert!(is_attached(&target), "step {step}");
+        if stopped.has_ended {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn neither_a_part_of_a_database_nor_a_time_within_its_restore_is_restored() {
+    let second = World { source: Model::starting_at(LATER_MS), ..World::default() };
+    serve(&second.source).await;
+    second.backup(full()).await;
+    world().await.runner(&second.source).await.restore(&only()).await.unwrap();
+    let halfway = second.source.named("redis").rows().into_iter().find(|row| row.key == "a").unwrap().commit_ts;
+    second.backup(incremental()).await;
+
+    let runner = second.runner(&Model::starting_at(2 * LATER_MS)).await;
+    assert_fails(runner.restore(&RestoreOptions { at: Some(halfway), ..only() }).await, "not yet open at that time");
+    assert_fails(runner.restore(&RestoreOptions { range: Some(range("a", "c")), ..only() }).await, "a part of it");
+    assert_eq!(runner.restore(&only()).await.unwrap().rows, 4);
+}
