@@ -4,6 +4,7 @@
 //! ranges that the group owns now, the route map and a size estimate. Samples and rows outside the owned ranges do not
 //! count, so a range that has moved away disappears at once.
 
+mod collection;
 mod load;
 mod selection;
 mod size;
@@ -95,5 +96,5 @@ fn measure(group: &Group, map: &RouteMap) -> Option<v1::GroupStatistics> {
     let sizes = size::Sizes::new(state.owned.iter().map(|owned| (owned.shard, &owned.interval)), &estimate);
     // The catalog keeps the limit that the cluster was founded with, even if the setting has been raised since.
     let max_key_bytes = group.options().limits.key_bytes.min(drover_kv::Limits::default().key_bytes);
-    Some(summary::summarize(history, &routes, &sizes, max_key_bytes))
+    Some(summary::summarize(history, &routes, map.keyspaces(), &sizes, max_key_bytes))
 }

@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 use drover_catalog::Route;
+use drover_catalog::keyspace::Keyspaces;
 use drover_keys::Interval;
 use drover_raftgroup::LoadHistory;
 use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 use prost::Message;
 
 use super::load::{Load, truncated};
-use super::selection;
 use super::size::Sizes;
+use super::{collection, selection};
 
 /// No route is added to a message of this size.
 pub(super) const FULL_MESSAGE_BYTES: usize = 64 << 10;
@@ -20,10 +21,19 @@ const BISECTED_ROUTES: usize = 4;
 pub(super) fn summarize(
     mut history: LoadHistory,
     routes: &[&Route],
+    keyspaces: &Keyspaces,
     sizes: &Sizes<'_>,
     max_key_bytes: usize,
 ) -> GroupStatistics {
     history.samples.retain(|sample| sizes.owns_part_of(&Interval::point(sample.key.clone())));
+    // A collection counts as one key: its first row in the sample's route.
+    for sample in &mut history.samples {
+        let Some(rows) = collection::around(keyspaces, &sample.key) else { continue };
+        let index = routes.partition_point(|route| !route.interval.end().is_above(&sample.key));
+        if let Some(route) = routes.get(index).filter(|route| route.interval.contains(&sample.key)) {
+            sample.key = rows.start().max(route.interval.start()).clone();
+        }
+    }
     history.samples.sort_by(|a, b| a.key.cmp(&b.key));
     history.arrivals.retain(|(range, _)| sizes.owns_part_of(range));
 
@@ -33,7 +43,7 @@ pub(super) fn summarize(
         let route = routes[index];
         let (load, bytes) = (Load::of(&history, &route.interval), sizes.bytes(&route.interval));
         let bisect = largest.iter().take(BISECTED_ROUTES).any(|large| *large == index);
-        let statistics = MeasuredRoute { route, load, bytes, sizes, max_key_bytes }.statistics(bisect);
+        let statistics = MeasuredRoute { route, keyspaces, load, bytes, sizes, max_key_bytes }.statistics(bisect);
         message_bytes += statistics.encoded_len();
         reported.push(statistics);
         if message_bytes >= FULL_MESSAGE_BYTES {
@@ -52,6 +62,7 @@ pub(super) fn summarize(
 
 struct MeasuredRoute<'a> {
     route: &'a Route,
+    keyspaces: &'a Keyspaces,
     load: Load<'a>,
     bytes: u64,
     sizes: &'a Sizes<'a>,
@@ -73,16 +84,31 @@ impl MeasuredRoute<'_> {
             recent_load: load.recent().rate(),
             bytes: Some(self.bytes),
             load_split: load_cut.and_then(|key| self.split_at(key, load)),
-            size_split: size_cut.and_then(|key| self.split_at(key, load)),
+            size_split: size_cut.and_then(|key| self.size_split(key)),
             tail_split: front.and_then(|front| self.tail(front)),
             hot_key,
         }
     }
 
+    /// Cuts inside a collection only if neither of its ends leaves a quarter of the bytes on each side.
+    fn size_split(&self, middle: Bytes) -> Option<SplitPoint> {
+        let rows = collection::around(self.keyspaces, &middle);
+        let ends = rows.iter().flat_map(|rows| [Some(rows.start()), rows.end().as_key()]).flatten();
+        let mut splits = ends.filter_map(|end| self.split_at(end.clone(), &self.load));
+        let even = splits.find(|split| split.bytes_below.abs_diff(self.bytes / 2) <= self.bytes / 4);
+        even.or_else(|| self.split_at(middle, &self.load))
+    }
+
+    /// Moves a cut from inside a collection to its end.
+    fn after_collection(&self, cut: Bytes) -> Bytes {
+        collection::around(self.keyspaces, &cut).and_then(|rows| rows.end().as_key().cloned()).unwrap_or(cut)
+    }
+
     fn hot_key(&self) -> Option<HotKey> {
         let key = self.load.hot_key()?;
         let load = self.load.only(|sample| sample.key == key).rate()?;
-        let split = self.load.cut_beside(key, self.max_key_bytes).and_then(|cut| self.split_at(cut, &self.load));
+        let cut = self.load.cut_beside(key, self.max_key_bytes).map(|cut| self.after_collection(cut));
+        let split = cut.and_then(|cut| self.split_at(cut, &self.load));
         Some(HotKey { key: key.clone(), load, split })
     }
 

@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces, Served};
 use drover_catalog::{Route, RouteState};
-use drover_keys::{End, GroupId, Interval, RouteId, ShardId};
+use drover_keys::{CatalogVersion, End, GroupId, Interval, KeyspaceId, Marker, RouteId, ShardId};
 use drover_raftgroup::LoadRecorder;
 use drover_wire::proto::v1::{GroupStatistics, RouteStatistics};
 use prost::Message;
@@ -25,6 +26,16 @@ fn key(number: u64) -> Bytes {
 
 fn range(numbers: Range<u64>) -> Interval {
     Interval::new(key(numbers.start), End::Key(key(numbers.end))).unwrap()
+}
+
+fn keyspaces() -> Keyspaces {
+    let mut redis = Keyspace::new(1, "redis".into(), None, KeyspaceState::Complete);
+    redis.served = Some(Served::new("redis".into(), true, None));
+    Keyspaces::new(CatalogVersion(1), Some(Marker::new([7; 16]).as_bytes().to_vec().into()), true, [redis])
+}
+
+fn redis_row(row: &str) -> Bytes {
+    [&Marker::new([7; 16]).prefix_of(KeyspaceId(1))[..], row.as_bytes()].concat().into()
 }
 
 #[track_caller]
@@ -82,7 +93,7 @@ impl Leader {
         };
         let sizes = Sizes::new([(shard, &self.owned)].into_iter(), &estimate);
         let history = self.recorder.history(Duration::from_millis(self.now_ms));
-        let summary = summarize(history, &routes.iter().collect::<Vec<_>>(), &sizes, self.max_key_bytes);
+        let summary = summarize(history, &routes.iter().collect::<Vec<_>>(), &keyspaces(), &sizes, self.max_key_bytes);
         assert!(summary.routes.is_sorted_by_key(|route| &route.start));
         for route in &summary.routes {
             let beside = route.hot_key.clone().and_then(|hot| hot.split);
@@ -280,5 +291,31 @@ fn thousands_of_routes_take_bounded_work_and_space_and_the_notable_ones_are_repo
         assert!(route(8_000).size_split.is_some() && route(9_000).load_split.is_some());
         assert_near(summary.load, 1_000);
         assert_eq!(summary.bytes, Some(1_090_000));
+    }
+}
+
+#[test]
+fn a_redis_collection_is_one_hot_key_whether_its_writes_ascend_or_not() {
+    for stride in [1, 7_919] {
+        let mut leader = Leader::new(stride);
+        for turn in 0..7_400 {
+            let name = if turn % 5 == 0 { "rest" } else { "queue" };
+            leader.request(&redis_row(&format!("{name}\0\x01{:04}", turn * stride % 10_000)), 1, true);
+        }
+        let route = leader.route();
+        let hot = route.hot_key.unwrap();
+        assert_eq!((route.load_split, route.tail_split), (None, None));
+        assert_eq!([hot.key, hot.split.unwrap().key], ["queue\0\x01", "queue\0\x02"].map(redis_row));
+    }
+}
+
+#[test]
+fn a_redis_collection_is_cut_by_size_only_if_it_has_most_of_the_bytes() {
+    for (elements, is_cut) in [(100, false), (1_000, true)] {
+        let rows = |(name, count)| (0..count).map(move |element| redis_row(&format!("{name}\0\x01{element:04}")));
+        let rows = [("a", 100), ("b", elements), ("c", 100)].into_iter().flat_map(rows).collect();
+        let owned = Interval::prefix(redis_row(""));
+        let key = Leader { rows, owned, ..Leader::new(0) }.route().size_split.unwrap().key;
+        assert_eq!(super::collection::around(&keyspaces(), &key).is_some(), is_cut, "{key:?}");
     }
 }
