@@ -28,12 +28,14 @@ mod commit;
 mod job;
 mod queue;
 mod store;
+mod sweep;
 mod txn;
 mod wait;
 
 use drover_kv::{Error, Reason};
 pub use job::{Command, Done, Job};
 pub use store::Store;
+pub use sweep::Layout;
 pub use txn::{Row, Savepoint, Txn};
 pub use wait::Waiting;
 

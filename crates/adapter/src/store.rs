@@ -156,7 +156,7 @@ impl Store {
     }
 
     /// Waits for a range that a committed transaction of this node has [discarded](crate::Txn::discard).
-    pub async fn discarded(&self) -> Interval {
+    pub(crate) async fn discarded(&self) -> Interval {
         self.discarded.lock().await.recv().await.expect("the store keeps a sender")
     }
 

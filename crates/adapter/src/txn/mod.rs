@@ -152,7 +152,7 @@ impl Txn {
         self.hold(0)
     }
 
-    /// Tells the sweeper, after the commit, that no transaction will use `range` again.
+    /// Tells the sweeper, after the commit, to look for dead generations in `range`.
     pub fn discard(&mut self, range: Interval) {
         self.discarded.push(range);
     }

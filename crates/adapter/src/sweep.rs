@@ -1,0 +1,199 @@
+//! Deletes the rows of dead generations.
+//!
+//! # Model
+//!
+//! A *generation* is the rows under one prefix, which are live while one row, their *head*, names it. A protocol drops
+//! them all by changing the head. The sweeper scans keys, reads the head of each generation at the same snapshot, and
+//! deletes the generation or skips it.
+//!
+//! It scans a range at once if a transaction of its node has [discarded](crate::Txn::discard) it. A slow walk of the
+//! keyspace finds what expiry, blind writes and lost hints leave behind. The nodes take turns in that walk, and pass its
+//! position in the row `00 00 'w'`. A keyspace that fits one turn needs no such row, so an idle one is never written.
+//!
+//! # Invariants
+//!
+//! - Hints and positions only say where to look. Only a head read at a snapshot that has the rows condemns them.
+//! - Every delete names its attachment, so none applies after a detach. A restore may then write rows in any order.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_front::{Answer, Request};
+use drover_hlc::Timestamp;
+use drover_keys::{End, Interval};
+use drover_kv::{Entry, ScanLimits, Versioned, WriteKind};
+use drover_wire::{ReadOptions, ScanPageRequest, WriteOptions};
+use futures::future::{BoxFuture, join_all, try_join_all};
+use tokio::time::{Instant, sleep};
+
+use crate::{Result, Store, unexpected};
+
+/// Holds the first key of the next turn. It is empty during the rest between two walks.
+const POSITION_KEY: Bytes = Bytes::from_static(b"\0\0w");
+/// The first key after the internal rows.
+const FIRST_KEY: Bytes = Bytes::from_static(b"\0\x01");
+const PAGE_ROWS: u64 = 1024;
+/// A turn ends after this many pages without dead rows.
+const TURN_PAGES: usize = 32;
+/// The mean time between a node's turns.
+const TURN_INTERVAL: Duration = Duration::from_secs(60);
+const REST_MS: u64 = 600_000;
+/// The hints, and the generations of a page, that are swept concurrently.
+const PARALLEL: usize = 8;
+const ATTEMPTS: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How a protocol stores generations. A head must name a generation before or together with its first row, and never
+/// again once it has stopped.
+pub trait Layout: Sync {
+    /// The key of the head and the prefix of the generation, if `row` belongs to one.
+    fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)>;
+
+    /// Whether a head with this value names the generation. True if the value cannot be decoded.
+    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
+}
+
+impl Store {
+    /// Deletes dead generations until the attachment ends.
+    pub fn sweep<'a>(&'a self, layout: &'a dyn Layout) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let sweeper = Sweeper { store: self, layout };
+            tokio::select! {
+                _ = join_all((0..PARALLEL).map(|_| sweeper.follow_hints())) => {}
+                () = sweeper.walk() => {}
+                () = self.attachment().ended() => {}
+            }
+        })
+    }
+}
+
+struct Sweeper<'a> {
+    store: &'a Store,
+    layout: &'a dyn Layout,
+}
+
+impl Sweeper<'_> {
+    async fn follow_hints(&self) {
+        loop {
+            if let Err(error) = self.sweep(self.store.discarded().await, usize::MAX).await {
+                tracing::debug!(%error, "failed to sweep a discarded range; leaving it to the walk");
+            }
+        }
+    }
+
+    async fn walk(&self) {
+        loop {
+            if let Err(error) = self.take_turn().await {
+                tracing::debug!(%error, "the sweeper's turn failed; the next one repeats it");
+            }
+            sleep(TURN_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+        }
+    }
+
+    /// Two nodes may take the same turn, which only repeats work.
+    async fn take_turn(&self) -> Result<()> {
+        let start = self.get(POSITION_KEY, None).await?.map_or(FIRST_KEY, |position| position.value);
+        if start.is_empty() {
+            return Ok(());
+        }
+        let range = Interval::new(start.clone(), End::Unbounded).expect("the end is unbounded");
+        let (value, ttl_ms) = match self.sweep(range, TURN_PAGES).await? {
+            Some(rest) => (rest.start().clone(), None),
+            None if start == FIRST_KEY => return Ok(()),
+            None => (Bytes::new(), Some(REST_MS)),
+        };
+        let kind = WriteKind::Put { key: POSITION_KEY, value, ttl_ms };
+        self.execute(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
+    }
+
+    /// Returns the rest of the range after `clean_pages` pages without dead rows.
+    async fn sweep(&self, mut range: Interval, mut clean_pages: usize) -> Result<Option<Interval>> {
+        while clean_pages > 0 {
+            let (entries, at, is_last) = self.page(&range).await?;
+            let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
+            generations.dedup();
+            let mut dead = Vec::new();
+            // All heads come first, because deleting may outlast the snapshot.
+            for (head, prefix) in generations {
+                if !self.get(head, Some(at)).await?.is_some_and(|head| self.layout.is_live(&prefix, head.value)) {
+                    dead.push(prefix);
+                }
+            }
+            for prefixes in dead.chunks(PARALLEL) {
+                try_join_all(prefixes.iter().map(|prefix| self.delete(prefix))).await?;
+            }
+            clean_pages -= usize::from(dead.is_empty());
+            match entries.last().filter(|_| !is_last).and_then(|last| self.rest(&range, &last.key)) {
+                Some(rest) => range = rest,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(range))
+    }
+
+    /// The part of `range` after a row and its whole generation.
+    fn rest(&self, range: &Interval, row: &Bytes) -> Option<Interval> {
+        let generation = self.layout.generation(row);
+        let done = generation.map_or_else(|| Interval::point(row.clone()), |(_, prefix)| Interval::prefix(prefix));
+        Interval::new(done.end().as_key()?.clone(), range.end().clone()).ok()
+    }
+
+    /// The first keys of `range`, their snapshot, and whether there are no others.
+    async fn page(&self, range: &Interval) -> Result<(Vec<Entry>, Timestamp, bool)> {
+        let mut request = ScanPageRequest {
+            interval: range.clone(),
+            reverse: false,
+            keys_only: true,
+            count_only: false,
+            limits: ScanLimits { rows: PAGE_ROWS, bytes: 0 },
+            cursor: None,
+            options: ReadOptions::default(),
+        };
+        loop {
+            let Answer::Scan { entries, cursor, read_ts, .. } = self.execute(Request::Scan(request.clone())).await?
+            else {
+                return Err(unexpected());
+            };
+            if !entries.is_empty() || cursor.is_none() {
+                return Ok((entries, read_ts, cursor.is_none()));
+            }
+            request.cursor = cursor;
+        }
+    }
+
+    async fn get(&self, key: Bytes, read_ts: Option<Timestamp>) -> Result<Option<Versioned>> {
+        match self.execute(Request::Get { key, options: ReadOptions { read_ts, timeout_ms: None } }).await? {
+            Answer::Get { version, .. } => Ok(version),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn delete(&self, prefix: &Bytes) -> Result<()> {
+        let mut cursor = None;
+        loop {
+            let (interval, options) = (Interval::prefix(prefix.clone()), WriteOptions::default());
+            match self.execute(Request::DeleteRange { interval, cursor, options }).await? {
+                Answer::RangeDeleted { cursor: None, .. } => return Ok(()),
+                Answer::RangeDeleted { cursor: next, .. } => cursor = next,
+                _ => return Err(unexpected()),
+            }
+        }
+    }
+
+    /// Runs a request, each of which is safe to repeat. A page that has a successor is followed by a pause of its own
+    /// duration, which leaves the group to the clients at least half of the time.
+    async fn execute(&self, request: Request) -> Result<Answer> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let started = Instant::now();
+            match self.store.execute(&self.store.background, request.clone(), None).await {
+                Err(_) if attempts.next().is_some() => sleep(RETRY_PAUSE).await,
+                Ok(page @ (Answer::Scan { cursor: Some(_), .. } | Answer::RangeDeleted { cursor: Some(_), .. })) => {
+                    sleep(started.elapsed()).await;
+                    return Ok(page);
+                }
+                result => return result,
+            }
+        }
+    }
+}
