@@ -1,0 +1,66 @@
+//! Empties databases, a page of keys in each transaction.
+//!
+//! Only heads are deleted. A range delete would also take the elements of a collection that a client has recreated
+//! since its head was passed.
+
+use std::sync::Arc;
+
+use drover_adapter::{Job, Store, Txn};
+use drover_front::Session;
+use drover_keys::{End, Interval};
+
+use crate::rows::{self, head_key};
+use crate::{Args, Client, Context, Db, Error, Reply, Result, databases};
+
+const PAGE_ROWS: usize = 1024;
+
+pub(crate) async fn flushdb(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    let index = client.db;
+    flush(client, args, index..index + 1).await
+}
+
+pub(crate) async fn flushall(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    flush(client, args, 0..databases::COUNT).await
+}
+
+async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range<u8>) -> Result<Reply> {
+    let _ = args.flag("async") || args.flag("sync");
+    args.end()?;
+    let (session, mut stores) = (client.session()?.clone(), Vec::new());
+    // A denial in any database comes before the first deletion.
+    for index in indexes {
+        let Some(store) = client.node.databases.existing(index).await? else { continue };
+        let attachment = store.attachment();
+        attachment.bind(&session).check(attachment.id(), &[], &[rows::with_prefix(b"")], None).await?;
+        stores.push(store);
+    }
+    for store in stores {
+        empty(&store, &session).await.map_err(|mut error| {
+            let cause = error.message.split("; ").next().unwrap_or_default();
+            error.message = format!("{cause}; some keys may have been deleted; flush again");
+            Error::from(error)
+        })?;
+    }
+    Ok(Reply::OK)
+}
+
+async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::Result<()> {
+    let mut rest = Some(rows::with_prefix(b""));
+    while let Some(range) = rest {
+        let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone())));
+        rest = store.run_one(session, job).await?.output;
+    }
+    Ok(())
+}
+
+/// Returns the rest of the range.
+async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::Result<Option<Interval>> {
+    let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
+    let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;
+    names.iter().try_for_each(|name| txn.delete(head_key(name)))?;
+    if !names.is_empty() {
+        let end = rest.as_ref().map_or(End::Unbounded, |rest| End::Key(rest.start().clone()));
+        txn.discard(Interval::new(range.start().clone(), end).expect("the page has a row"));
+    }
+    Ok(rest)
+}

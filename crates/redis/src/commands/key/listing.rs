@@ -1,0 +1,90 @@
+//! Lists keys. Each command scans the names with its pattern's literal prefix, and needs a read grant on them all.
+
+use std::slice;
+
+use bytes::Bytes;
+use drover_keys::Interval;
+use rand::seq::IndexedRandom;
+
+use crate::cursor::{Cursor, Options, Pattern};
+use crate::{Args, Db, Reply, Result, rows};
+
+const PAGE_ROWS: usize = 1024;
+/// `SCAN` and `RANDOMKEY` stop after this many pages, even if they were mostly elements.
+const MAX_PAGES: usize = 8;
+
+pub(crate) async fn dbsize(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
+    let range = readable(db, Pattern::ALL).await?;
+    db.txn.validate_range(range.clone())?;
+    let (mut rest, mut count) = (Some(range), 0);
+    while let Some(range) = rest {
+        let (names, next) = db.names(range, PAGE_ROWS).await?;
+        (rest, count) = (next, count + names.len());
+    }
+    Ok(count.into())
+}
+
+pub(crate) async fn keys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let pattern = Pattern::new(args.next()?)?;
+    let range = readable(db, pattern).await?;
+    db.txn.validate_range(range.clone())?;
+    let (mut rest, mut found) = (Some(range), Vec::new());
+    while rest.is_some() {
+        found.extend(next_names(db, &mut rest, pattern, PAGE_ROWS).await?);
+    }
+    Ok(Reply::array(found))
+}
+
+/// Chooses among the first keys, because a uniform choice would have to count them all.
+pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
+    let (mut rest, mut found) = (Some(readable(db, Pattern::ALL).await?), Vec::new());
+    while rest.is_some() && found.is_empty() {
+        found = next_names(db, &mut rest, Pattern::ALL, PAGE_ROWS).await?;
+    }
+    Ok(found.choose(&mut rand::rng()).cloned().into())
+}
+
+/// Validates nothing: a scan promises only the keys that exist from its start to its end.
+pub(crate) async fn scan(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let cursor = Cursor::parse(db, None, args.next()?)?;
+    let Options { pattern, count, type_name } = Options::parse(args)?;
+    let range = readable(db, pattern).await?;
+    let mut rest = Interval::new(cursor.position(db).await?.max(range.start().clone()), range.end().clone()).ok();
+    let mut names = next_names(db, &mut rest, pattern, count).await?;
+    if let Some(wanted) = type_name {
+        let mut kinds = db.outlines(&names, false).await?.into_iter().map(|outline| outline?.kind);
+        names.retain(|_| kinds.next().flatten().is_some_and(|kind| kind.name() == wanted));
+    }
+    cursor.reply(db, rest.as_ref().map(Interval::start), names.into_iter().map(Reply::from).collect()).await
+}
+
+async fn readable(db: &mut Db<'_>, pattern: Pattern<'_>) -> Result<Interval> {
+    let mut prefix = pattern.prefix();
+    // The encoding can double a prefix, which must still be a valid bound.
+    prefix.truncate(db.txn.limits().key_bytes / 2);
+    let range = rows::with_prefix(&prefix);
+    db.txn.check(slice::from_ref(&range), &[]).await?;
+    Ok(range)
+}
+
+/// Advances `rest` past up to `count` keys, and returns those that match.
+async fn next_names(
+    db: &mut Db<'_>,
+    rest: &mut Option<Interval>,
+    pattern: Pattern<'_>,
+    mut count: usize,
+) -> Result<Vec<Bytes>> {
+    let mut found = Vec::new();
+    for _ in 0..MAX_PAGES {
+        let Some(range) = rest.take_if(|_| count > 0) else { break };
+        let (names, next) = db.names(range, count).await?;
+        (*rest, count) = (next, count - names.len());
+        for name in names {
+            if pattern.matches(&name).await {
+                db.txn.hold(size_of::<Reply>() + name.len())?;
+                found.push(name);
+            }
+        }
+    }
+    Ok(found)
+}

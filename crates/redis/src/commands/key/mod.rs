@@ -1,0 +1,78 @@
+//! Commands on keys of any type.
+
+mod expiry;
+mod flush;
+mod inspect;
+mod listing;
+
+use bytes::Bytes;
+pub(crate) use expiry::{expire, expireat, expiretime, persist, pexpire, pexpireat, pexpiretime, pttl, ttl};
+pub(crate) use flush::{flushall, flushdb};
+pub(crate) use inspect::{memory, object, type_};
+pub(crate) use listing::{dbsize, keys, randomkey, scan};
+pub(crate) use {del as unlink, exists as touch};
+
+use crate::rows::{Head, Kind, Map};
+use crate::{Args, Db, Error, Reply, Result, databases};
+
+pub(crate) async fn del(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let mut names = args.to_vec();
+    names.sort_unstable();
+    names.dedup();
+    let outlines = db.outlines(&names, true).await?;
+    for (name, outline) in names.iter().zip(&outlines) {
+        outline.iter().try_for_each(|outline| db.unlink(name, outline))?;
+    }
+    Ok(outlines.iter().flatten().count().into())
+}
+
+pub(crate) async fn exists(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(db.outlines(&args, true).await?.iter().flatten().count().into())
+}
+
+pub(crate) async fn rename(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    move_key(db, args, true).await.map(|_| Reply::OK)
+}
+
+pub(crate) async fn renamenx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    move_key(db, args, false).await.map(Reply::from)
+}
+
+pub(crate) async fn copy(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (from, to, mut replace) = (args.next()?, args.next()?, false);
+    while let Some(word) = args.word() {
+        match word.as_str() {
+            "replace" => replace = true,
+            "db" if (0..databases::COUNT.into()).contains(&args.integer()?) => {
+                return Err(Error::fatal("COPY with DB is not supported by Drover; nothing was changed"));
+            }
+            "db" => return Err(Error::new("DB index is out of range")),
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    if from == to {
+        return Err(Error::new("source and destination objects are the same"));
+    }
+    let Some(head) = db.head(from).await? else { return Ok(false.into()) };
+    copy_key(db, &head, from, to, replace).await.map(Reply::from)
+}
+
+async fn move_key(db: &mut Db<'_>, mut args: Args<'_>, replace: bool) -> Result<bool> {
+    let (from, to) = (args.next()?, args.next()?);
+    let head = db.head(from).await?.ok_or(Error::NO_SUCH_KEY)?;
+    Ok(from != to && copy_key(db, &head, from, to, replace).await? && db.remove(from).await?.is_some())
+}
+
+/// Returns whether it copied. Elements are stored under their key's name, so a rename copies them too.
+async fn copy_key(db: &mut Db<'_>, head: &Head, from: &Bytes, to: &Bytes, replace: bool) -> Result<bool> {
+    if !replace && db.head(to).await?.is_some() {
+        return Ok(false);
+    }
+    if head.kind() == Kind::String {
+        db.remove(to).await?;
+        db.store(to, head)?;
+    } else {
+        Map::open(db, from, head.kind()).await?.copy(db, to).await?;
+    }
+    Ok(true)
+}

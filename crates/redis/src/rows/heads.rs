@@ -1,0 +1,109 @@
+//! Reads, writes and lists heads.
+
+use bytes::Bytes;
+use drover_adapter::Row;
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, memcomparable};
+use drover_kv::Reason;
+
+use super::span::successor;
+use super::{Generation, Head, Kind, elements_prefix, head_key};
+use crate::{Db, Result};
+
+/// The latest expiry that a row can have, in the year 4199. A later one becomes this.
+const LAST_EXPIRY_MS: u64 = (1 << 46) - 1;
+const CHUNK_KEYS: usize = 1024;
+
+/// A head without its content.
+pub(crate) struct Outline {
+    /// `None` if the head is damaged, which must not prevent its deletion.
+    pub kind: Option<Kind>,
+    generation: Option<Generation>,
+}
+
+impl Outline {
+    fn of(row: Row) -> Self {
+        let head = decode(row).ok();
+        Self { kind: head.as_ref().map(Head::kind), generation: head.and_then(|head| head.generation().ok()?) }
+    }
+}
+
+pub(super) fn decode(row: Row) -> Result<Head> {
+    Head::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
+}
+
+impl Db<'_> {
+    pub async fn head(&mut self, name: &[u8]) -> Result<Option<Head>> {
+        self.txn.get(&head_key(name)).await?.map(decode).transpose()
+    }
+
+    pub async fn heads(&mut self, names: &[Bytes]) -> Result<Vec<Option<Head>>> {
+        let keys: Vec<_> = names.iter().map(|name| head_key(name)).collect();
+        self.txn.get_many(&keys).await?.into_iter().map(|row| row.map(decode).transpose()).collect()
+    }
+
+    /// Reads heads whose values need not fit in memory together.
+    pub async fn outlines(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<Outline>>> {
+        let (mut outlines, mut chunk) = (Vec::new(), CHUNK_KEYS);
+        while outlines.len() < names.len() {
+            let keys: Vec<_> = names[outlines.len()..].iter().take(chunk).map(|name| head_key(name)).collect();
+            let savepoint = self.txn.savepoint();
+            let rows = if validate { self.txn.get_many(&keys).await } else { self.txn.peek_many(&keys).await };
+            self.txn.release(savepoint);
+            match rows {
+                Err(error) if error.reason == Reason::BatchTooLarge && keys.len() > 1 => {
+                    chunk = keys.len().div_ceil(16)
+                }
+                rows => outlines.extend(rows?.into_iter().map(|row| row.map(Outline::of))),
+            }
+        }
+        Ok(outlines)
+    }
+
+    /// Overwrites a key without reading it, so the sweeper gets no hint. An expiry in the past deletes the key.
+    pub fn store(&mut self, name: &[u8], head: &Head) -> Result<()> {
+        self.store_at(head_key(name), head)
+    }
+
+    pub(super) fn store_at(&mut self, key: Bytes, head: &Head) -> Result<()> {
+        let time = |ms: u64| Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(ms.min(LAST_EXPIRY_MS)), 0);
+        Ok(self.txn.put(key, head.encoded().clone(), head.expire_at.map(time))?)
+    }
+
+    /// Deletes a key, and returns what it was.
+    pub async fn remove(&mut self, name: &[u8]) -> Result<Option<Head>> {
+        let Some(head) = self.head(name).await? else { return Ok(None) };
+        self.unlink(name, &Outline { kind: Some(head.kind()), generation: head.generation()? })?;
+        Ok(Some(head))
+    }
+
+    /// Deletes a head, and leaves its elements to the sweeper.
+    pub fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
+        let key = head_key(name);
+        if let Some(generation) = &outline.generation {
+            self.txn.discard(Interval::prefix(elements_prefix(&key, generation)));
+        }
+        Ok(self.txn.delete(key)?)
+    }
+
+    /// Returns the names among the first `rows` rows of `range`, and the rest of the range. That starts after the last
+    /// key's elements, so a collection of any size takes one page. The names are neither validated nor charged.
+    pub async fn names(
+        &mut self,
+        range: Interval,
+        rows: usize,
+    ) -> drover_adapter::Result<(Vec<Bytes>, Option<Interval>)> {
+        let savepoint = self.txn.savepoint();
+        let keys = self.txn.keys(range.clone(), rows).await;
+        self.txn.release(savepoint);
+        let keys = keys?;
+        let next = keys.get(rows - 1).and_then(|last| match memcomparable::decode(last) {
+            Ok((_, head_bytes)) => Interval::prefix(last.slice(..head_bytes)).end().as_key().cloned(),
+            Err(_) => Some(successor(last)),
+        });
+        let heads =
+            keys.iter().filter_map(|key| memcomparable::decode(key).ok().filter(|(_, used)| *used == key.len()));
+        let names = heads.map(|(name, _)| name.into()).collect();
+        Ok((names, next.and_then(|next| Interval::new(next, range.end().clone()).ok())))
+    }
+}

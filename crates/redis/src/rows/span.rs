@@ -1,0 +1,63 @@
+//! A range of a collection's elements.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use drover_keys::{End, Interval};
+
+/// The elements from `start` up to, but excluding, `end`. It is empty if `end` is not above `start`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub start: Bytes,
+    pub end: Option<Bytes>,
+}
+
+impl Span {
+    pub fn all() -> Self {
+        Self::default()
+    }
+
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        let interval = Interval::prefix(prefix.as_ref().to_vec());
+        Self { start: interval.start().clone(), end: interval.end().as_key().cloned() }
+    }
+
+    pub fn new(start: Bound<Bytes>, end: Bound<Bytes>) -> Self {
+        let start = match start {
+            Bound::Included(element) => element,
+            Bound::Excluded(element) => successor(&element),
+            Bound::Unbounded => Bytes::new(),
+        };
+        let end = match end {
+            Bound::Included(element) => Some(successor(&element)),
+            Bound::Excluded(element) => Some(element),
+            Bound::Unbounded => None,
+        };
+        Self { start, end }
+    }
+
+    pub fn contains(&self, element: &[u8]) -> bool {
+        self.start <= element && self.end.as_ref().is_none_or(|end| element < end)
+    }
+
+    pub(super) fn intersect(&self, other: &Span) -> Span {
+        let end = [&self.end, &other.end].into_iter().flatten().min().cloned();
+        Span { start: (&self.start).max(&other.start).clone(), end }
+    }
+
+    /// The rows of these elements under `prefix`, or `None` if there can be none. No row is longer than `key_bytes`, so
+    /// the bounds keep one byte more than that, which is all that a request allows.
+    pub(super) fn rows(&self, prefix: &Bytes, key_bytes: usize) -> Option<Interval> {
+        let bound = |element: &Bytes| prefix.iter().chain(element).take(key_bytes + 1).copied().collect::<Bytes>();
+        let end = match &self.end {
+            Some(end) => End::Key(bound(end)),
+            None => Interval::prefix(prefix.clone()).end().clone(),
+        };
+        Interval::new(bound(&self.start), end).ok()
+    }
+}
+
+/// The lowest string above `bytes`.
+pub(super) fn successor(bytes: &[u8]) -> Bytes {
+    [bytes, &[0]].concat().into()
+}

@@ -1,0 +1,90 @@
+use std::collections::BTreeMap;
+
+use drover_adapter::Txn;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::head::Elements;
+use super::*;
+use crate::{Context, Db};
+
+async fn fill(db: &mut Db<'_>, name: &[u8], count: u16) {
+    let mut map = Map::open(db, name, Kind::Set).await.unwrap();
+    for number in 0..count {
+        map.insert(db, number.to_be_bytes().to_vec().into(), Bytes::new()).unwrap();
+    }
+    map.save(db).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
+    // With the padding, neighbouring elements are equal as far as a bound reaches.
+    for (seed, kind, padding) in [(1, Kind::Hash, 0), (2, Kind::SortedSet, 0), (3, Kind::SortedSet, 200)] {
+        let (mut txn, context) = (Txn::default(), Context::default());
+        let (db, mut model) = (&mut Db::new(&mut txn, &context), BTreeMap::<Bytes, Bytes>::new());
+        let mut random = SmallRng::seed_from_u64(seed);
+        for turn in 0..6_000 {
+            let [element, start, end] = [(); 3].map(|()| -> Bytes {
+                let (order, group, last) = (random.random_range(254..=255), random.random(), random.random_range(0..4));
+                [order, group].into_iter().chain(vec![255u8; padding]).chain([last]).collect()
+            });
+            let mut map = Map::open(db, b"k", kind).await.unwrap();
+            if random.random_range(0..10) < [9, 5, 1][turn / 1_000 % 3] {
+                let value = Bytes::from(turn.to_string());
+                let is_new = model.insert(element.clone(), value.clone()).is_none();
+                assert_eq!(map.put(db, element, value).await.unwrap(), is_new);
+            } else {
+                let element = model.keys().next().filter(|_| turn % 8 > 0).cloned().unwrap_or(element);
+                assert_eq!(map.remove(db, &element).await.unwrap(), model.remove(&element));
+            }
+            let span = if turn % 10 == 0 { Span::all() } else { Span { start, end: Some(end) } };
+            let mut expected: Vec<_> = model.iter().filter(|(element, _)| span.contains(element)).collect();
+            assert_eq!(map.count(db, &span).await.unwrap(), expected.len() as u64);
+            let (reverse, skip, limit) = (random.random(), random.random_range(0..3), random.random_range(0..20));
+            if reverse {
+                expected.reverse();
+            }
+            let page = map.page(db, &span, reverse, skip as u64, limit).await.unwrap();
+            assert!(page.iter().map(|pair| (&pair.0, &pair.1)).eq(expected.into_iter().skip(skip).take(limit)));
+            map.save(db).await.unwrap();
+            assert_eq!(db.head(b"k").await.unwrap().is_none(), model.is_empty());
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_stored_bounds_follow_removals_by_name() {
+    let (mut txn, context) = (Txn::default(), Context::default());
+    let db = &mut Db::new(&mut txn, &context);
+    fill(db, b"k", 1_000).await;
+    for number in 0..256u16 {
+        let mut map = Map::open(db, b"k", Kind::Set).await.unwrap();
+        map.delete(db, &number.to_be_bytes()).unwrap();
+        map.delete(db, &(999 - number).to_be_bytes()).unwrap();
+        map.save(db).await.unwrap();
+    }
+    let (_, Elements::Rows(_, extents)) = db.head(b"k").await.unwrap().unwrap().collection().unwrap() else { panic!() };
+    assert_eq!([&extents.all[0].low[..], &extents.all[0].high[..]], [256u16, 743].map(u16::to_be_bytes));
+}
+
+#[tokio::test]
+async fn only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported() {
+    let (mut txn, context) = (Txn::default(), Context::default());
+    let db = &mut Db::new(&mut txn, &context);
+    fill(db, b"k\0", 700).await;
+    db.remove(b"k\0").await.unwrap();
+    fill(db, b"k\0", 600).await;
+    let head = db.head(b"k\0").await.unwrap().unwrap();
+    let mut rows = db.txn.keys(Interval::all(), usize::MAX).await.unwrap();
+    assert_eq!(rows.len(), 1_301);
+    rows.retain(|row| {
+        Generations.generation(row).is_some_and(|(_, at)| Generations.is_live(&at, head.encoded().clone()))
+    });
+    assert_eq!(rows.len(), 600);
+    assert_eq!(rows[5], [&b"k\0\xff\0\x01"[..], &head.generation().unwrap().unwrap(), &[0, 5]].concat());
+    assert_eq!(Generations.generation(&"\0\0m\0\x01 an internal row".into()), None);
+
+    db.txn.delete(rows[5].clone()).unwrap();
+    let map = Map::open(db, b"k\0", Kind::Set).await.unwrap();
+    assert_eq!(map.range(db, &Span::all(), false, usize::MAX).await, Err(damaged()));
+}
