@@ -4,6 +4,8 @@ mod expiry;
 mod flush;
 mod inspect;
 mod listing;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 pub(crate) use expiry::{expire, expireat, expiretime, persist, pexpire, pexpireat, pexpiretime, pttl, ttl};
