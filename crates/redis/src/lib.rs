@@ -31,9 +31,11 @@ mod multi;
 mod node;
 mod port;
 mod pubsub;
+mod registry;
 mod rows;
 mod script;
 mod server;
+mod statistics;
 mod table;
 #[cfg(test)]
 mod testing;
@@ -43,4 +45,6 @@ use client::Client;
 use db::{Context, Db};
 use drover_resp::Reply;
 use error::{Error, Result};
+pub use node::Host;
 use node::Node;
+pub use port::{PROTOCOL, Server};

@@ -1,0 +1,60 @@
+//! The running node behind the port.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use drover_config::Config;
+use drover_front::ServedKeyspace;
+use drover_metrics::Metrics;
+
+use crate::databases::Databases;
+use crate::pubsub::{self, PubSub};
+use crate::registry::Registry;
+use crate::script::Scripts;
+use crate::statistics::Statistics;
+
+/// What the port reports of its surroundings.
+pub trait Host: Send + Sync {
+    /// How many clients the port admits.
+    fn max_clients(&self) -> usize;
+
+    /// How many replicas besides the leader have any acknowledged write.
+    fn acknowledging_followers(&self) -> usize;
+}
+
+/// What all connections share once the node has joined its cluster.
+pub(crate) struct Node {
+    pub databases: Databases,
+    pub scripts: Scripts,
+    pub pubsub: PubSub,
+    pub clients: Registry,
+    pub statistics: Statistics,
+    pub config: Config,
+    pub host: Box<dyn Host>,
+    pub started: Instant,
+}
+
+impl Node {
+    pub fn new(config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>, metrics: Arc<Metrics>) -> Self {
+        Self {
+            databases: Databases::new(keyspace),
+            scripts: Scripts::default(),
+            pubsub: PubSub::default(),
+            clients: Registry::new(config.node.id),
+            statistics: Statistics::new(metrics),
+            config: config.clone(),
+            host,
+            started: Instant::now(),
+        }
+    }
+
+    pub fn port(&self) -> u16 {
+        self.config.redis.listen.expect("the port has a listen address").port()
+    }
+
+    /// Runs the background tasks. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        let closing = self.clients.close_abandoned_transactions(self.config.server.slow_client_timeout);
+        tokio::join!(closing, self.databases.run(), pubsub::run(Arc::clone(&self)));
+    }
+}

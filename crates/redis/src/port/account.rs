@@ -1,0 +1,94 @@
+//! The memory of a connection's input.
+//!
+//! A command does not declare its size, so its charge grows as it arrives. Incomplete commands could thus fill the pool
+//! and wait for each other. One connection at a time may therefore overdraw the pool, to complete one command.
+
+use std::sync::Arc;
+
+use drover_front::Memory;
+use drover_front::budget::Charge;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The input that needs no charge. It holds a read, and the largest command of an unauthenticated client.
+const FREE_BYTES: usize = 40 << 10;
+/// The least by which a charge grows.
+const STEP_BYTES: usize = 128 << 10;
+
+pub(super) struct Account {
+    memory: Memory,
+    charges: Vec<Charge>,
+    covered: usize,
+    overdraft: Arc<Semaphore>,
+    overdrawn: Option<OwnedSemaphorePermit>,
+}
+
+impl Account {
+    pub fn new(memory: Memory, overdraft: Arc<Semaphore>) -> Self {
+        Self { memory, charges: Vec::new(), covered: FREE_BYTES, overdraft, overdrawn: None }
+    }
+
+    pub fn is_charged(&self) -> bool {
+        !self.charges.is_empty()
+    }
+
+    pub fn blocks_others(&self) -> bool {
+        self.is_charged() && self.memory.backlog().waiting() > 0
+    }
+
+    /// Covers `bytes` in all, if that needs no wait.
+    pub fn try_cover(&mut self, bytes: usize) -> bool {
+        self.lacking(bytes).is_none_or(|step| self.add(step, self.memory.backlog().try_charge(step)))
+    }
+
+    /// Waits until the pool covers `bytes`. Fails if too many wait already.
+    pub async fn cover(&mut self, bytes: usize) -> bool {
+        let Some(step) = self.lacking(bytes) else { return true };
+        self.add(step, self.memory.backlog().charge(step).await)
+    }
+
+    /// Like [`Account::cover`], but overdraws the pool when it is this connection's turn.
+    pub async fn cover_command(&mut self, bytes: usize) -> bool {
+        if self.overdrawn.is_none() {
+            let turn = Arc::clone(&self.overdraft).acquire_owned();
+            tokio::select! {
+                biased;
+                is_covered = self.cover(bytes) => return is_covered,
+                Ok(permit) = turn => self.overdrawn = Some(permit),
+            }
+        }
+        self.force(bytes);
+        true
+    }
+
+    /// Returns all but the `bytes` that remain in memory.
+    pub fn shrink(&mut self, bytes: usize) {
+        if self.is_charged() {
+            // Released last, so that no waiter takes the part that remains.
+            let _previous = (std::mem::take(&mut self.charges), self.overdrawn.take());
+            self.covered = FREE_BYTES;
+            self.force(bytes);
+        }
+    }
+
+    /// Counts a command that found no memory, and returns its error.
+    pub fn refuse(&self) -> drover_kv::Error {
+        self.memory.backlog().refuse()
+    }
+
+    fn force(&mut self, bytes: usize) {
+        if let Some(step) = self.lacking(bytes) {
+            self.add(step, Some(self.memory.backlog().force(step)));
+        }
+    }
+
+    fn lacking(&self, bytes: usize) -> Option<usize> {
+        (bytes > self.covered).then(|| STEP_BYTES.max(bytes - self.covered))
+    }
+
+    fn add(&mut self, bytes: usize, charge: Option<Charge>) -> bool {
+        let Some(charge) = charge else { return false };
+        self.charges.push(charge);
+        self.covered += bytes;
+        true
+    }
+}

@@ -1,0 +1,122 @@
+//! The loop of one connection.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_resp::Limit;
+use futures::FutureExt;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::socket::Socket;
+use super::{End, Limits};
+use crate::registry::Entry;
+use crate::statistics::Call;
+use crate::{Client, Reply, Result, dispatch};
+
+/// The commands for which an idle connection keeps space.
+const KEPT_COMMANDS: usize = 16;
+
+pub(super) struct Connection<'a> {
+    client: Client,
+    socket: &'a mut Socket,
+    limits: Limits,
+    commands: VecDeque<Vec<Bytes>>,
+    /// One for each of `commands`.
+    calls: VecDeque<Call>,
+    /// These are the client's, which a running command borrows.
+    entry: Arc<Entry>,
+    left: CancellationToken,
+}
+
+impl<'a> Connection<'a> {
+    pub fn new(client: Client, socket: &'a mut Socket, limits: Limits) -> Self {
+        let (entry, left) = (Arc::clone(&client.entry), client.left.clone());
+        Self { client, socket, limits, commands: VecDeque::new(), calls: VecDeque::new(), entry, left }
+    }
+
+    pub async fn run(mut self) -> Result<Infallible, End> {
+        loop {
+            // Dropping a command is safe here: without a session, it reaches no data.
+            let authenticating = timeout(self.limits.handshake_timeout, self.serve(Limit::Unauthenticated));
+            authenticating.await.map_err(|_| End::Cut("handshake_timeout"))??;
+            self.serve(Limit::Bytes(self.limits.command_bytes)).await?;
+        }
+    }
+
+    /// Serves until the client gains or loses its session, and so needs another limit.
+    async fn serve(&mut self, limit: Limit) -> Result<(), End> {
+        let mut killed = pin!(self.client.killed.clone().cancelled_owned());
+        while self.client.session().is_err() == (limit == Limit::Unauthenticated) {
+            let is_subscriber = self.client.subscriptions.count() > 0;
+            tokio::select! {
+                biased;
+                () = &mut killed => return Err(End::Closed),
+                received = self.socket.input.receive(&mut self.commands, limit) => received?,
+                message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
+            }
+            self.run_commands().await?;
+            // Messages share a write, and a stream of commands cannot starve them.
+            while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
+                let Some(message) = self.client.subscriptions.next().now_or_never() else { break };
+                self.deliver(message)?;
+            }
+            self.socket.flush(&self.entry, &self.left).await?;
+            // Only now, because a reply may share the memory of its command.
+            self.socket.input.release();
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, message: Result<Reply>) -> Result<(), End> {
+        let message = message.map_err(|error| End::Refused("subscription", error))?;
+        self.socket.output.push(message, self.client.protocol);
+        Ok(())
+    }
+
+    async fn run_commands(&mut self) -> Result<(), End> {
+        self.calls.extend(self.commands.iter().map(|command| self.client.node.statistics.start(&command[0])));
+        while let Some(call) = self.calls.front() {
+            self.entry.status.lock().command = Some((call.name, Instant::now()));
+            self.step().await?;
+            if self.client.killed.is_cancelled() {
+                return Err(End::Closed);
+            }
+            if self.socket.output.is_full() {
+                self.socket.flush(&self.entry, &self.left).await?;
+            }
+        }
+        self.commands.shrink_to(KEPT_COMMANDS);
+        self.calls.shrink_to(KEPT_COMMANDS);
+        Ok(())
+    }
+
+    /// Runs at least one command, and queues the replies.
+    async fn step(&mut self) -> Result<(), End> {
+        let (replies, attended) = {
+            let mut running = pin!(dispatch::step(&mut self.client, &mut self.commands));
+            tokio::select! {
+                biased;
+                replies = &mut running => (replies, Ok(())),
+                Err(end) = self.socket.attend(&self.entry, &self.left) => {
+                    self.entry.killed.cancel();
+                    (running.await, Err(end))
+                }
+            }
+        };
+        let replies = replies.map_err(|dispatch::Close| End::Cut("unknown_outcome"))?;
+        assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
+        self.client.publish();
+        for (call, reply) in self.calls.drain(..replies.len()).zip(replies) {
+            self.client.node.statistics.finish(call, &reply);
+            if self.client.reply_mode.passes(&reply) {
+                self.socket.output.push(reply, self.client.protocol);
+            }
+        }
+        attended
+    }
+}

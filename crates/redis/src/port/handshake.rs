@@ -1,0 +1,76 @@
+//! Makes a client of an accepted socket, or tells it why not.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_front::Connection as Slot;
+use drover_socket::ConnectionInfo;
+use drover_tls::{Protocol, Stream};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::connection::Connection;
+use super::socket::Socket;
+use super::{End, Server};
+use crate::{Client, Error};
+
+/// How long a connection waits for a starting node.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+/// The first byte of a TLS handshake.
+const HANDSHAKE_RECORD: u8 = 0x16;
+const STARTING: Error = Error::fixed("LOADING this node is starting, or waits for `drover init`; nothing was changed");
+
+struct Opened {
+    info: Arc<ConnectionInfo>,
+    local: SocketAddr,
+    wants_tls: bool,
+}
+
+pub(super) async fn serve(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
+    let (stream, opened) = match server.stopping.run_until_cancelled(open(server, tcp)).await {
+        Some(Ok(opened)) => opened,
+        Some(Err(end)) => return count(slot, &end),
+        None => return,
+    };
+    let _counted = (!opened.info.is_tls).then(|| server.metrics.tls.plaintext());
+    let mut socket = Socket::new(stream, slot.memory(), server);
+    let Err(end) = match admit(server, slot, opened).await {
+        Ok(client) => Connection::new(client, &mut socket, server.limits).run().await,
+        Err(end) => Err(end),
+    };
+    count(slot, &end);
+    socket.close(end).await;
+}
+
+fn count(slot: &Slot, end: &End) {
+    if let End::Cut(cause) | End::Refused(cause, _) = end {
+        tracing::debug!(cause, "closing a connection");
+        slot.record_close(cause);
+    }
+}
+
+async fn open(server: &Server, tcp: TcpStream) -> Result<(Stream, Opened), End> {
+    let mut first = [0];
+    if !server.enforces {
+        // A pool may open a connection long before its first command. A full port replaces such a connection.
+        tcp.peek(&mut first).await?;
+    }
+    let local = tcp.local_addr()?;
+    let accepted = timeout(server.limits.handshake_timeout, server.acceptor.accept(tcp, Protocol::Resp)).await;
+    let (stream, info) = accepted.map_err(|_| End::Cut("handshake_timeout"))??;
+    Ok((stream, Opened { info, local, wants_tls: first == [HANDSHAKE_RECORD] }))
+}
+
+async fn admit(server: &Server, slot: &Arc<Slot>, Opened { info, local, wants_tls }: Opened) -> Result<Client, End> {
+    let refused = |error| End::Refused("refused", error);
+    if wants_tls && !info.is_tls {
+        return Err(refused(Error::new("this node has no certificates; connect without TLS")));
+    }
+    let transport = server.acceptor.check_transport(&info, "a rediss:// URL or --tls, and the cluster's ca.crt");
+    transport.map_err(|error| refused(error.into()))?;
+    let node = timeout(START_TIMEOUT, server.node.wait()).await.map_err(|_| refused(STARTING))?;
+    let mut client = Client::new(Arc::clone(node), Arc::clone(slot), info, local, server.stopping.child_token());
+    client.set_session(client.authenticate(None).await.map_err(refused)?);
+    Ok(client)
+}

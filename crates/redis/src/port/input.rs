@@ -1,0 +1,196 @@
+//! Reads a connection's commands. Every function here loses nothing if it is cancelled.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+
+use bytes::{BufMut, Bytes};
+use drover_resp::{Limit, Parser, ProtocolError};
+use drover_tls::Stream;
+use futures::FutureExt;
+use tokio::io::{AsyncReadExt, ReadHalf};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::account::Account;
+use super::pace::Pace;
+use super::{End, Limits, SLOW_CLIENT};
+use crate::Error;
+
+const READ_BYTES: usize = 16 << 10;
+/// The input that is parsed between charges. It holds the longest line.
+const PARSE_BYTES: usize = 64 << 10;
+/// A batch takes no further command once it has this much memory.
+const BATCH_BYTES: usize = 512 << 10;
+const TOO_SLOW: Error = Error::fixed(
+    "TRYAGAIN the command arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
+     nothing was changed",
+);
+
+pub(super) struct Input {
+    buffer: Buffer,
+    parser: Parser,
+    /// Reported after the commands that precede it have run.
+    malformed: Option<ProtocolError>,
+    /// The memory of the commands that were handed out.
+    batch_bytes: usize,
+    /// The limit of the latest batch.
+    limit: Limit,
+    /// Whether reading ahead has stopped for lack of space.
+    is_full: bool,
+    account: Account,
+    pace: Pace,
+    limits: Limits,
+}
+
+struct Buffer {
+    reader: ReadHalf<Stream>,
+    bytes: Vec<u8>,
+    /// How many of `bytes` are parsed.
+    parsed: usize,
+    has_ended: bool,
+}
+
+impl Buffer {
+    /// A failure counts as the end of the stream, because the commands before it still run.
+    async fn read(&mut self) -> usize {
+        self.bytes.reserve(READ_BYTES);
+        let bytes = self.reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES)).await.unwrap_or(0);
+        self.has_ended |= bytes == 0;
+        bytes
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.parsed += bytes;
+        if self.parsed > self.bytes.len() / 2 {
+            self.bytes.drain(..std::mem::take(&mut self.parsed));
+            self.bytes.shrink_to(self.bytes.len() + 2 * READ_BYTES);
+        }
+    }
+}
+
+impl Input {
+    pub fn new(reader: ReadHalf<Stream>, account: Account, limits: Limits) -> Self {
+        Self {
+            buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, has_ended: false },
+            parser: Parser::default(),
+            malformed: None,
+            batch_bytes: 0,
+            limit: Limit::Unauthenticated,
+            is_full: false,
+            account,
+            pace: Pace::new(limits.slow_client_timeout),
+            limits,
+        }
+    }
+
+    /// Waits for a command, and adds those that have arrived with it.
+    pub async fn receive(&mut self, commands: &mut VecDeque<Vec<Bytes>>, limit: Limit) -> Result<(), End> {
+        self.limit = limit;
+        while commands.is_empty() {
+            if !self.account.try_cover(self.memory_bytes()) {
+                self.wait_for_memory().await?;
+            }
+            if !self.parse(commands) {
+                self.wait_for_bytes().await?;
+            }
+        }
+        // The command after `AUTH` has another limit.
+        while limit != Limit::Unauthenticated
+            && self.malformed.is_none()
+            && self.account.try_cover(self.memory_bytes())
+            && self.batch_bytes + self.parser.memory_bytes() < BATCH_BYTES
+            && (self.parse(commands) || (commands.len() > 1 && self.buffer.read().now_or_never() > Some(0)))
+        {}
+        Ok(())
+    }
+
+    /// Returns whether any input was used.
+    fn parse(&mut self, commands: &mut VecDeque<Vec<Bytes>>) -> bool {
+        let unparsed = &self.buffer.bytes[self.buffer.parsed..];
+        if unparsed.is_empty() || self.malformed.is_some() {
+            return false;
+        }
+        let offered = unparsed.len().min(PARSE_BYTES);
+        let mut rest = &unparsed[..offered];
+        match self.parser.parse(&mut rest, self.limit) {
+            Ok(Some(command)) => {
+                self.batch_bytes += Parser::memory_of(&command);
+                commands.push_back(command);
+            }
+            Ok(None) => {}
+            Err(error) => self.malformed = Some(error),
+        }
+        let used = offered - rest.len();
+        self.buffer.advance(used);
+        used > 0
+    }
+
+    async fn wait_for_memory(&mut self) -> Result<(), End> {
+        let began = Instant::now();
+        let covered = timeout(self.limits.memory_timeout, self.account.cover_command(self.memory_bytes())).await;
+        self.pace.excuse(began.elapsed());
+        if covered == Ok(true) { Ok(()) } else { Err(End::Refused("memory", self.account.refuse().into())) }
+    }
+
+    async fn wait_for_bytes(&mut self) -> Result<(), End> {
+        if let Some(error) = &self.malformed {
+            return Err(End::Refused("protocol_error", Error::new(error)));
+        }
+        if self.buffer.has_ended {
+            return Err(End::Closed);
+        }
+        if !self.account.is_charged() {
+            self.buffer.read().await;
+        } else if self.pace.run(self.buffer.read().map(Ok)).await?.is_none() && self.account.blocks_others() {
+            return Err(End::Refused(SLOW_CLIENT, TOO_SLOW));
+        }
+        Ok(())
+    }
+
+    /// Frees the memory of the commands that were handed out.
+    pub fn release(&mut self) {
+        if std::mem::take(&mut self.batch_bytes) > 0 {
+            self.account.shrink(self.memory_bytes());
+            self.pace.restart();
+            self.is_full = false;
+        }
+    }
+
+    /// Cancels `left` at the end of the stream. Returns then, or when further reading needs a charge.
+    pub async fn watch(&mut self, left: &CancellationToken) {
+        while !self.buffer.has_ended && !self.account.is_charged() && self.buffer.bytes.len() < READ_BYTES / 4 {
+            self.buffer.read().await;
+        }
+        if self.buffer.has_ended {
+            left.cancel();
+        }
+    }
+
+    /// Like [`Input::watch`], but takes memory up to the limit.
+    pub async fn read_ahead(&mut self, left: &CancellationToken) -> Infallible {
+        while !self.buffer.has_ended {
+            self.is_full = true;
+            let is_allowed = matches!(self.limit, Limit::Bytes(limit) if self.buffer.bytes.len() < limit);
+            if !is_allowed || !self.account.cover(self.memory_bytes()).await {
+                return std::future::pending().await;
+            }
+            self.is_full = false;
+            self.buffer.read().await;
+        }
+        left.cancel();
+        std::future::pending().await
+    }
+
+    /// Whether a stalled connection must close, because it cannot read ahead or others need its memory.
+    pub fn must_give_way(&self) -> bool {
+        self.is_full || self.account.blocks_others()
+    }
+
+    pub fn into_reader(self) -> ReadHalf<Stream> {
+        self.buffer.reader
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.buffer.bytes.len() + self.parser.memory_bytes() + self.batch_bytes
+    }
+}

@@ -1,0 +1,153 @@
+//! The port: sockets, and the memory and time that their clients may take.
+//!
+//! # Model
+//!
+//! Each connection is one task. `handshake` makes a client of a socket. `connection` then takes the commands that have
+//! arrived, dispatches them and writes the replies. `socket` joins the two directions, `input` and `output`, and keeps
+//! both moving while a command runs. A small command costs one read and one write, and no timer.
+//!
+//! # Invariants
+//!
+//! - Input beyond a small allowance is charged to its `account` as it arrives, and replies until the socket has them.
+//!   Small commands never wait for that memory.
+//! - A client without credentials gets only the allowance, and only for `server.handshake_timeout_ms`.
+//! - A slow client is disconnected only while others need its memory, or when neither direction can move.
+//! - A command that has begun runs to its end. Its reply is sent even if the connection is closing.
+
+mod account;
+mod connection;
+mod handshake;
+mod input;
+mod output;
+mod pace;
+mod socket;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_config::Config;
+use drover_front::{Port, ServedKeyspace};
+use drover_metrics::Metrics;
+use drover_socket::{Acceptor, accept};
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, SetOnce};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::{Error, Host, Node};
+
+/// The protocol's name in the catalog and in metrics.
+pub const PROTOCOL: &str = "redis";
+/// Allowance for the arguments of a command that are not written.
+const OVERHEAD_BYTES: usize = 1 << 20;
+/// How long a stopping node waits for its connections to close.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The Redis port of a node.
+pub struct Server {
+    acceptor: Arc<Acceptor>,
+    metrics: Arc<Metrics>,
+    enforces: bool,
+    limits: Limits,
+    /// See `account`.
+    overdraft: Arc<Semaphore>,
+    node: SetOnce<Arc<Node>>,
+    stopping: CancellationToken,
+    connections: TaskTracker,
+}
+
+#[derive(Clone, Copy)]
+struct Limits {
+    /// The largest command, and the most input that is read ahead.
+    command_bytes: usize,
+    handshake_timeout: Duration,
+    slow_client_timeout: Duration,
+    memory_timeout: Duration,
+}
+
+/// The metric label of a client that keeps memory too long.
+pub(crate) const SLOW_CLIENT: &str = "slow_client";
+
+/// Why a connection ends.
+enum End {
+    /// The client left or was killed, or the node is stopping.
+    Closed,
+    /// The node closes it for a cause, which is a metric label.
+    Cut(&'static str),
+    /// Like `Cut`, with an error as the reply to the next command, which has not run.
+    Refused(&'static str, Error),
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> Self {
+        tracing::debug!(%error, "a connection failed");
+        Self::Closed
+    }
+}
+
+impl Server {
+    /// Starts to accept connections. Until [`Server::open`], they wait briefly and are then refused.
+    pub fn start(
+        config: &Config,
+        listener: TcpListener,
+        port: Port,
+        acceptor: Arc<Acceptor>,
+        metrics: Arc<Metrics>,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let limits = Limits {
+            // A command that is somewhat too large gets an ordinary error, which names the limit.
+            command_bytes: 2 * config.request_limits().batch_bytes + OVERHEAD_BYTES,
+            handshake_timeout: config.server.handshake_timeout,
+            slow_client_timeout: config.server.slow_client_timeout,
+            memory_timeout: config.limits.default_deadline,
+        };
+        let server = Arc::new(Self {
+            acceptor,
+            metrics,
+            enforces: config.enforces_authentication(),
+            limits,
+            overdraft: Arc::new(Semaphore::new(1)),
+            node: SetOnce::new(),
+            stopping: stop.child_token(),
+            connections: TaskTracker::new(),
+        });
+        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).listen(listener, port)));
+        server
+    }
+
+    async fn listen(self: Arc<Self>, listener: TcpListener, port: Port) {
+        loop {
+            let socket = accept(&listener).await;
+            let Some(slot) = port.connect().await.map(Arc::new) else { continue };
+            let server = Arc::clone(&self);
+            self.connections.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = slot.replaced() => {}
+                    () = handshake::serve(&server, socket, &slot) => {}
+                }
+            });
+        }
+    }
+
+    /// Serves `keyspace` as database 0, and runs the background tasks. `config` must have the node's ids.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn open(&self, config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>) {
+        let node = Arc::new(Node::new(config, keyspace, host, Arc::clone(&self.metrics)));
+        assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
+        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(node.run()));
+    }
+
+    /// Closes each connection after its running command. Call it before the node refuses requests, because a command
+    /// consists of several.
+    pub async fn drain(&self) {
+        self.stopping.cancel();
+        self.connections.close();
+        // A command may be waiting for a group that has no majority.
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+    }
+}

@@ -1,0 +1,94 @@
+//! Both directions of a connection.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_front::Memory;
+use drover_resp::Protocol;
+use drover_tls::Stream;
+use tokio::io::AsyncReadExt;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::account::Account;
+use super::input::Input;
+use super::output::Output;
+use super::{End, SLOW_CLIENT, Server};
+use crate::registry::Entry;
+
+/// How long a connection must stall before its input is read ahead. Until then, TCP holds the client back at no cost.
+const STALL: Duration = Duration::from_millis(50);
+/// How long a closing connection may take to read its last replies, and then to stop sending.
+const LINGER: Duration = Duration::from_secs(1);
+/// The silence after which a client has stopped sending.
+const SILENCE: Duration = Duration::from_millis(100);
+
+pub(super) struct Socket {
+    pub input: Input,
+    pub output: Output,
+    slow_client_timeout: Duration,
+}
+
+impl Socket {
+    pub fn new(stream: Stream, memory: &Memory, server: &Server) -> Self {
+        let ((reader, writer), slow_client_timeout) = (tokio::io::split(stream), server.limits.slow_client_timeout);
+        let input = Input::new(reader, Account::new(memory.clone(), Arc::clone(&server.overdraft)), server.limits);
+        Self { input, output: Output::new(writer, memory.clone(), slow_client_timeout), slow_client_timeout }
+    }
+
+    /// Writes the queued replies. Keeps reading meanwhile, because most libraries send a whole pipeline before they read.
+    pub async fn flush(&mut self, entry: &Entry, left: &CancellationToken) -> Result<(), End> {
+        loop {
+            let reading = async {
+                self.input.watch(left).await;
+                sleep(STALL).await;
+                self.input.read_ahead(left).await
+            };
+            let is_flushed = tokio::select! {
+                biased;
+                is_flushed = self.output.flush() => is_flushed?,
+                () = entry.killed.cancelled() => return Err(End::Closed),
+                never = reading => match never {},
+            };
+            if is_flushed {
+                return Ok(());
+            }
+            if self.output.blocks_others() || self.input.must_give_way() {
+                return Err(End::Cut(SLOW_CLIENT));
+            }
+        }
+    }
+
+    /// While a command runs, writes the earlier replies, and cancels `left` if the client leaves.
+    pub async fn attend(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
+        self.flush(entry, left).await?;
+        self.input.watch(left).await;
+        loop {
+            sleep(STALL).await;
+            if entry.is_blocked() {
+                // The end of the stream comes only after all that the client has sent.
+                let Err(_) = timeout(self.slow_client_timeout, self.input.read_ahead(left)).await;
+                if self.input.must_give_way() {
+                    return Err(End::Cut(SLOW_CLIENT));
+                }
+            }
+        }
+    }
+
+    /// Sends the last replies, within a bounded time.
+    pub async fn close(self, end: End) {
+        let (mut reader, mut output) = (self.input.into_reader(), self.output);
+        match end {
+            End::Cut(SLOW_CLIENT) => return,
+            End::Refused(_, error) => output.push(error.into(), Protocol::Resp2),
+            End::Closed | End::Cut(_) => {}
+        }
+        if let Ok(Ok(())) = timeout(LINGER, output.close()).await {
+            // Closing with unread input resets the connection, which would hide those replies.
+            let mut ignored = vec![0; 16 << 10];
+            let discarding = async { while let Ok(Ok(1..)) = timeout(SILENCE, reader.read(&mut ignored)).await {} };
+            let _ = timeout(LINGER, discarding).await;
+        }
+    }
+}

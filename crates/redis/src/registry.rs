@@ -1,0 +1,150 @@
+//! The connections of one node, for `CLIENT` and `INFO`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use drover_front::Connection;
+use drover_keys::NodeId;
+use drover_resp::Protocol;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::Reply;
+use crate::client::DEFAULT_USER;
+use crate::port::SLOW_CLIENT;
+
+/// Each node has its own ids, so that `CLIENT KILL` through a load balancer cannot hit a stranger.
+const IDS_PER_NODE: u64 = 1_000_000_000_000;
+/// Keeps ids exact in JavaScript.
+const ID_RANGES: u64 = (1 << 53) / IDS_PER_NODE;
+
+pub(crate) struct Registry {
+    next_id: AtomicI64,
+    entries: Mutex<BTreeMap<i64, Arc<Entry>>>,
+}
+
+/// One connection. It displays as its line in `CLIENT LIST`.
+pub(crate) struct Entry {
+    pub id: i64,
+    pub remote: String,
+    pub local: String,
+    pub slot: Arc<Connection>,
+    pub killed: CancellationToken,
+    pub status: Mutex<Status>,
+    opened: Instant,
+}
+
+#[derive(Default)]
+pub(crate) struct Status {
+    pub user: Option<String>,
+    pub name: String,
+    pub library: String,
+    pub library_version: String,
+    pub db: u8,
+    pub protocol: Protocol,
+    pub channels: usize,
+    pub patterns: usize,
+    /// The number of commands since `MULTI`.
+    pub queued: Option<usize>,
+    /// Since when `MULTI` or `WATCH` has kept request memory.
+    pub holding_since: Option<Instant>,
+    /// The latest command, and when it began.
+    pub command: Option<(&'static str, Instant)>,
+    /// Set while the client is blocked.
+    pub unblock: Option<oneshot::Sender<Option<Reply>>>,
+}
+
+impl Registry {
+    pub fn new(node: NodeId) -> Self {
+        Self { next_id: (node.0 % ID_RANGES * IDS_PER_NODE + 1).cast_signed().into(), entries: Mutex::default() }
+    }
+
+    pub fn add(
+        &self,
+        slot: Arc<Connection>,
+        remote: Option<SocketAddr>,
+        local: SocketAddr,
+        killed: CancellationToken,
+    ) -> Arc<Entry> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let (remote, local) = (remote.map(|remote| remote.to_string()).unwrap_or_default(), local.to_string());
+        let entry =
+            Arc::new(Entry { id, remote, local, slot, killed, status: Mutex::default(), opened: Instant::now() });
+        self.entries.lock().insert(id, Arc::clone(&entry));
+        entry
+    }
+
+    pub fn remove(&self, id: i64) {
+        self.entries.lock().remove(&id);
+    }
+
+    /// Closes the connections that leave a transaction open for `timeout` while others need its memory. Never returns.
+    pub async fn close_abandoned_transactions(&self, timeout: Duration) {
+        loop {
+            tokio::time::sleep(timeout).await;
+            for entry in self.open() {
+                let is_overdue = entry.status.lock().holding_since.is_some_and(|since| since.elapsed() >= timeout);
+                if is_overdue && entry.slot.memory().are_requests_exhausted() {
+                    entry.slot.record_close(SLOW_CLIENT);
+                    entry.killed.cancel();
+                }
+            }
+        }
+    }
+
+    /// The connections that are not closing, oldest first.
+    pub fn open(&self) -> Vec<Arc<Entry>> {
+        self.entries.lock().values().filter(|entry| !entry.killed.is_cancelled()).cloned().collect()
+    }
+}
+
+impl Entry {
+    pub fn is_blocked(&self) -> bool {
+        self.status.lock().unblock.is_some()
+    }
+
+    pub fn is_subscriber(&self) -> bool {
+        let status = self.status.lock();
+        status.channels + status.patterns > 0
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { id, remote, local, opened, .. } = self;
+        let Status {
+            user,
+            name,
+            library,
+            library_version,
+            db,
+            protocol,
+            channels,
+            patterns,
+            queued,
+            command,
+            unblock,
+            ..
+        } = &*self.status.lock();
+        let flags = [('P', channels + patterns > 0), ('x', queued.is_some()), ('b', unblock.is_some())];
+        let flags: String = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        let (command, active) = command.unwrap_or(("NULL", *opened));
+        writeln!(
+            f,
+            "id={id} addr={remote} laddr={local} name={name} age={} idle={} flags={} db={db} sub={channels} \
+             psub={patterns} ssub=0 multi={} cmd={command} user={} redir=-1 resp={} lib-name={library} \
+             lib-ver={library_version}",
+            opened.elapsed().as_secs(),
+            active.elapsed().as_secs(),
+            if flags.is_empty() { "N" } else { &flags },
+            queued.map_or(-1, usize::cast_signed),
+            user.as_deref().unwrap_or(DEFAULT_USER),
+            *protocol as u8,
+        )
+    }
+}

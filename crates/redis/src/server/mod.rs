@@ -1,0 +1,59 @@
+//! The commands that concern the connection or the node, and no key.
+//!
+//! Libraries probe a server before they use it, so these accept what has no visible effect in Redis either. They never
+//! report or accept a behaviour that Drover lacks.
+
+mod clients;
+mod parameters;
+mod report;
+mod session;
+
+use drover_front::Operation;
+
+use crate::{Args, Client, Db, Error, Reply, Result};
+pub(crate) use clients::client;
+pub(crate) use parameters::config;
+pub(crate) use report::info;
+pub(crate) use session::{auth, hello, quit, reset, select};
+
+/// The release whose commands and replies the port follows.
+const REDIS_VERSION: &str = "7.0.15";
+
+pub(crate) async fn ping(_: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    match args.rest() {
+        [] => Ok(Reply::simple("PONG")),
+        [message] => Ok(message.clone().into()),
+        _ => Err(Error::arity("ping")),
+    }
+}
+
+pub(crate) async fn echo(_: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    Ok(args.next()?.clone().into())
+}
+
+/// Returns the time by which keys expire.
+pub(crate) async fn time(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
+    let now_ms = db.now_ms();
+    Ok(Reply::array([now_ms / 1000, now_ms % 1000 * 1000].map(|part| Reply::bulk(part.to_string()))))
+}
+
+/// Never waits: a majority has every acknowledged write, and nothing tracks the other replicas for a client.
+pub(crate) async fn wait(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    args.integer()?;
+    match args.integer().map_err(|_| Error::new("timeout is not an integer or out of range"))? {
+        ..0 => Err(Error::new("timeout is negative")),
+        _ => Ok(client.node.host.acknowledging_followers().into()),
+    }
+}
+
+async fn require(client: &Client, operation: Operation) -> Result<()> {
+    Ok(client.session()?.caller().require(operation).await?)
+}
+
+fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {
+    Error::new(format_args!("unknown subcommand '{}'. Try {command} HELP.", crate::args::quoted(subcommand)))
+}
+
+fn unsupported(command: &str, subcommand: &str) -> Error {
+    Error::new(format_args!("unknown subcommand '{subcommand}'; Drover does not support it. Try {command} HELP."))
+}

@@ -1,0 +1,107 @@
+//! `CONFIG`, which describes the node in Redis's terms and changes no setting.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use drover_front::{Operation, Privilege};
+
+use super::{require, unknown_subcommand, unsupported};
+use crate::args::parse_integer;
+use crate::{Args, Client, Error, Node, Reply, Result, databases, glob};
+
+/// Parameters that tune Redis's layout in memory, with its defaults. Any value is accepted and ignored.
+const LAYOUT: [(&str, i64); 14] = [
+    ("hash-max-listpack-entries", 512),
+    ("hash-max-listpack-value", 64),
+    ("hash-max-ziplist-entries", 512),
+    ("hash-max-ziplist-value", 64),
+    ("list-compress-depth", 0),
+    ("list-max-listpack-size", -2),
+    ("list-max-ziplist-size", -2),
+    ("set-max-intset-entries", 512),
+    ("stream-node-max-bytes", 4096),
+    ("stream-node-max-entries", 100),
+    ("zset-max-listpack-entries", 128),
+    ("zset-max-listpack-value", 64),
+    ("zset-max-ziplist-entries", 128),
+    ("zset-max-ziplist-value", 64),
+];
+/// Bounds the time that `CONFIG GET` spends on patterns.
+const MAX_PATTERN_BYTES: usize = 16 << 10;
+const HELP: [&str; 4] = [
+    "CONFIG <subcommand> [<arg> ...]. Subcommands are:",
+    "GET <pattern> ...",
+    "RESETSTAT",
+    "SET <parameter> <value> ..., which accepts only what is already true of Drover",
+];
+
+/// A parameter that accepts only its own value.
+struct Fact {
+    name: &'static str,
+    value: String,
+    why: &'static str,
+}
+
+fn facts(node: &Node) -> [Fact; 12] {
+    const DURABLE: &str = "Drover syncs every write to a majority's logs; use `drover backup` for snapshots";
+    const NO_EVICTION: &str = "Drover keeps data on disk and never evicts a key";
+    let fact = |name, value: &dyn ToString, why| Fact { name, value: value.to_string(), why };
+    [
+        fact("appendfsync", &"always", DURABLE),
+        fact("appendonly", &"yes", DURABLE),
+        fact("cluster-enabled", &"no", "every node serves all keys"),
+        fact("databases", &databases::COUNT, "the number is fixed"),
+        fact("maxclients", &node.host.max_clients(), "use the setting server.max_connections"),
+        fact("maxmemory", &0, NO_EVICTION),
+        fact("maxmemory-policy", &"noeviction", NO_EVICTION),
+        fact("notify-keyspace-events", &"", "Drover sends no keyspace notifications; see `drover watch`"),
+        fact("port", &node.port(), "use the setting redis.listen"),
+        fact("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
+        fact("save", &"", DURABLE),
+        fact("timeout", &0, "Drover does not close idle connections"),
+    ]
+}
+
+pub(crate) async fn config(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    let (given, subcommand) = (args, args.word().ok_or(Error::SYNTAX)?);
+    match (subcommand.as_str(), args.len()) {
+        ("get", 1..) => get(&client.node, &args),
+        ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
+        ("resetstat", 0) => {
+            require(client, Operation::new("CONFIG RESETSTAT", &[Privilege::Operate])).await?;
+            client.node.statistics.totals().iter().for_each(|(_, total)| total.store(0, Ordering::Relaxed));
+            Ok(Reply::OK)
+        }
+        ("set", 2..) => set(&facts(&client.node), args),
+        ("get" | "help" | "resetstat" | "set", _) => Err(Error::arity(&format!("config|{subcommand}"))),
+        ("rewrite", _) => Err(unsupported("CONFIG", &subcommand)),
+        _ => Err(unknown_subcommand("CONFIG", &given[0])),
+    }
+}
+
+fn get(node: &Node, patterns: &[Bytes]) -> Result<Reply> {
+    if patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>() > MAX_PATTERN_BYTES {
+        return Err(Error::new(format_args!("the patterns may have {MAX_PATTERN_BYTES} bytes in all")));
+    }
+    let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+    let layout = LAYOUT.map(|(name, value)| (name, value.to_string()));
+    let all = facts(node).into_iter().map(|fact| (fact.name, fact.value)).chain(layout);
+    let wanted = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes())));
+    Ok(Reply::Map(wanted.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
+}
+
+fn set(facts: &[Fact], mut args: Args<'_>) -> Result<Reply> {
+    while let Some(name) = args.word() {
+        let value = args.next()?;
+        let why = match facts.iter().find(|fact| fact.name == name) {
+            Some(fact) if value.eq_ignore_ascii_case(fact.value.as_bytes()) => continue,
+            Some(fact) => fact.why,
+            None if name == "requirepass" => "Drover authenticates with TLS and tokens; see `drover help token`",
+            None if LAYOUT.iter().all(|(known, _)| *known != name) => "Drover does not support this parameter",
+            None if parse_integer(value).is_none() => "argument couldn't be parsed into an integer",
+            None => continue,
+        };
+        return Err(Error::new(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}")));
+    }
+    Ok(Reply::OK)
+}
