@@ -24,6 +24,7 @@ impl Error {
     pub const NOT_FLOAT: Self = Self::fixed("ERR value is not a valid float");
     pub const NO_SUCH_KEY: Self = Self::fixed("ERR no such key");
     pub const OVERFLOW: Self = Self::fixed("ERR increment or decrement would overflow");
+    pub const NOT_IN_TRANSACTION: Self = Self::fixed("ERR Command not allowed inside a transaction");
 
     /// `line` starts with its code.
     pub const fn fixed(line: &'static str) -> Self {

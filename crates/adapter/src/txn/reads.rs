@@ -68,8 +68,8 @@ impl Txn {
         let snapshot = match (self.get(key).await?, &self.snapshot) {
             _ if self.writes.rows().contains_key(key) => return Ok(true),
             (Some(row), _) => return Ok(row.commit_ts > Some(since)),
-            (None, None) => return Ok(false),
-            (None, Some(snapshot)) => snapshot,
+            (None, Some(snapshot)) if key.len() <= self.limits.key_bytes => snapshot,
+            (None, _) => return Ok(false),
         };
         if snapshot.latest_commit(key).await? > Some(since) {
             return Ok(true);

@@ -82,14 +82,30 @@ impl ServedKeyspace {
         self.look_up(front, front.deadline(0, timeout)).await.map_err(Error::for_read)
     }
 
-    /// Waits until this node learns that the keyspace is attached. Sends no request.
+    /// The attachment in this node's route map, which may be stale.
+    pub fn known(&self) -> Option<Attachment> {
+        let front = self.ingress.front.get()?;
+        match self.find(front, &front.coordinator().routes().current()) {
+            Ok(Found::Attached(attachment)) => Some(self.keep(attachment)),
+            _ => None,
+        }
+    }
+
+    /// Makes this node's route map at least as new as the catalog was at the call.
+    ///
+    /// # Errors
+    /// If the catalog is unavailable.
+    pub async fn refresh(&self, timeout: Option<Duration>) -> Result<(), Error> {
+        let front = self.ingress.front()?;
+        front.coordinator().current_routes(front.deadline(0, timeout)).boxed().await.map(drop)
+    }
+
+    /// Waits until the keyspace is [known](Self::known) to be attached.
     pub async fn attached(&self) -> Attachment {
-        let front = self.ingress.front.wait().await;
-        let routes = front.coordinator().routes();
-        let mut versions = routes.versions();
+        let mut versions = self.ingress.front.wait().await.coordinator().routes().versions();
         loop {
-            if let Ok(Found::Attached(attachment)) = self.find(front, &routes.current()) {
-                return self.keep(attachment);
+            if let Some(attachment) = self.known() {
+                return attachment;
             }
             versions.changed().await.expect("the front keeps the route cache");
         }

@@ -1,0 +1,159 @@
+//! Strings, which are stored whole in their head.
+
+mod number;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
+use options::{Expiry, Options, Unit};
+
+use crate::rows::Head;
+use crate::{Args, Db, Error, Reply, Result};
+
+/// Redis's own limit. Drover's is `limits.value_bytes`.
+const REDIS_MAX_BYTES: usize = 512 << 20;
+
+/// A key's string and its expiry.
+async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>, Option<u64>)> {
+    let Some(head) = db.head(name).await? else { return Ok((None, None)) };
+    Ok((Some(head.string()?), head.expire_at))
+}
+
+pub(crate) async fn get(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(load(db, &args[0]).await?.0.into())
+}
+
+pub(crate) async fn mget(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(Reply::array(db.heads(&args).await?.into_iter().map(|head| head?.string().ok())))
+}
+
+pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (value, _) = load(db, &args[0]).await?;
+    db.remove(&args[0]).await?;
+    Ok(value.into())
+}
+
+pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (name, options) = (args.next()?, Options::of_getex(args)?);
+    let (Some(value), before) = load(db, name).await? else { return Ok(Reply::Null) };
+    let expire_at = match options.expiry {
+        None | Some(Expiry::Keep) => before,
+        Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
+    };
+    if expire_at != before {
+        db.store(name, &Head::of_string(&value, expire_at))?;
+    }
+    Ok(value.into())
+}
+
+pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (name, value) = (args.next()?, args.next()?);
+    let Options { must_exist, returns_old, expiry } = Options::of_set(args)?;
+    let expire_at = expiry.unwrap_or(Expiry::Never).resolve(db.now_ms(), "set")?;
+    let keeps_expiry = matches!(expiry, Some(Expiry::Keep));
+    // A write that reads nothing cannot conflict.
+    let old = if must_exist.is_some() || returns_old || keeps_expiry { db.head(name).await? } else { None };
+    let applies = must_exist.is_none_or(|must_exist| must_exist == old.is_some());
+    let reply = match returns_old {
+        true => old.as_ref().map(Head::string).transpose()?.into(),
+        false => applies.then_some(Reply::OK).into(),
+    };
+    if applies {
+        let expire_at = if keeps_expiry { old.and_then(|old| old.expire_at) } else { expire_at };
+        db.store(name, &Head::of_string(value, expire_at))?;
+    }
+    Ok(reply)
+}
+
+pub(crate) async fn setnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    msetnx(db, args).await
+}
+
+pub(crate) async fn setex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    set_expiring(db, args, Unit::Ex, "setex")
+}
+
+pub(crate) async fn psetex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    set_expiring(db, args, Unit::Px, "psetex")
+}
+
+fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
+    let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), command)?;
+    db.store(&args[0], &Head::of_string(&args[2], expire_at))?;
+    Ok(Reply::OK)
+}
+
+pub(crate) async fn getset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (old, _) = load(db, &args[0]).await?;
+    db.store(&args[0], &Head::of_string(&args[1], None))?;
+    Ok(old.into())
+}
+
+pub(crate) async fn mset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (pairs, []) = args.as_chunks() else { return Err(Error::arity("mset")) };
+    pairs.iter().try_for_each(|[name, value]| db.store(name, &Head::of_string(value, None)))?;
+    Ok(Reply::OK)
+}
+
+pub(crate) async fn msetnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (pairs, []) = args.as_chunks() else { return Err(Error::arity("msetnx")) };
+    let names: Vec<_> = pairs.iter().map(|[name, _]| name.clone()).collect();
+    let are_new = db.heads(&names).await?.iter().all(Option::is_none);
+    if are_new {
+        mset(db, args).await?;
+    }
+    Ok(are_new.into())
+}
+
+pub(crate) async fn strlen(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(load(db, &args[0]).await?.0.unwrap_or_default().len().into())
+}
+
+pub(crate) async fn getrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (name, start, end) = (args.next()?, args.integer()?, args.integer()?);
+    let value = load(db, name).await?.0.unwrap_or_default();
+    // Unlike in `LRANGE`, an end before the first byte selects that byte.
+    let offset = |index: i64| if index < 0 { (index + value.len() as i64).max(0) as usize } else { index as usize };
+    let range = offset(start)..(offset(end) + 1).min(value.len());
+    let part = if start < 0 && end < start { None } else { value.get(range) };
+    // A slice would keep the whole value in memory.
+    Ok(Bytes::copy_from_slice(part.unwrap_or_default()).into())
+}
+
+pub(crate) async fn append(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (old, expire_at) = load(db, &args[0]).await?;
+    let value = [&old.unwrap_or_default()[..], &args[1]].concat();
+    db.store(&args[0], &Head::of_string(&value, expire_at))?;
+    Ok(value.len().into())
+}
+
+pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (name, offset, part) = (args.next()?, args.integer()?, args.next()?);
+    let offset = usize::try_from(offset).map_err(|_| Error::new("offset is out of range"))?;
+    let (old, expire_at) = load(db, name).await?;
+    let (old, end) = (old.unwrap_or_default(), offset.saturating_add(part.len()));
+    if part.is_empty() {
+        return Ok(old.len().into());
+    }
+    check_length(end, db.txn.limits().value_bytes)?;
+    db.txn.hold(end)?;
+    let mut value = old.to_vec();
+    value.resize(end.max(old.len()), 0);
+    value[offset..end].copy_from_slice(part);
+    db.store(name, &Head::of_string(&value, expire_at))?;
+    Ok(value.len().into())
+}
+
+fn check_length(bytes: usize, limit: usize) -> Result<()> {
+    if bytes > REDIS_MAX_BYTES {
+        return Err(Error::new("string exceeds maximum allowed size (proto-max-bulk-len)"));
+    }
+    if bytes > limit {
+        let message =
+            format!("string exceeds maximum allowed size (limits.value_bytes is {limit}); nothing was changed");
+        return Err(drover_kv::Error::definite(drover_kv::Reason::ValueTooLarge, message).into());
+    }
+    Ok(())
+}

@@ -1,0 +1,45 @@
+//! Runs one data command in a transaction.
+
+use bytes::Bytes;
+use drover_keys::Interval;
+use futures::future::BoxFuture;
+
+use crate::rows::head_key;
+use crate::table::{self, Flag, Function, Spec};
+use crate::{Args, Db, Error, Reply, Result};
+
+/// Checks the command's arity and grants, and runs it. An error rolls its writes back. The reply stays charged until
+/// the enclosing savepoint ends.
+pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a, Result<Reply>> {
+    Box::pin(async move {
+        let spec = table::resolve(command)?;
+        let Function::Data(function) = spec.function else { return Err(Error::NOT_IN_TRANSACTION) };
+        authorize(db, spec, command).await?;
+        let savepoint = db.txn.savepoint();
+        let result = function(db, Args(&command[1..])).await;
+        match &result {
+            Ok(reply) => {
+                db.txn.release(savepoint);
+                db.txn.hold(reply.memory_bytes())?;
+            }
+            Err(_) => db.txn.rollback(savepoint),
+        }
+        result
+    })
+}
+
+/// Checks the grants on the keys that a command names. The transaction's own checks are not enough, because they let a
+/// writer read. A script's keys are checked when its commands use them.
+async fn authorize(db: &Db<'_>, spec: &Spec, command: &[Bytes]) -> Result<()> {
+    let has_all_rights = db.context.session.as_ref().is_some_and(|session| !session.caller().is_revocable());
+    if has_all_rights || spec.has(Flag::Script) {
+        return Ok(());
+    }
+    let (mut reads, mut writes) = (Vec::new(), Vec::new());
+    for (name, access) in spec.keys(command) {
+        let head = Interval::point(head_key(name));
+        reads.extend(access.reads().then(|| head.clone()));
+        writes.extend(access.writes().then_some(head));
+    }
+    Ok(db.txn.check(&reads, &writes).await?)
+}

@@ -1,0 +1,82 @@
+//! Takes commands from a connection's queue and runs them.
+//!
+//! | Next command | Runs |
+//! |---|---|
+//! | Most, after `MULTI` | When `EXEC` arrives |
+//! | A connection command | On the [`Client`] |
+//! | `PING`, `ECHO`, `COMMAND` | Without the cluster |
+//! | A blocking command | In `blocking` |
+//! | Any other | In a `pipeline` with those that follow it |
+//!
+//! `work` runs data commands in the client's database, and `call` runs one of them in a transaction.
+
+mod call;
+mod pipeline;
+pub(crate) mod work;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+pub(crate) use call::call;
+use drover_adapter::Txn;
+use drover_front::Operation;
+use drover_hlc::Timestamp;
+
+use crate::table::{self, Flag, Function, Spec};
+use crate::{Args, Client, Db, Error, Reply, Result, blocking};
+
+/// The connection must close without a reply, because a command may or may not have taken effect.
+#[derive(Debug)]
+pub(crate) struct Close;
+
+/// Runs one or more commands from the front of `queue`, and returns a reply for each.
+pub(crate) async fn step(client: &mut Client, queue: &mut VecDeque<Vec<Bytes>>) -> Result<Vec<Reply>, Close> {
+    let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
+    let results = match admit(client, &command).await {
+        Err(error) => vec![Err(client.multi.refuse(&command, error))],
+        Ok(spec) if client.multi.queued().is_some() && !spec.has(Flag::Immediate) => {
+            vec![crate::multi::enqueue(client, spec, &command)]
+        }
+        Ok(spec) if pipeline::takes(spec) => pipeline::run(client, spec, command, queue).await,
+        Ok(spec) => vec![run_alone(client, spec, command).await],
+    };
+    let reply = |result: Result<Reply>| match result {
+        Err(error) if error.is_unknown() => Err(Close),
+        result => Ok(result.unwrap_or_else(Reply::from)),
+    };
+    results.into_iter().map(reply).collect()
+}
+
+/// Checks that the connection may send the command now, in the order of Redis's checks.
+async fn admit(client: &Client, command: &[Bytes]) -> Result<&'static Spec> {
+    let spec = table::resolve(command)?;
+    if !spec.has(Flag::NoAuth) {
+        client.session()?.caller().require(Operation::AUTHENTICATED).await?;
+    }
+    if is_subscriber(client) && !spec.has(Flag::Subscriber) {
+        return Err(Error::new(format_args!(
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            spec.name
+        )));
+    }
+    Ok(spec)
+}
+
+/// RESP2 cannot tell replies from messages, so it restricts a connection that has subscriptions.
+fn is_subscriber(client: &Client) -> bool {
+    client.subscriptions.count() > 0 && !client.context().resp3
+}
+
+async fn run_alone(client: &mut Client, spec: &Spec, command: Vec<Bytes>) -> Result<Reply> {
+    let args = Args(&command[1..]);
+    match spec.function {
+        Function::Connection(function) => function(client, args).await,
+        Function::Data(_) if spec.has(Flag::Blocking) => Box::pin(blocking::run(client, command)).await,
+        Function::Data(_) if spec.name == "ping" && args.len() <= 1 && is_subscriber(client) => {
+            Ok(Reply::array(["pong".into(), args.first().cloned().unwrap_or_default()]))
+        }
+        Function::Data(function) => {
+            function(&mut Db::new(&mut Txn::empty(Timestamp::ZERO), &client.context()), args).await
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Runs consecutive data commands of one connection with one commit.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use drover_adapter::Store;
+use futures::future::BoxFuture;
+
+use super::work::{self, Work};
+use crate::rows::{decode_string, encode_string, head_key};
+use crate::table::{self, Flag, Function, Spec};
+use crate::{Client, Db, Reply, Result, script};
+
+/// A batch would return any further commands.
+const MAX_COMMANDS: usize = 1024;
+
+struct Single {
+    spec: &'static Spec,
+    command: Vec<Bytes>,
+}
+
+impl Single {
+    async fn prepare(client: &Client, spec: &'static Spec, mut command: Vec<Bytes>) -> Result<Self> {
+        if spec.has(Flag::Script) {
+            Box::pin(script::prepare(client, &mut command)).await?;
+        }
+        Ok(Self { spec, command })
+    }
+}
+
+impl Work for Single {
+    fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>) {
+        self.spec.rows(&self.command)
+    }
+
+    fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>> {
+        super::call(db, &self.command)
+    }
+}
+
+pub(super) fn takes(spec: &Spec) -> bool {
+    matches!(spec.function, Function::Data(_)) && !spec.has(Flag::Local) && !spec.has(Flag::Blocking)
+}
+
+/// Runs `command` and some of those at the front of `queue`, which it removes.
+pub(super) async fn run(
+    client: &Client,
+    spec: &'static Spec,
+    command: Vec<Bytes>,
+    queue: &mut VecDeque<Vec<Bytes>>,
+) -> Vec<Result<Reply>> {
+    let results = async {
+        let first = Single::prepare(client, spec, command).await?;
+        let Some(store) = client.node.databases.existing(client.db).await? else {
+            return Ok(vec![Box::pin(work::run(client, None, first)).await]);
+        };
+        let followers = if spec.has(Flag::Scans) { Vec::new() } else { followers(client, queue).await };
+        if followers.is_empty()
+            && let Some(reply) = run_natively(client, &store, &first).await?
+        {
+            return Ok(vec![Ok(reply)]);
+        }
+        let jobs = [first].into_iter().chain(followers).map(|single| work::job(client, single)).collect();
+        let results = store.run(client.session()?, jobs).await;
+        queue.drain(..results.len() - 1);
+        Ok(results.into_iter().map(|done| Ok(done?.output)).collect())
+    };
+    results.await.unwrap_or_else(|error| vec![Err(error)])
+}
+
+/// The leading commands that can join a pipeline. One that fails here gets its error in the next step.
+async fn followers(client: &Client, queue: &VecDeque<Vec<Bytes>>) -> Vec<Single> {
+    let mut followers = Vec::new();
+    for command in queue.iter().take(MAX_COMMANDS - 1) {
+        let Some(spec) = table::resolve(command).ok().filter(|spec| takes(spec) && !spec.has(Flag::Scans)) else {
+            break;
+        };
+        let Ok(single) = Single::prepare(client, spec, command.clone()).await else { break };
+        followers.push(single);
+    }
+    followers
+}
+
+/// Runs a plain `GET` or `SET` as one request. Returns `None` for other commands.
+async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result<Option<Reply>> {
+    match (single.spec.name, &single.command[1..]) {
+        ("get", [name]) => match store.get(client.session()?, head_key(name)).await {
+            // A transaction finds such a key absent.
+            Err(error) if error.reason == drover_kv::Reason::KeyTooLarge => Ok(None),
+            row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
+        },
+        ("set", [name, value]) => {
+            store.put(client.session()?, head_key(name), encode_string(value), None).await?;
+            Ok(Some(Reply::OK))
+        }
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,53 @@
+//! Runs work in the client's database, which may not exist yet.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Command, Job, Store, Txn};
+use drover_kv::Reason::{BatchTooLarge, KeyTooLarge, ValueTooLarge};
+use futures::future::BoxFuture;
+
+use crate::{Client, Context, Db, Error, Reply, Result};
+
+/// One command, or the commands of an `EXEC`.
+pub(crate) trait Work: Send + Sync + 'static {
+    /// The heads that it expects only to read, and those that it may write.
+    fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>);
+
+    /// It may run several times. An error that is not fatal must leave no writes behind.
+    fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>>;
+}
+
+struct InContext<W>(W, Context);
+
+impl<W: Work> Command<Reply> for InContext<W> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
+        Box::pin(async move { self.0.run(&mut Db::new(txn, &self.1)).await.or_else(Error::into_reply) })
+    }
+}
+
+pub(super) fn job(client: &Client, work: impl Work) -> Job<Reply> {
+    let (reads, writes) = work.rows();
+    Job::new(reads, writes, InContext(work, client.context()))
+}
+
+/// Runs `work` in `store`, which is the result of [`Databases::existing`](crate::databases::Databases::existing).
+///
+/// In a missing database, it runs on an empty transaction. Only if it writes there is the database created.
+pub(crate) async fn run(client: &Client, store: Option<Arc<Store>>, work: impl Work) -> Result<Reply> {
+    let session = client.session()?;
+    let store = match store {
+        Some(store) => store,
+        None => {
+            let mut txn = Txn::empty(session.timestamp(None).await?);
+            match work.run(&mut Db::new(&mut txn, &client.context())).await {
+                // The node's limits may be higher than those of an empty transaction.
+                Err(Error::Cluster(error)) if matches!(error.reason, KeyTooLarge | ValueTooLarge | BatchTooLarge) => {}
+                Ok(_) if txn.has_writes() => {}
+                result => return result,
+            }
+            client.node.databases.create(client.db, session).await?
+        }
+    };
+    Ok(store.run_one(session, job(client, work)).await?.output)
+}

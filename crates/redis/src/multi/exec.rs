@@ -1,0 +1,102 @@
+//! Runs the queued commands as one job.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{Multi, Queued, Watches, discarded};
+use crate::dispatch::work::{self, Work};
+use crate::table::{Flag, Function};
+use crate::{Args, Client, Db, Error, Reply, Result, dispatch, script};
+
+struct Transaction {
+    watches: Watches,
+    /// Only the data commands.
+    commands: Vec<Queued>,
+}
+
+pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
+    let queue = client.multi.queue.take().ok_or(Error::fixed("ERR EXEC without MULTI"))?;
+    let Multi { has_failed, watches, charge: _charge, .. } = std::mem::take(&mut client.multi);
+    if has_failed {
+        return Err(Error::fixed("EXECABORT Transaction discarded because of previous errors."));
+    }
+    let mut committed = match commit(client, watches, &queue).await.map_err(discarded)? {
+        Reply::Array(replies) => replies.into_iter(),
+        refusal => return Ok(refusal),
+    };
+    // A connection command cannot run twice, so it runs after the commit. Those that can be queued change no data.
+    let (mut replies, mut connection_bytes) = (Vec::with_capacity(queue.len()), 0);
+    for (spec, command) in &queue {
+        replies.push(match spec.function {
+            Function::Data(_) => committed.next().expect("each data command has a reply"),
+            Function::Connection(_) if connection_bytes > super::MAX_BYTES => {
+                Error::new("the reply of EXEC is too large, so this command did not run").into()
+            }
+            Function::Connection(function) => {
+                let reply = function(client, Args(&command[1..])).await.unwrap_or_else(Reply::from);
+                connection_bytes += reply.memory_bytes();
+                reply
+            }
+        });
+    }
+    Ok(Reply::Array(replies))
+}
+
+async fn commit(client: &Client, watches: Watches, queue: &[Queued]) -> Result<Reply> {
+    watches.check_database(client.db)?;
+    let mut commands = queue.to_vec();
+    commands.retain(|(spec, _)| matches!(spec.function, Function::Data(_)));
+    for (spec, command) in &mut commands {
+        if spec.has(Flag::Script) {
+            script::prepare(client, command).await?;
+        }
+    }
+    let store = client.node.databases.existing(client.db).await?;
+    work::run(client, store, Transaction { watches, commands }).await
+}
+
+impl Work for Transaction {
+    fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>) {
+        let (mut reads, mut writes) = (Vec::from_iter(self.watches.heads().cloned()), Vec::new());
+        for (read, written) in self.commands.iter().map(|(spec, command)| spec.rows(command)) {
+            reads.extend(read);
+            writes.extend(written);
+        }
+        (reads, writes)
+    }
+
+    fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>> {
+        Box::pin(async move {
+            let savepoint = db.txn.savepoint();
+            match self.run_commands(db).await {
+                Ok(reply) => {
+                    db.txn.release(savepoint);
+                    db.txn.hold(reply.memory_bytes())?;
+                    Ok(reply)
+                }
+                Err(error) => {
+                    db.txn.rollback(savepoint);
+                    if error.is_fatal() { Err(error) } else { Ok(discarded(error).into()) }
+                }
+            }
+        })
+    }
+}
+
+impl Transaction {
+    async fn run_commands(&self, db: &mut Db<'_>) -> Result<Reply> {
+        if self.watches.have_changed(db.txn).await? {
+            return Ok(Reply::NullArray);
+        }
+        let mut replies = Vec::with_capacity(self.commands.len());
+        for (_, command) in &self.commands {
+            tokio::task::consume_budget().await;
+            match dispatch::call(db, command).await {
+                // This includes denials, for which Redis refuses to queue the command.
+                Err(error @ Error::Cluster(_)) => return Err(error),
+                result => replies.push(result.unwrap_or_else(Reply::from)),
+            }
+        }
+        Ok(Reply::Array(replies))
+    }
+}

@@ -1,0 +1,92 @@
+//! The keys that must not change before `EXEC`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Store, Txn};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+
+use super::Multi;
+use crate::rows::head_key;
+use crate::{Args, Client, Error, Reply, Result};
+
+#[derive(Default)]
+pub(super) struct Watches {
+    /// Each head, and the time at which it was first watched.
+    heads: BTreeMap<Bytes, Timestamp>,
+    /// A bit for each database that has a watched key.
+    databases: u16,
+    /// The first store in which a key was watched. Timestamps prove nothing once it is detached.
+    store: Option<Arc<Store>>,
+    /// Whether a `WATCH` failed. `EXEC` must then fail too, because a pipelining client has not seen the error.
+    is_broken: bool,
+}
+
+impl Watches {
+    pub fn len(&self) -> usize {
+        self.heads.len()
+    }
+
+    pub fn heads(&self) -> impl Iterator<Item = &Bytes> {
+        self.heads.keys()
+    }
+
+    /// Checks that a transaction in database `index` can validate the keys.
+    pub fn check_database(&self, index: u8) -> Result<()> {
+        match self.databases & !(1 << index) {
+            0 => Ok(()),
+            _ => Err(Error::new("Drover does not support watching keys of another database")),
+        }
+    }
+
+    /// Whether a key was written, deleted or expired since it was watched.
+    pub async fn have_changed(&self, txn: &mut Txn) -> Result<bool> {
+        if self.is_broken || self.store.as_ref().is_some_and(|store| store.attachment().has_ended()) {
+            return Ok(true);
+        }
+        for (head, since) in &self.heads {
+            let savepoint = txn.savepoint();
+            let has_changed = txn.changed_since(head, *since).await;
+            txn.release(savepoint);
+            if has_changed? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+pub(crate) async fn watch(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    if client.multi.queued().is_some() {
+        return Err(Error::new("WATCH inside MULTI is not allowed"));
+    }
+    add(client, &args).await.map(|()| Reply::OK).inspect_err(|_| {
+        client.multi = Multi { watches: Watches { is_broken: true, ..Watches::default() }, ..Multi::default() };
+    })
+}
+
+pub(crate) async fn unwatch(client: &mut Client, _: Args<'_>) -> Result<Reply> {
+    client.multi = Multi::default();
+    Ok(Reply::OK)
+}
+
+async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
+    let mut heads: Vec<_> = names.iter().map(|name| head_key(name)).collect();
+    heads.retain(|head| !client.multi.watches.heads.contains_key(head));
+    let session = client.session()?.clone();
+    client.multi.hold(session.memory(), &heads)?;
+    // A write with a lower timestamp may still be in flight, but the client's next read waits for it.
+    let since = session.timestamp(None).await?;
+    let store = client.node.databases.existing(client.db).await?;
+    if let Some(store) = &store {
+        let ranges: Vec<_> = heads.iter().cloned().map(Interval::point).collect();
+        session.check(store.attachment().id(), &ranges, &[], None).await?;
+    }
+    let watches = &mut client.multi.watches;
+    watches.heads.extend(heads.into_iter().map(|head| (head, since)));
+    watches.databases |= 1 << client.db;
+    watches.store = watches.store.take().or(store);
+    Ok(())
+}
