@@ -3,6 +3,8 @@
 //! `0x00` becomes `0x00 0xff`, and `0x00 0x01` ends the string (the scheme of FoundationDB's tuple layer and of
 //! CockroachDB's key encoding). The encoding of a string is never a prefix of the encoding of another.
 
+use memchr::memchr;
+
 use crate::DecodeError;
 
 const ESCAPE: u8 = 0x00;
@@ -19,7 +21,7 @@ pub fn encode_into(raw: &[u8], out: &mut Vec<u8>) {
 pub fn encode_open_into(raw: &[u8], out: &mut Vec<u8>) {
     out.reserve(raw.len() + 2);
     let mut rest = raw;
-    while let Some(at) = rest.iter().position(|&b| b == ESCAPE) {
+    while let Some(at) = memchr(ESCAPE, rest) {
         out.extend_from_slice(&rest[..=at]);
         out.push(ESCAPED_ZERO);
         rest = &rest[at + 1..];
@@ -35,7 +37,7 @@ pub fn decode(input: &[u8]) -> Result<(Vec<u8>, usize), DecodeError> {
     let mut raw = Vec::with_capacity(input.len());
     let mut at = 0;
     loop {
-        let Some(skip) = input[at..].iter().position(|&b| b == ESCAPE) else {
+        let Some(skip) = memchr(ESCAPE, &input[at..]) else {
             return Err(DecodeError::Truncated { field: "memcomparable string", at: input.len() });
         };
         raw.extend_from_slice(&input[at..at + skip]);

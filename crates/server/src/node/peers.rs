@@ -140,7 +140,8 @@ impl NodeService for PeerService {
             && let Some(leader) = self.remote_leader(GroupId(request.group_id))
         {
             let _in_flight = self.calls.token();
-            return self.forward(leader, request).await;
+            // Every call copies this future, so its rare branches are boxed.
+            return Box::pin(self.forward(leader, request)).await;
         }
         let observed = CatalogVersion(request.observed_version);
         if let Some(reservation) = request.reserve {
@@ -149,7 +150,7 @@ impl NodeService for PeerService {
                 let group = self.directory.serving(GroupId(request.group_id))?;
                 group.reserve(decode_reservation(reservation)?, Some(observed), deadline).await
             };
-            return encode_group_response(reserved.await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
+            return encode_group_response(Box::pin(reserved).await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
         }
         // Polls follow each other without a pause, so the drain cannot wait for them.
         let is_poll = matches!(request.body, Some(v1::group_request::Body::WatchPoll(_)));
