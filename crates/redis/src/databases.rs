@@ -19,7 +19,7 @@ pub(crate) const COUNT: u8 = 16;
 /// The time between attempts to create database 0.
 const CREATE_INTERVAL: Duration = Duration::from_millis(500);
 /// Stands for a keyspace that does not exist yet, which only the grants on all keyspaces cover.
-const NEW_KEYSPACE: KeyspaceId = KeyspaceId(u32::MAX);
+pub(crate) const NEW_KEYSPACE: KeyspaceId = KeyspaceId(u32::MAX);
 
 pub(crate) struct Databases {
     all: Vec<Database>,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_adapter::Txn;
 use drover_front::Session;
 
+use crate::commands::stream::Read;
 use crate::{Node, Reply, Result};
 
 /// What a data command may know of its connection.
@@ -35,6 +36,8 @@ pub(crate) struct Blocked {
     pub names: Vec<Bytes>,
     /// `None` waits forever.
     pub timeout: Option<Duration>,
+    /// The positions of an `XREAD`.
+    pub read: Option<Read>,
 }
 
 impl<'a> Db<'a> {
@@ -49,7 +52,7 @@ impl<'a> Db<'a> {
 
     /// Asks to run again when one of the keys changes. `MULTI` and scripts cannot wait, and get `reply`.
     pub fn block(&mut self, names: &[Bytes], timeout: Option<Duration>, reply: Reply) -> Result<Reply> {
-        self.blocked = Some(Blocked { names: names.to_vec(), timeout });
+        self.blocked = Some(Blocked { names: names.to_vec(), timeout, read: None });
         Ok(reply)
     }
 

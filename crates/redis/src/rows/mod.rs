@@ -62,7 +62,7 @@ fn elements_prefix(head_key: &[u8], generation: &Generation) -> Bytes {
     [head_key, generation].concat().into()
 }
 
-fn damaged() -> Error {
+pub(crate) fn damaged() -> Error {
     Error::fatal("the rows of this key are damaged; nothing was changed; delete the key, or restore a backup")
 }
 

@@ -1,0 +1,175 @@
+//! Commands that wait for data.
+//!
+//! A command first runs like any other. If it finds nothing, it [waits](Store::wait) for the heads of its keys, from the
+//! snapshot of that run. A timeout, `CLIENT UNBLOCK` or a disconnection ends the wait unless a commit is in flight.
+
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Command, Job, Store, Txn};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::db::Blocked;
+use crate::rows::{Kind, head_key};
+use crate::{Client, Context, Db, Error, Reply, Result, dispatch, table};
+
+/// What a client that has left gets. A null would report a timeout.
+const NO_REPLY: Reply = Reply::Many(Vec::new());
+
+pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
+    let reply = complete(client, command).await?;
+    if reply == NO_REPLY {
+        // The commands behind this one must not run.
+        client.killed.cancel();
+    }
+    Ok(reply)
+}
+
+async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
+    let started = Instant::now();
+    let first = First { command, context: client.context(), left: client.left.clone() };
+    let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
+    let Some(blocked) = blocked else { return Ok(reply) };
+    let deadline = blocked.timeout.and_then(|timeout| started.checked_add(timeout));
+    let again = Again::new(first, blocked)?;
+    let mut reply = Reply::NullArray;
+    let stop = async { reply = stopped(client, deadline).await };
+    Ok(wait(client, store, snapshot, again, stop).await?.unwrap_or(reply))
+}
+
+/// Also returns the database if it exists, and the snapshot.
+async fn try_once(client: &Client, first: &First) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
+    let session = client.session()?;
+    let Some(store) = client.node.databases.existing(client.db).await? else {
+        let mut txn = Txn::empty(session.timestamp(None).await?);
+        return Ok((None, first.run(&mut txn).await?, Timestamp::ZERO));
+    };
+    let (reads, writes) = table::resolve(&first.command)?.rows(&first.command);
+    let done = store.run_one(session, Job::new(reads, writes, first.clone())).await?;
+    Ok((Some(store), done.output, done.snapshot))
+}
+
+async fn wait(
+    client: &Client,
+    store: Option<Arc<Store>>,
+    after: Timestamp,
+    again: Again,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Reply>> {
+    let mut stop = pin!(stop);
+    let store = match store {
+        Some(store) => store,
+        None => tokio::select! {
+            biased;
+            () = &mut stop => return Ok(None),
+            store = created(client) => store,
+        },
+    };
+    let rows = again.blocked.names.iter().map(|name| head_key(name)).collect();
+    // Pops compete for elements. Readers of a stream do not.
+    let class = again.blocked.read.is_none().then_some(again.kind as u8);
+    Ok(store.wait(client.session()?, rows, after, class, again)?.until(stop).await?.map(|done| done.output))
+}
+
+/// Waits for the first write to the client's database.
+async fn created(client: &Client) -> Arc<Store> {
+    let mut changes = client.node.databases.changed();
+    loop {
+        if let Some((_, store)) = client.node.databases.known().into_iter().find(|(index, _)| *index == client.db) {
+            return store;
+        }
+        changes.changed().await.expect("the node keeps its databases");
+    }
+}
+
+/// Counts the client as blocked until it must stop waiting, and returns its reply.
+async fn stopped(client: &Client, deadline: Option<Instant>) -> Reply {
+    let mut blocked = client.blocked();
+    let timeout = async {
+        match deadline {
+            Some(deadline) => sleep_until(deadline).await,
+            None => pending().await,
+        }
+    };
+    tokio::select! {
+        reply = blocked.unblocked() => reply.unwrap_or(Reply::NullArray),
+        () = timeout => Reply::NullArray,
+        () = client.left.cancelled() => NO_REPLY,
+    }
+}
+
+/// The reply of a first run, and what the command would rather wait for.
+type Attempt = (Reply, Option<Blocked>);
+
+#[derive(Clone)]
+struct First {
+    command: Vec<Bytes>,
+    context: Context,
+    left: CancellationToken,
+}
+
+impl Command<Attempt> for First {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Attempt>> {
+        Box::pin(async move {
+            // Withdrawing the job instead would lose the reply of a commit in flight when the node stops.
+            if self.left.is_cancelled() {
+                return Ok((NO_REPLY, None));
+            }
+            let mut db = Db::new(txn, &self.context);
+            let reply = dispatch::call(&mut db, &self.command).await.or_else(Error::into_reply)?;
+            Ok((reply, db.blocked))
+        })
+    }
+}
+
+/// A command that waits. Unlike its first run, it ignores keys of other types.
+struct Again {
+    first: First,
+    blocked: Blocked,
+    kind: Kind,
+    /// The index of the first key in a pop.
+    keys_at: usize,
+}
+
+impl Again {
+    fn new(first: First, blocked: Blocked) -> Result<Self> {
+        let (kind, keys_at) = match table::resolve(&first.command)?.name {
+            "xread" => (Kind::Stream, 0),
+            "bzpopmin" | "bzpopmax" => (Kind::SortedSet, 1),
+            "bzmpop" => (Kind::SortedSet, 3),
+            "blmpop" => (Kind::List, 3),
+            _ => (Kind::List, 1),
+        };
+        Ok(Self { first, blocked, kind, keys_at })
+    }
+
+    async fn attempt(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
+        let names = &self.blocked.names;
+        let heads = db.heads(names).await?;
+        if let Some(read) = &self.blocked.read {
+            let rows: Vec<_> = names.iter().map(|name| Interval::point(head_key(name))).collect();
+            db.txn.check(&rows, &[]).await?;
+            return read.poll(db, names).await;
+        }
+        let ready = heads.iter().position(|head| head.as_ref().is_some_and(|head| head.kind() == self.kind));
+        let Some(ready) = ready else { return Ok(None) };
+        // The pop stops at its first key that exists.
+        let mut command = self.first.command.clone();
+        command.swap(self.keys_at, self.keys_at + ready);
+        dispatch::call(db, &command).await.map(Some)
+    }
+}
+
+impl Command<Option<Reply>> for Again {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Reply>>> {
+        Box::pin(async move {
+            self.attempt(&mut Db::new(txn, &self.first.context)).await.or_else(|error| error.into_reply().map(Some))
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! `XINFO`.
+
+use super::trim::BLOCK_ENTRIES;
+use super::{Id, Stream};
+use crate::args::quoted;
+use crate::rows::Span;
+use crate::{Args, Db, Error, Reply, Result};
+
+/// The entries that `FULL` shows by default.
+const FULL_COUNT: usize = 10;
+const HELP: [&str; 3] = ["XINFO STREAM <key> [FULL [COUNT <count>]]", "XINFO GROUPS <key>", "XINFO HELP"];
+
+pub(crate) async fn xinfo(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let given = quoted(args.next()?);
+    match (given.to_ascii_lowercase().as_str(), args.len()) {
+        ("stream", 1..) => {
+            let stream = existing(db, &mut args).await?;
+            describe(db, &stream, full_count(args, &given)?).await
+        }
+        ("groups", 1) => existing(db, &mut args).await.map(|_| Reply::Array(Vec::new())),
+        ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
+        (known @ ("stream" | "groups" | "help"), _) => Err(Error::arity(&format!("xinfo|{known}"))),
+        _ => Err(Error::new(format_args!("unknown subcommand '{given}'. Try XINFO HELP."))),
+    }
+}
+
+async fn existing(db: &mut Db<'_>, args: &mut Args<'_>) -> Result<Stream> {
+    Some(Stream::open(db, args.next()?).await?).filter(|stream| stream.map.exists()).ok_or(Error::NO_SUCH_KEY)
+}
+
+fn full_count(mut args: Args<'_>, subcommand: &str) -> Result<Option<usize>> {
+    match args.len() {
+        0 => Ok(None),
+        1 if args.flag("full") => Ok(Some(FULL_COUNT)),
+        3 if args.flag("full") && args.flag("count") => match args.integer()? {
+            0 => Ok(Some(usize::MAX)),
+            count => Ok(Some(count.try_into().unwrap_or(FULL_COUNT))),
+        },
+        _ => Err(Error::new(format_args!(
+            "unknown subcommand or wrong number of arguments for '{subcommand}'. Try XINFO HELP."
+        ))),
+    }
+}
+
+async fn describe(db: &mut Db<'_>, stream: &Stream, full_count: Option<usize>) -> Result<Reply> {
+    // There is no radix tree, but some clients read the fields by position.
+    let (all, blocks) = (Span::all(), stream.map.len().div_ceil(BLOCK_ENTRIES));
+    let mut fields: Vec<(&str, Reply)> = vec![
+        ("length", stream.map.len().into()),
+        ("radix-tree-keys", blocks.into()),
+        ("radix-tree-nodes", (blocks + 1).into()),
+        ("last-generated-id", stream.last.into()),
+        ("max-deleted-entry-id", stream.max_deleted.into()),
+        ("entries-added", stream.added.into()),
+        ("recorded-first-entry-id", stream.edge(db, false).await?.unwrap_or(Id::MIN).into()),
+    ];
+    match full_count {
+        Some(count) => fields.extend([
+            ("entries", Reply::Array(stream.entries(db, &all, false, count).await?)),
+            ("groups", Reply::Array(Vec::new())),
+        ]),
+        None => fields.extend([
+            ("groups", Reply::Integer(0)),
+            ("first-entry", stream.entries(db, &all, false, 1).await?.pop().into()),
+            ("last-entry", stream.entries(db, &all, true, 1).await?.pop().into()),
+        ]),
+    }
+    Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
+}

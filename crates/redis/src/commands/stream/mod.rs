@@ -1,0 +1,61 @@
+//! Streams, without consumer groups.
+//!
+//! | Part of the map | Format |
+//! |---|---|
+//! | Element | The entry's id: milliseconds and sequence number, each in 8 big-endian bytes |
+//! | Value | The fields and values, each after its length in 4 big-endian bytes |
+//! | Metadata | The last id (2 integers), the highest id that `XDEL` removed (2), the number of entries ever added |
+//!
+//! An empty stream still exists, because its last id must not be issued again.
+
+mod entry;
+mod id;
+mod info;
+mod read;
+mod trim;
+mod write;
+
+use bytes::Bytes;
+use id::Id;
+pub(crate) use info::xinfo;
+pub(crate) use read::{Read, xlen, xrange, xread, xrevrange};
+pub(crate) use write::{xadd, xdel, xsetid, xtrim};
+
+use crate::rows::{Kind, Map, Span};
+use crate::{Db, Reply, Result};
+
+struct Stream {
+    map: Map,
+    last: Id,
+    max_deleted: Id,
+    added: u64,
+}
+
+impl Stream {
+    async fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
+        let map = Map::open(db, name, Kind::Stream).await?;
+        let id = |at: usize| Id::new(map.meta[at], map.meta[at + 1]);
+        Ok(Self { last: id(0), max_deleted: id(2), added: map.meta[4], map })
+    }
+
+    async fn save(self, db: &mut Db<'_>) -> Result<()> {
+        let Self { mut map, last, max_deleted, added } = self;
+        map.meta[..5].copy_from_slice(&[last.ms(), last.sequence(), max_deleted.ms(), max_deleted.sequence(), added]);
+        map.save(db).await
+    }
+
+    async fn entries(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Vec<Reply>> {
+        let mut entries = Vec::new();
+        for (element, value) in self.map.range(db, span, reverse, limit).await? {
+            let fields = entry::decode(value)?;
+            db.txn.hold(fields.len() * size_of::<Reply>())?;
+            entries.push(Reply::Array(vec![Id::decode(&element)?.into(), Reply::array(fields)]));
+        }
+        Ok(entries)
+    }
+
+    /// The id of the first or the last entry.
+    async fn edge(&self, db: &mut Db<'_>, reverse: bool) -> Result<Option<Id>> {
+        self.map.elements(db, &Span::all(), reverse, 1).await?.first().map(|element| Id::decode(element)).transpose()
+    }
+}

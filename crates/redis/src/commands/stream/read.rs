@@ -1,0 +1,122 @@
+//! The commands that read entries.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Id, Stream};
+use crate::db::Blocked;
+use crate::{Args, Db, Error, Reply, Result};
+
+/// As in Redis, an `XREAD` without `COUNT` that had to wait returns at most this many entries of a stream.
+const WOKEN_COUNT: usize = 1000;
+
+pub(crate) async fn xlen(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    Ok(Stream::open(db, args.next()?).await?.map.len().into())
+}
+
+pub(crate) async fn xrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    range(db, args, false).await
+}
+
+pub(crate) async fn xrevrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    range(db, args, true).await
+}
+
+async fn range(db: &mut Db<'_>, mut args: Args<'_>, reverse: bool) -> Result<Reply> {
+    let (name, from, to) = (args.next()?, args.next()?, args.next()?);
+    let (start, end) = if reverse { (to, from) } else { (from, to) };
+    let (span, mut count) = (Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?), usize::MAX);
+    while args.flag("count") {
+        count = args.integer()?.try_into().unwrap_or(0);
+    }
+    args.end()?;
+    let stream = Stream::open(db, name).await?;
+    if count == 0 && stream.map.exists() {
+        return Ok(Reply::NullArray);
+    }
+    stream.entries(db, &span, reverse, count).await.map(Reply::Array)
+}
+
+pub(crate) async fn xread(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let (mut count, mut block) = (None, None);
+    loop {
+        match args.word().as_deref() {
+            Some("count") => count = usize::try_from(args.integer()?).ok().filter(|count| *count > 0),
+            Some("block") if !args.is_empty() => block = Some(timeout(&mut args, db.now_ms())?),
+            Some("streams") if !args.is_empty() => break,
+            Some("group") if args.len() > 1 => return Err(needs_group("GROUP")),
+            Some("noack") => return Err(needs_group("NOACK")),
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    if !args.len().is_multiple_of(2) {
+        return Err(Error::new(
+            "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+        ));
+    }
+    let (names, ids) = args.rest().split_at(args.len() / 2);
+    let mut read = Read { after: Vec::new(), count: count.unwrap_or(usize::MAX) };
+    for (name, id) in names.iter().zip(ids) {
+        read.after.push(position(id, Stream::open(db, name).await?.last)?);
+    }
+    let found = read.poll(db, names).await?;
+    if let (None, Some(timeout)) = (&found, block) {
+        read.count = count.unwrap_or(WOKEN_COUNT);
+        db.blocked = Some(Blocked { names: names.to_vec(), timeout, read: Some(read) });
+    }
+    Ok(found.unwrap_or(Reply::NullArray))
+}
+
+/// An `XREAD` whose `$` are resolved, so that it can run again.
+#[derive(Debug, Clone)]
+pub(crate) struct Read {
+    /// One for each stream.
+    after: Vec<Id>,
+    count: usize,
+}
+
+impl Read {
+    /// Returns the reply, if any stream has new entries. Skips the keys that now have another type.
+    pub async fn poll(&self, db: &mut Db<'_>, names: &[Bytes]) -> Result<Option<Reply>> {
+        let mut found = Vec::new();
+        for (name, after) in names.iter().zip(&self.after) {
+            let stream = match Stream::open(db, name).await {
+                Err(error) if error == Error::WRONG_TYPE => continue,
+                stream => stream?,
+            };
+            let Some(first) = after.next().filter(|first| *first <= stream.last) else { continue };
+            let entries = stream.entries(db, &first.through(stream.last), false, self.count).await?;
+            if !entries.is_empty() {
+                found.push((Reply::Bulk(name.clone()), Reply::Array(entries)));
+            }
+        }
+        Ok((!found.is_empty()).then(|| match db.resp3 {
+            true => Reply::Map(found),
+            false => Reply::array(found.into_iter().map(|(name, entries)| Reply::array([name, entries]))),
+        }))
+    }
+}
+
+fn position(text: &[u8], last: Id) -> Result<Id> {
+    match text {
+        b"$" => Ok(last),
+        b">" => Err(Error::new(
+            "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+        )),
+        _ => Id::parse(text),
+    }
+}
+
+fn timeout(args: &mut Args<'_>, now_ms: i64) -> Result<Option<Duration>> {
+    match args.integer().map_err(|_| Error::new("timeout is not an integer or out of range"))? {
+        ..0 => Err(Error::new("timeout is negative")),
+        0 => Ok(None),
+        ms if ms.checked_add(now_ms).is_none() => Err(Error::new("timeout is out of range")),
+        ms => Ok(Some(Duration::from_millis(ms.unsigned_abs()))),
+    }
+}
+
+fn needs_group(option: &str) -> Error {
+    Error::new(format_args!("The {option} option is only supported by XREADGROUP. You called XREAD instead."))
+}

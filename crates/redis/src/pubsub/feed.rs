@@ -1,0 +1,103 @@
+//! Watches the messages of one database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_adapter::{Result, Store};
+use drover_front::{WatchCommand, WatchRequest, WatchUpdates};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::watch::{Event, Position};
+use drover_kv::{Error, Reason};
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::sync::{Notify, watch};
+
+use super::message::{self, Message};
+use crate::Node;
+
+const BACKOFF: Duration = Duration::from_millis(200);
+
+pub(super) struct Feed {
+    pub store: Arc<Store>,
+    /// All messages up to this timestamp are in the inboxes. It is `None` until the watch has started.
+    resolved: watch::Sender<Result<Option<Timestamp>>>,
+    wants_progress: Arc<Notify>,
+}
+
+impl Feed {
+    /// Without `after`, the feed starts at the current time.
+    pub fn new(store: Arc<Store>, after: Option<Timestamp>) -> Arc<Self> {
+        Arc::new(Self { store, resolved: watch::Sender::new(Ok(after)), wants_progress: Arc::default() })
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.resolved.borrow().is_err()
+    }
+
+    /// Waits until all messages up to the issued timestamp `at` are in the inboxes.
+    pub async fn reach(&self, at: Timestamp) -> Result<()> {
+        self.wants_progress.notify_one();
+        let mut resolved = self.resolved.subscribe();
+        let reached = resolved.wait_for(|resolved| !matches!(resolved, Ok(resolved) if *resolved < Some(at)));
+        match tokio::time::timeout(self.store.attachment().default_timeout(), reached).await {
+            Ok(Ok(resolved)) => resolved.clone().map(drop),
+            _ => Err(Error::definite(Reason::Timeout, "the messages are unavailable; nothing was changed; try again")),
+        }
+    }
+
+    /// A feed that ends may have lost messages, so it disconnects all subscribers.
+    pub async fn run(self: Arc<Self>, node: Arc<Node>) {
+        let error = tokio::select! {
+            error = self.follow(&node) => error,
+            () = self.store.attachment().ended() => Error::definite(
+                Reason::Unavailable,
+                "a database was detached or dropped; nothing was changed; subscribe again",
+            ),
+        };
+        // In this order, a subscriber that registers too late to be disconnected gets a new feed.
+        self.resolved.send_modify(|resolved| *resolved = Err(error.clone()));
+        node.pubsub.registry.read().inboxes().for_each(|inbox| inbox.fail(&error.message));
+    }
+
+    /// Resumes after temporary failures.
+    async fn follow(&self, node: &Node) -> Error {
+        let mut last = None;
+        loop {
+            match self.deliver(node, &mut last).await {
+                Err(error) if !error.is_transient() && error.reason != Reason::Timeout => return error,
+                _ => tokio::time::sleep(BACKOFF).await,
+            }
+        }
+    }
+
+    /// `last` is the latest event that was delivered. A resumed watch repeats the start of its transaction.
+    async fn deliver(&self, node: &Node, last: &mut Option<Position>) -> Result<()> {
+        let attachment = self.store.attachment();
+        let (mut updates, capacity) = (self.watch()?, attachment.background().memory().request_capacity());
+        while let Some((update, _charge)) = updates.try_next().await? {
+            update.error.map_or(Ok(()), Err)?;
+            for Event { position, version, .. } in update.events {
+                let Some(version) = version.filter(|_| last.as_ref() < Some(&position)) else { continue };
+                let damaged = || Error::definite(Reason::Internal, "the row of a published message is damaged");
+                let message = Message::decode(&version.value).ok_or_else(damaged)?;
+                node.pubsub.registry.read().deliver(&message, attachment.id(), position.ts, capacity);
+                *last = Some(position.detached());
+                tokio::task::consume_budget().await;
+            }
+            self.resolved.send_modify(|resolved| *resolved = Ok(Some(update.resolved)));
+        }
+        Ok(())
+    }
+
+    fn watch(&self) -> Result<WatchUpdates> {
+        let mut request = WatchRequest::range(Interval::prefix(message::PREFIX));
+        (request.keyspace, request.after) = (self.store.attachment().id(), self.resolved.borrow().clone()?);
+        // The last watch may have taken a request for progress with it.
+        let start = [WatchCommand::Create(0, request), WatchCommand::Credit(0, u64::MAX), WatchCommand::Progress(0)];
+        let progress = stream::unfold(Arc::clone(&self.wants_progress), |wanted| async move {
+            wanted.notified().await;
+            Some((WatchCommand::Progress(0), wanted))
+        });
+        self.store.attachment().background().watch_many(stream::iter(start).chain(progress).map(Ok).boxed())
+    }
+}

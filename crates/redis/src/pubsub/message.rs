@@ -1,0 +1,57 @@
+//! The row of a published message.
+//!
+//! The key is `00 00 m` and an id that ascends within a transaction. The value is the channel's length in 2 big-endian
+//! bytes, the channel and the payload.
+
+use bytes::{Buf, Bytes};
+use drover_adapter::Txn;
+use drover_hlc::Timestamp;
+
+use crate::Result;
+
+pub(super) const PREFIX: &[u8] = b"\0\0m";
+/// A watch also reports expired rows, for as long as the history is kept, so this does not limit a feed's delay.
+const TTL_MS: u64 = 1000;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Message {
+    pub channel: Bytes,
+    pub payload: Bytes,
+}
+
+impl Message {
+    pub fn write(&self, txn: &mut Txn) -> Result<()> {
+        let key = [PREFIX, &txn.unique_id()].concat();
+        let expire_at = Timestamp::new(txn.now().physical().saturating_add_ms(TTL_MS), 0);
+        Ok(txn.put(key.into(), self.encode(), Some(expire_at))?)
+    }
+
+    fn encode(&self) -> Bytes {
+        let length = u16::try_from(self.channel.len()).expect("a channel's name is short");
+        [&length.to_be_bytes()[..], &self.channel, &self.payload].concat().into()
+    }
+
+    /// Copies the value, which would otherwise keep a whole page of events in memory.
+    pub fn decode(mut value: &[u8]) -> Option<Self> {
+        let length = usize::from(value.try_get_u16().ok()?);
+        let mut payload = Bytes::copy_from_slice(value);
+        (length <= payload.len()).then(|| Self { channel: payload.split_to(length), payload })
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.channel.len() + self.payload.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_has_these_bytes() {
+        let message = Message { channel: "news".into(), payload: "hi".into() };
+        assert_eq!(message.encode(), b"\0\x04newshi"[..]);
+        assert_eq!(Message::decode(b"\0\x04newshi"), Some(message));
+        assert_eq!([Message::decode(b"\0"), Message::decode(b"\0\x04new")], [None, None]);
+    }
+}

@@ -1,0 +1,38 @@
+//! Publish and subscribe.
+//!
+//! # Model
+//!
+//! `PUBLISH` writes a `message` row in its transaction. While a node has subscribers, its `relay` keeps a `feed` on each
+//! database, which watches those rows. The `registry` puts each message in the `inbox` of every matching connection, and
+//! the connection takes it through its `subscriptions`.
+//!
+//! # Invariants
+//!
+//! - A subscriber gets each message that was published between its `SUBSCRIBE` and its `UNSUBSCRIBE` once, or is
+//!   disconnected. Both commands take a timestamp, which is compared with the messages' commit timestamps.
+//! - The messages of one database arrive in commit order.
+//! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
+//!   database arrives only with a read grant there too.
+//! - A feed never waits for a subscriber.
+
+mod commands;
+mod feed;
+mod inbox;
+mod message;
+mod registry;
+mod relay;
+mod subscriptions;
+mod topic;
+
+pub(crate) use commands::{publish, pubsub};
+use parking_lot::RwLock;
+use registry::Registry;
+pub(crate) use relay::run;
+pub(crate) use subscriptions::{Subscriptions, psubscribe, punsubscribe, subscribe, unsubscribe};
+
+/// A node's subscribers.
+#[derive(Default)]
+pub(crate) struct PubSub {
+    registry: RwLock<Registry>,
+    requests: relay::Requests,
+}

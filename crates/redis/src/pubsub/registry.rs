@@ -1,0 +1,119 @@
+//! A node's subscriptions, by channel and by pattern.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_front::Caller;
+use drover_front::budget::Pool;
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, KeyspaceId};
+
+use super::inbox::{DELIVERY_BYTES, Delivery, Inbox};
+use super::message::Message;
+use super::topic::{Mode, Topic};
+use crate::glob;
+use crate::rows::head_key;
+
+const TOO_SLOW: &str = "its unsent messages exceed their share of limits.inflight_bytes";
+const REVOKED: &str = "its grant on a channel was revoked, or cannot be confirmed";
+
+/// One connection's subscription to a topic.
+#[derive(Clone)]
+pub(super) struct Listener {
+    pub inbox: Arc<Inbox>,
+    pub caller: Caller,
+    /// The connection's database when it subscribed.
+    pub keyspace: KeyspaceId,
+}
+
+impl Listener {
+    /// Whether it may read `rows` of `keyspace`. Disconnects it if it has lost the right to its subscription.
+    fn authorize(&self, keyspace: KeyspaceId, rows: &Interval) -> bool {
+        match self.caller.permissions() {
+            Ok(rights) if rights.keys.of(self.keyspace).read.covers(rows) => rights.keys.of(keyspace).read.covers(rows),
+            _ => {
+                self.inbox.fail(REVOKED);
+                false
+            }
+        }
+    }
+}
+
+/// By the connection's id.
+pub(super) type Listeners = BTreeMap<u64, Listener>;
+
+pub(super) struct Registry {
+    pub topics: BTreeMap<Topic, Listeners>,
+    /// The sum over all subscriptions.
+    pub weight: usize,
+    /// Only counts the unsent messages. They are not charged as responses, where they would stall the feeds.
+    unsent: Pool,
+}
+
+impl Default for Registry {
+    fn default() -> Self {
+        Self { topics: BTreeMap::new(), weight: 0, unsent: Pool::new(0) }
+    }
+}
+
+impl Registry {
+    /// The connection must not have this subscription yet.
+    pub fn add(&mut self, topic: Topic, listener: Listener) {
+        self.weight += topic.weight();
+        self.topics.entry(topic).or_default().insert(listener.inbox.id, listener);
+    }
+
+    pub fn remove(&mut self, topic: &Topic, id: u64) {
+        let Some(listeners) = self.topics.get_mut(topic) else { return };
+        self.weight -= listeners.remove(&id).map_or(0, |_| topic.weight());
+        if listeners.is_empty() {
+            self.topics.remove(topic);
+        }
+    }
+
+    pub fn patterns(&self) -> impl Iterator<Item = (&Topic, &Listeners)> {
+        self.topics.range(Topic { mode: Mode::Pattern, name: Bytes::new() }..)
+    }
+
+    /// The channel itself, then the patterns that match it.
+    pub fn matching(&self, channel: &Bytes) -> impl Iterator<Item = (&Topic, &Listeners)> {
+        let exact = self.topics.get_key_value(&Topic { mode: Mode::Channel, name: channel.clone() });
+        exact.into_iter().chain(self.patterns().filter(move |(pattern, _)| glob::matches(&pattern.name, channel)))
+    }
+
+    /// Queues a message of `keyspace`. All inboxes together hold at most `capacity` bytes and one more message, and each
+    /// holds half of that.
+    pub fn deliver(&self, message: &Message, keyspace: KeyspaceId, commit_ts: Timestamp, capacity: usize) {
+        while self.unsent.used_bytes() > capacity {
+            let slowest = self.inboxes().filter(|inbox| inbox.bytes() > 0).max_by_key(|inbox| inbox.bytes());
+            let Some(slowest) = slowest else { break };
+            slowest.fail(TOO_SLOW);
+        }
+        let (rows, shared) =
+            (Interval::point(head_key(&message.channel)), Arc::new(self.unsent.force(message.bytes())));
+        for (topic, listeners) in self.matching(&message.channel) {
+            for Listener { inbox, .. } in listeners.values().filter(|listener| listener.authorize(keyspace, &rows)) {
+                if inbox.bytes() > capacity / 2 {
+                    inbox.fail(TOO_SLOW);
+                }
+                let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
+                inbox.push(Delivery { topic: topic.clone(), message: message.clone(), commit_ts, _charges });
+            }
+        }
+    }
+
+    /// Disconnects the subscribers that have lost a grant.
+    pub fn enforce_grants(&self) {
+        for (topic, listeners) in &self.topics {
+            for listener in listeners.values().filter(|listener| listener.caller.is_revocable()) {
+                listener.authorize(listener.keyspace, &topic.rows());
+            }
+        }
+    }
+
+    /// An inbox appears once for each of its subscriptions.
+    pub fn inboxes(&self) -> impl Iterator<Item = &Inbox> {
+        self.topics.values().flat_map(Listeners::values).map(|listener| &*listener.inbox)
+    }
+}
