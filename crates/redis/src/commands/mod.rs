@@ -1,8 +1,11 @@
 //! The commands on keys and on each type of value. Each is a function of a transaction, named as in Redis.
 
+mod algebra;
+mod collection;
 pub(crate) mod hash;
 pub(crate) mod key;
 pub(crate) mod list;
+mod sample;
 pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;

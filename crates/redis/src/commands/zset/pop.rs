@@ -1,0 +1,62 @@
+//! Pops of the lowest or highest scores. Each reads the head and one range.
+
+use super::{Entry, SortedSet};
+use crate::commands::collection::{End, Pop, pop_count};
+use crate::{Args, Db, Reply, Result};
+
+const ENDS: [&str; 2] = ["min", "max"];
+
+pub(crate) async fn zpopmin(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    pop(db, args, End::Front).await
+}
+
+pub(crate) async fn zpopmax(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    pop(db, args, End::Back).await
+}
+
+async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
+    let (name, count) = (args.next()?, pop_count(args)?);
+    let entries = take(db, name, end, count.unwrap_or(1)).await?;
+    Ok(if count.is_some() { db.pairs(entries) } else { Reply::array(entries.into_iter().flat_map(pair)) })
+}
+
+pub(crate) async fn bzpopmin(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    pop_or_block(db, Pop::parse_one(args, End::Front)?).await
+}
+
+pub(crate) async fn bzpopmax(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    pop_or_block(db, Pop::parse_one(args, End::Back)?).await
+}
+
+async fn pop_or_block(db: &mut Db<'_>, pop: Pop<'_>) -> Result<Reply> {
+    let Some(name) = pop.source(db).await? else { return pop.block(db) };
+    let entries = take(db, name, pop.end, pop.count).await?;
+    Ok(Reply::array([Reply::Bulk(name.clone())].into_iter().chain(entries.into_iter().flat_map(pair))))
+}
+
+pub(crate) async fn zmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(pop_many(db, &Pop::parse_many(args, ENDS)?).await?.unwrap_or(Reply::NullArray))
+}
+
+pub(crate) async fn bzmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let pop = Pop::parse_many_blocking(args, ENDS)?;
+    pop_many(db, &pop).await?.map_or_else(|| pop.block(db), Ok)
+}
+
+async fn pop_many(db: &mut Db<'_>, pop: &Pop<'_>) -> Result<Option<Reply>> {
+    let Some(name) = pop.source(db).await? else { return Ok(None) };
+    let pairs = take(db, name, pop.end, pop.count).await?.into_iter().map(pair).map(Reply::array);
+    Ok(Some(Reply::array([name.clone().into(), Reply::array(pairs)])))
+}
+
+async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Vec<Entry>> {
+    let mut set = SortedSet::open(db, name).await?;
+    let entries = set.ranked(db, 0..set.len().min(count as u64), end).await?;
+    set.delete(db, &entries)?;
+    set.save(db).await?;
+    Ok(entries)
+}
+
+fn pair((member, score): Entry) -> [Reply; 2] {
+    [member.into(), score.into()]
+}
