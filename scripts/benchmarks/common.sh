@@ -5,9 +5,9 @@
 DROVER_NODES=127.0.0.1:12491,127.0.0.1:12492,127.0.0.1:12493
 # shellcheck disable=SC2034  # Used by the benchmarks.
 DROVER_METRICS=127.0.0.1:12501,127.0.0.1:12502,127.0.0.1:12503
-# The endpoints of `start_etcd`, and the etcd ports of `start_drover`.
+# The endpoints of `start_etcd`, and the etcd or Redis ports of `start_drover`.
 # shellcheck disable=SC2034  # Used by the benchmarks.
-ETCD_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
+PORT_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 
 unset DROVER_CERTS_DIR DROVER_KEYSPACE DROVER_USER DROVER_TOKEN DROVER_TOKEN_FILE
 export DROVER_ENDPOINTS="$DROVER_NODES"
@@ -74,12 +74,12 @@ routes() {
     done
 }
 
-# Starts a new three-node cluster, and waits until every group serves. With SERVE_ETCD set, it has etcd ports.
+# Starts a new three-node cluster, and waits until every group serves. SERVE=etcd or SERVE=redis adds those ports.
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
     local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()
     require_free_ports 12491 12492 12493
-    [[ -z "${SERVE_ETCD:-}" ]] || require_free_ports 12471 12472 12473
+    [[ -z "${SERVE:-}" ]] || require_free_ports 12471 12472 12473
     # Older builds have no --found flag and do not need it.
     ! "$binary" server --help | grep -q -- --found || found=(--found)
     for n in 1 2 3; do
@@ -88,7 +88,7 @@ start_drover() {
             printf '[node]\nid = %d\ndata_dir = "%s"\n' "$n" "$NODES/$name-$n"
             printf 'grpc_listen = "127.0.0.1:%d"\nadmin_listen = "127.0.0.1:%d"\n' $((12490 + n)) $((12500 + n))
             printf '\n[cluster]\nid = "6e1f0a5c3b7d4d0f9a2c8e4b71d35f60"\n'
-            [[ -z "${SERVE_ETCD:-}" ]] || printf '\n[etcd]\nlisten = "127.0.0.1:%d"\n' $((12470 + n))
+            [[ -z "${SERVE:-}" ]] || printf '\n[%s]\nlisten = "127.0.0.1:%d"\n' "$SERVE" $((12470 + n))
             for g in 1 2 3; do
                 printf '\n[[bootstrap.nodes]]\nid = %d\n' "$g"
                 printf 'grpc = "127.0.0.1:%d"\nadmin = "127.0.0.1:%d"\n' $((12490 + g)) $((12500 + g))

@@ -20,36 +20,30 @@ VALUE_BYTES="${VALUE_BYTES:-256}"
 WATCHERS="${WATCHERS:-1000}"
 WATCH_RATE="${WATCH_RATE:-500}"
 LEASES="${LEASES:-10000}"
-RESULTS="$WORK/results"
+PEER=etcd
+source "$ROOT/scripts/benchmarks/ports.sh"
 
 generate() {
-    "$BIN/drover-etcd-bench" --endpoints "$ETCD_NODES" --value-bytes "$VALUE_BYTES" "$@"
+    "$BIN/drover-etcd-bench" --endpoints "$PORT_NODES" --value-bytes "$VALUE_BYTES" "$@"
 }
 
 # Starts a cluster on etcd's ports, and writes $KEYS keys. Drover's groups divide the first SPREAD keys evenly.
 #   start_filled SYSTEM SPREAD
 start_filled() {
-    local n key route
     if [[ "$1" == etcd ]]; then
         start_etcd
     else
-        SERVE_ETCD=yes start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
+        SERVE=etcd start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
     fi
     eventually generate fill --keys 1
-    # The keyspace starts in the last group.
-    for ((n = 1; n < GROUPS_OF_DROVER; n++)); do
-        [[ "$1" == drover ]] || break
-        key="$(printf 'bench/%012d' $(($2 * n / GROUPS_OF_DROVER)))"
-        route="$(last_of route <(drover --keyspace etcd --json route list))"
-        eventually drover --keyspace etcd route move "$route" --from "$key" --to-group $((n + 1)) --max-pause 10s --wait
-    done
+    [[ "$1" == etcd ]] || divide_keyspace etcd "$2"
     generate fill --keys "$KEYS" --clients 8 >/dev/null
 }
 
 # Appends each figure of a row to $RESULTS/SYSTEM-ROW.FIGURE.
 #   measure_row SYSTEM ROW
 measure_row() {
-    local workload=("$2") keys="$KEYS" clients="$CLIENTS" seconds="$SECONDS_EACH" figure
+    local workload=("$2") keys="$KEYS" clients="$CLIENTS" seconds="$SECONDS_EACH"
     case "$2" in
         page | first-page) clients=3 ;;
         # A short run would depend on whether a memtable flush falls into it.
@@ -58,14 +52,7 @@ measure_row() {
         fan-out) workload=(watch --rate 10 --watchers "$WATCHERS") keys=1 ;;
         leases) keys="$LEASES" seconds=$((6 * SECONDS_EACH)) ;;
     esac
-    if ! generate "${workload[@]}" --keys "$keys" --clients "$clients" --seconds "$seconds" >"$WORK/report.json"; then
-        FAILED+=("$1, $2")
-        return
-    fi
-    say "$1, $2: $(<"$WORK/report.json")"
-    for figure in per_second "$([[ "$2" == leases ]] && echo lost || echo p99_ms)"; do
-        last_of "$figure" "$WORK/report.json" >>"$RESULTS/$1-$2.$figure"
-    done
+    record "$1-$2" generate "${workload[@]}" --keys "$keys" --clients "$clients" --seconds "$seconds"
 }
 
 measure_requests() {
@@ -73,7 +60,7 @@ measure_requests() {
     start_filled "$1" "$KEYS"
     generate get --keys "$KEYS" --clients "$CLIENTS" --seconds 1 >/dev/null
     for row in ${ALL_ROWS% memory}; do
-        [[ " $ROWS " != *" $row "* ]] || measure_row "$1" "$row"
+        ! has_row "$row" || measure_row "$1" "$row"
     done
     remove_nodes
 }
@@ -100,46 +87,15 @@ measure_memory() {
     remove_nodes
 }
 
-#   print_row ROW.FIGURE DECIMALS LABEL
-print_row() {
-    local file files=("$RESULTS/etcd-$1" "$RESULTS/drover-$1") has_ratio=yes
-    [[ " $ROWS " == *" ${1%.*} "* ]] || return 0
-    printf '| %s |' "$3"
-    for file in "${files[@]}"; do
-        if [[ -s "$file" && "$(wc -l <"$file")" == "$ROUNDS" ]]; then
-            printf ' %s |' "$(DECIMALS="$2" spread <"$file")"
-        else
-            printf ' failed |'
-            has_ratio=""
-        fi
-    done
-    if [[ -n "$has_ratio" ]] && ! grep -qxE '0(\.0)?' "${files[0]}"; then
-        printf ' %s' "$(paste "${files[@]}" | awk '{ print $2 / $1 }' | DECIMALS=2 spread)"
-    fi
-    echo ' |'
-}
-
-print_rate() {
-    print_row "$1.per_second" 0 "$2, per second"
-    print_row "$1.p99_ms" 1 "– p99, ms"
-}
-
-for row in $ROWS; do
-    [[ " $ALL_ROWS " == *" $row "* ]] || die "unknown row '$row'; the rows are: $ALL_ROWS"
-done
+check_rows
 scripts/setup --etcd
 require_programs drover-etcd-bench
-mkdir "$RESULTS"
-FAILED=()
 for ((round = 1; round <= ROUNDS; round++)); do
     [[ "$ROWS" == memory ]] || in_turn "$round" measure_requests etcd drover
     [[ "$ROWS" != *memory* ]] || in_turn "$round" measure_memory etcd drover
 done
 
-printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n\n' \
-    "$(nproc)" "$(processor)" "$(etcd --version | sed -n 1p)" "$ROUNDS"
-echo "| Measurement | etcd | Drover | ÷ etcd |"
-echo "|---|---:|---:|---:|"
+print_header "$(etcd --version | sed -n 1p)"
 print_rate put "Puts of new keys"
 print_rate update "Compare-and-puts"
 print_rate get "Linearizable gets"
@@ -152,4 +108,4 @@ print_row leases.per_second 0 "– keep-alives per second"
 print_row memory.small 0 "Resident MiB of the largest node, $KEYS keys"
 print_row memory.large 0 "– $((10 * KEYS)) keys"
 print_row memory.growth 2 "– growth factor"
-((${#FAILED[@]} == 0)) || die "these measurements failed, with the errors above: ${FAILED[*]@Q}"
+check_failures

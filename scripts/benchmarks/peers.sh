@@ -107,7 +107,7 @@ mkdir -p "$WORK/results"
 
 for ((round = 1; round <= ROUNDS; round++)); do
     start_etcd
-    measure etcd "$ETCD_NODES" "$ETCD_NODES" etcd
+    measure etcd "$PORT_NODES" "$PORT_NODES" etcd
     start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
     measure drover "$DROVER_NODES" "$DROVER_METRICS" unary native
 done

@@ -1,7 +1,4 @@
 //! The load generator of `scripts/bench etcd`. It speaks only etcd's API, and cannot tell the systems apart.
-//!
-//! A run makes one measurement and prints it as JSON. It checks the responses and never retries: an error, a wrong count
-//! or a missing event fails the run.
 
 #![allow(clippy::print_stdout, reason = "a command-line tool")]
 
@@ -12,17 +9,12 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use clap::{Parser, ValueEnum, value_parser};
 use drover_etcdtypes::{Client, pb};
-use rand::RngCore;
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use drover_port_bench::{TIMEOUT, join, key, random_value, report};
 use tonic::transport::Endpoint;
-
-/// The longest wait for a response or an event.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Workload {
@@ -90,11 +82,8 @@ impl Load {
         (client..count).step_by(self.options.clients as usize)
     }
 
-    /// Puts a value that does not compress.
     fn put(&self, key: Bytes) -> pb::PutRequest {
-        let mut value = vec![0; self.options.value_bytes];
-        rand::rng().fill_bytes(&mut value);
-        pb::PutRequest { key, value: value.into(), ..Default::default() }
+        pb::PutRequest { key, value: random_value(self.options.value_bytes), ..Default::default() }
     }
 
     /// Runs a task for each client.
@@ -106,33 +95,12 @@ impl Load {
     }
 }
 
-/// Collects the results, up to the first error.
-async fn join<T: 'static>(mut tasks: JoinSet<Result<T>>) -> Result<Vec<T>> {
-    let mut results = Vec::new();
-    while let Some(result) = tasks.join_next().await {
-        results.push(result??);
-    }
-    Ok(results)
-}
-
-fn key(directory: &str, number: u64) -> Bytes {
-    format!("{directory}/{number:012}").into()
-}
-
 fn list(directory: &str) -> pb::RangeRequest {
     pb::RangeRequest {
         key: format!("{directory}/").into(),
         range_end: format!("{directory}0").into(),
         ..Default::default()
     }
-}
-
-fn report(mut latencies: Vec<Duration>, elapsed: Duration) -> Result<Value> {
-    ensure!(!latencies.is_empty(), "nothing was measured; raise --seconds");
-    latencies.sort_unstable();
-    let count = latencies.len();
-    let [p50_ms, p99_ms] = [50, 99].map(|percent| latencies[(count * percent).div_ceil(100) - 1].as_secs_f64() * 1e3);
-    Ok(json!({"count": count, "per_second": count as f64 / elapsed.as_secs_f64(), "p50_ms": p50_ms, "p99_ms": p99_ms}))
 }
 
 #[tokio::main]

@@ -1,0 +1,135 @@
+# Compares Drover's Redis port with Valkey, and with Drover's own unary gRPC calls. Valkey has two replicas and
+# `appendfsync always`, and each write but BullMQ's waits for `WAITAOF 1 1 0`. The same load generator drives fresh nodes
+# of each, in alternating order. Prints the medians and ranges over the rounds, and those of each round's ratio.
+#
+#   ROUNDS=3            fresh clusters per system
+#   SECONDS_EACH=3      duration of each measurement; concurrent SETs run three times as long
+#   ROWS="get set incr queue bullmq pop"    a selection; they run in this order
+#   CLIENTS="50 1"      each row but pop runs with each of these
+#   POPS=1000000        pop is measured before and after this many elements have passed through its list
+#   KEYS=100000   VALUE_BYTES=256   GROUPS_OF_DROVER=3
+
+# shellcheck shell=bash
+
+ALL_ROWS="get set incr queue bullmq pop"
+ROWS="${ROWS:-$ALL_ROWS}"
+ROUNDS="${ROUNDS:-3}"
+SECONDS_EACH="${SECONDS_EACH:-3}"
+CLIENTS="${CLIENTS:-50 1}"
+POPS="${POPS:-1000000}"
+KEYS="${KEYS:-100000}"
+VALUE_BYTES="${VALUE_BYTES:-256}"
+PEER=Valkey
+source "$ROOT/scripts/benchmarks/ports.sh"
+
+generate() {
+    "$BIN/drover-resp-bench" --endpoints "$ENDPOINTS" --value-bytes "$VALUE_BYTES" "${DURABILITY[@]}" "$@"
+}
+
+unary() {
+    drover --json bench --client unary --keys "$KEYS" --value-bytes "$VALUE_BYTES" --warm-up 1ms "$@"
+}
+
+start_valkey() {
+    local n follow=()
+    require_free_ports 12471 12472 12473
+    for n in 1 2 3; do
+        mkdir "$NODES/valkey-$n"
+        valkey-server --bind 127.0.0.1 --port $((12470 + n)) --dir "$NODES/valkey-$n" --save '' --appendonly yes \
+            --appendfsync always --repl-diskless-sync-delay 0 "${follow[@]}" &>"$NODES/valkey-$n.log" &
+        PIDS+=("$!")
+        follow=(--replicaof 127.0.0.1 12471)
+    done
+}
+
+start_filled() {
+    if [[ "$1" == Valkey ]]; then
+        start_valkey
+        ENDPOINTS="${PORT_NODES%%,*}" DURABILITY=(--wait-aof 2)
+        eventually generate fill --keys 1
+        DURABILITY=(--wait-aof 1)
+    else
+        SERVE=redis start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
+        ENDPOINTS="$PORT_NODES" DURABILITY=()
+        eventually generate fill --keys 1
+        divide_keyspace redis "$KEYS"
+        unary --mix get --seconds 1 >/dev/null
+    fi
+    generate fill --keys "$KEYS" --clients 3 >/dev/null
+    generate get --keys "$KEYS" --seconds 1 >/dev/null
+}
+
+# Measures $row with $clients, through a system's Redis port or, for `unary`, through gRPC.
+measure_row() {
+    local result="$1-$row:$clients" seconds="$SECONDS_EACH"
+    # A short run would depend on whether a memtable flush falls into it.
+    [[ "$row" != set || "$clients" == 1 ]] || seconds=$((3 * SECONDS_EACH))
+    case "$1:$row" in
+        unary:*) record "$result" unary --mix "${row/set/put}" --no-prefill --clients "$clients" --seconds "$seconds" ;;
+        *:bullmq) record "$result" node tests/portbench/bullmq.cjs "$ENDPOINTS" "$clients" "$seconds" "$VALUE_BYTES" ;;
+        *) record "$result" generate "$row" --keys "$KEYS" --clients "$clients" --seconds "$seconds" ;;
+    esac
+}
+
+# The list never empties, so the later pops are next to the tombstones of all earlier ones.
+measure_pops() {
+    local VALUE_BYTES=16
+    generate push --clients 1 --keys 3000 >/dev/null
+    record "$1-pop:new" generate pop --clients 1 --keys 1000
+    generate age --clients 1 --keys "$POPS" >/dev/null
+    record "$1-pop:aged" generate pop --clients 1 --keys 1000
+}
+
+measure() {
+    local row clients
+    start_filled "$1"
+    for row in ${ALL_ROWS% pop}; do
+        has_row "$row" || continue
+        for clients in $CLIENTS; do
+            case "$1:$row" in
+                drover:[gs]et) in_turn "$round" measure_row drover unary ;;
+                *) measure_row "$1" ;;
+            esac
+        done
+    done
+    ! has_row pop || measure_pops "$1"
+    remove_nodes
+}
+
+#   print_own BASELINE RESULT LABEL
+print_own() {
+    ! { has_row "${1#*-}" && has_row "${2#*-}"; } || print_pair "$1.per_second" "$2.per_second" 0 "$3"
+}
+
+count_clients() {
+    echo "$1 client$([[ "$1" == 1 ]] || echo s)"
+}
+
+check_rows
+scripts/setup --redis
+require_programs drover-resp-bench
+export NODE_PATH="$REDIS_CLIENTS/bullmq/node_modules"
+for ((round = 1; round <= ROUNDS; round++)); do
+    in_turn "$round" measure Valkey drover
+done
+
+print_header "Valkey $VALKEY_RELEASE"
+for n in $CLIENTS; do
+    print_rate "set:$n" "\`SET\`, $(count_clients "$n")"
+    print_rate "get:$n" "\`GET\`, $(count_clients "$n")"
+    print_rate "incr:$n" "\`INCR\` of one key, $(count_clients "$n")"
+    print_rate "queue:$n" "\`LPUSH\` and \`BRPOP\` on one list, $(count_clients "$n")"
+    print_rate "bullmq:$n" "BullMQ jobs, $n at a time"
+done
+print_row pop:new.p50_ms 2 "\`RPOP\` from a new list: median, ms"
+print_row pop:aged.p50_ms 2 "– after $POPS pops"
+
+printf '\n| Drover against itself, per second | Baseline | Command | ÷ baseline |\n|---|---:|---:|---:|\n'
+for n in $CLIENTS; do
+    print_own "unary-set:$n" "drover-set:$n" "\`SET\` against unary puts, $(count_clients "$n")"
+    print_own "unary-get:$n" "drover-get:$n" "\`GET\` against unary gets, $(count_clients "$n")"
+    print_own "drover-set:$n" "drover-incr:$n" "\`INCR\` of one key against \`SET\`, $(count_clients "$n")"
+    print_own "drover-set:$n" "drover-queue:$n" "\`LPUSH\` and \`BRPOP\` against \`SET\`, $(count_clients "$n")"
+done
+print_own drover-pop:new drover-pop:aged "\`RPOP\` after $POPS pops against a new list"
+check_failures

@@ -1,0 +1,45 @@
+//! Runs each workload briefly against a real etcd or Valkey.
+
+use std::process::Command;
+
+use drover_testkit::etcd::ReferenceEtcd;
+use drover_testkit::valkey::ReferenceValkey;
+use serde_json::Value;
+
+/// Returns the number of measured requests, or the error message.
+fn run(program: &str, address: &str, arguments: &str) -> Result<u64, String> {
+    let mut command = Command::new(program);
+    command.args(["--endpoints", address, "--clients", "2", "--seconds", "0.1"]);
+    let output = command.args(arguments.split(' ')).output().expect("the program runs");
+    let report = serde_json::from_slice::<Value>(&output.stdout).ok().filter(|_| output.status.success());
+    report.and_then(|report| report["count"].as_u64()).ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[tokio::test]
+async fn each_redis_workload_counts_what_it_measures_and_rejects_wrong_replies() {
+    let valkey = ReferenceValkey::start(&[]).await.unwrap();
+    let count = |arguments: &str| run(env!("CARGO_BIN_EXE_drover-resp-bench"), &valkey.address(), arguments);
+    assert!(count("get").unwrap_err().contains("a key is missing"));
+    assert!(count("set --wait-aof 0").unwrap_err().contains("appendonly is disabled"));
+    assert_eq!(count("fill --keys 1100"), Ok(3));
+    for workload in ["get", "set", "incr", "queue"] {
+        assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 1, "{workload}");
+    }
+    assert_eq!(["push --keys 7", "age --keys 1100", "pop --keys 7"].map(count), [Ok(1), Ok(6), Ok(7)]);
+    assert!(count("pop --keys 1").unwrap_err().contains("the list is empty"));
+}
+
+#[tokio::test]
+async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses() {
+    let etcd = ReferenceEtcd::start(&["--unsafe-no-fsync"]).await.unwrap();
+    let count = |arguments: &str| run(env!("CARGO_BIN_EXE_drover-etcd-bench"), &etcd.address(), arguments);
+    assert!(count("get").unwrap_err().contains("a key is missing"));
+    assert_eq!([count("fill --keys 150"), count("fill --filled 150 --keys 1100")], [Ok(2), Ok(10)]);
+    assert_eq!(count("page --keys 1100").unwrap() % 3, 0, "lists run to their end");
+    for workload in ["get", "first-page", "update", "put"] {
+        assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 2, "{workload}");
+    }
+    assert!(count("page --keys 1100").unwrap_err().contains("expected (500, 1100, true)"), "the puts added keys");
+    assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
+    assert_eq!(count("leases --keys 7"), Ok(7));
+}
