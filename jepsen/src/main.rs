@@ -126,6 +126,9 @@ struct RunArgs {
     /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
     #[arg(long)]
     etcd: bool,
+    /// Use the Redis port, with the workloads append, wr, register, bank and queue.
+    #[arg(long, conflicts_with_all = ["etcd", "watch"])]
+    redis: bool,
     /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
     /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
@@ -296,6 +299,7 @@ impl RunArgs {
             covers_moves: self.covers_moves,
             watch: self.watch || self.etcd,
             etcd: self.etcd,
+            redis: self.redis,
             time_s: self.time,
             rate: self.rate,
             nodes: self.nodes,

@@ -30,11 +30,12 @@ fn workload<'a>(op: &Op<'a>) -> &'a str {
 }
 
 /// Reports workloads that wrote nothing and operations that never succeeded. The checkers would accept both.
-pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>]) -> Vec<String> {
+pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>], has_timestamps: bool) -> Vec<String> {
+    let wrote = |end: &Event| if has_timestamps { end.ts.is_some() } else { is_write(end) };
     let mut problems = Vec::new();
     for name in workloads {
         let own: Vec<&Op<'_>> = ops.iter().filter(|op| workload(op) == name).collect();
-        if !own.iter().any(|op| op.ok().is_some_and(|end| end.ts.is_some())) {
+        if !own.iter().any(|op| op.ok().is_some_and(wrote)) {
             problems.push(format!("{name}: no client write was acknowledged"));
         }
         let mut counts: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
@@ -49,6 +50,14 @@ pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>]) -> Vec<String> 
         problems.extend(reported);
     }
     problems
+}
+
+/// Recognizes the writes of the workloads that run without commit timestamps.
+fn is_write(end: &Event) -> bool {
+    match &*end.f {
+        "txn" => end.value.as_array().into_iter().flatten().any(|step| step[0] != "r"),
+        f => ["write", "transfer", "push"].contains(&f),
+    }
 }
 
 /// Whether the cluster served an operation. A failed condition counts as served; a rejection starts with a reason code.
@@ -159,11 +168,11 @@ mod tests {
         for (first, others, count, expect) in table {
             let mut ops = vec![("transfer", Value::Null, first.clone())];
             ops.extend(std::iter::repeat_n(("transfer", Value::Null, others.clone()), count));
-            let found = never_served(&["bank".to_owned()], &by_clients(&history("bank", &ops)));
+            let found = never_served(&["bank".to_owned()], &by_clients(&history("bank", &ops)), true);
             assert_eq!(found, expect, "{first:?}, {others:?}");
         }
         // The final read does not count as client traffic.
-        assert_eq!(never_served(&["bank".to_owned()], &by_clients(&history("bank", &[]))), [NO_WRITE]);
+        assert_eq!(never_served(&["bank".to_owned()], &by_clients(&history("bank", &[])), true), [NO_WRITE]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod expiry;
 mod monotonic;
 mod once;
 mod pairs;
+mod queue;
 mod sets;
 mod settle;
 pub mod watch;
@@ -82,6 +83,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Settle => settle::check(&ops).into(),
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
+        Kind::Queue => queue::check(&ops).into(),
         // `etcd::check` checks it, together with the watch events.
         Kind::Lease => Report::default(),
     };

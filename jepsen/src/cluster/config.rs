@@ -15,8 +15,8 @@ impl Cluster {
         put(&mut root, "node.data_dir", self.data_dir(node).display().to_string().into());
         put(&mut root, "node.grpc_listen", addresses.listen.into());
         put(&mut root, "node.admin_listen", addresses.admin.into());
-        if self.plan.etcd {
-            put(&mut root, "etcd.listen", addresses.etcd.into());
+        if let Some(protocol) = self.plan.protocol {
+            put(&mut root, &format!("{protocol}.listen"), addresses.protocol.into());
         }
         put(&mut root, "cluster.id", id.into());
         let nodes = self.nodes().into_iter().map(|other| {

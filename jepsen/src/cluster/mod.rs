@@ -66,8 +66,8 @@ pub struct Plan {
     pub preload: bool,
     /// Whether nodes require TLS. Clients then connect as `root`.
     pub tls: bool,
-    /// Whether nodes open their etcd port.
-    pub etcd: bool,
+    /// The protocol whose port the nodes open: `etcd` or `redis`.
+    pub protocol: Option<&'static str>,
 }
 
 /// The state of a node's process.

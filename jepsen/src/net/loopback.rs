@@ -9,7 +9,7 @@ use super::Addresses;
 #[derive(Debug)]
 pub struct Loopback {
     pub proxies: Proxies,
-    /// The listen, advertised, admin and etcd port of each node.
+    /// The listen, advertised, admin and protocol port of each node.
     ports: Vec<[Port; 4]>,
 }
 
@@ -26,7 +26,7 @@ impl Loopback {
 
     pub fn addresses(&self, node: u64) -> Addresses {
         let index = usize::try_from(node - 1).expect("node numbers are small");
-        let [listen, advertise, admin, etcd] = self.ports[index].each_ref().map(Port::address);
-        Addresses { listen, advertise, admin, etcd }
+        let [listen, advertise, admin, protocol] = self.ports[index].each_ref().map(Port::address);
+        Addresses { listen, advertise, admin, protocol }
     }
 }

@@ -26,8 +26,8 @@ pub struct Addresses {
     pub advertise: String,
     /// The address for health checks and metrics.
     pub admin: String,
-    /// The address for etcd clients.
-    pub etcd: String,
+    /// The address for etcd or Redis clients.
+    pub protocol: String,
 }
 
 /// The network of a run. Dropping it removes everything it made.

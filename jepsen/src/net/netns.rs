@@ -23,7 +23,7 @@ const BRIDGE: &str = "djb";
 const LINK: &str = "djv";
 const GRPC_PORT: u16 = 7400;
 const ADMIN_PORT: u16 = 7401;
-const ETCD_PORT: u16 = 2379;
+const PROTOCOL_PORT: u16 = 7402;
 
 #[derive(Debug)]
 pub struct Namespaces {
@@ -76,8 +76,8 @@ impl Namespaces {
 
     pub fn addresses(&self, node: u64) -> Addresses {
         let address = self.address(node);
-        let [grpc, admin, etcd] = [GRPC_PORT, ADMIN_PORT, ETCD_PORT].map(|port| format!("{address}:{port}"));
-        Addresses { listen: grpc.clone(), advertise: grpc, admin, etcd }
+        let [grpc, admin, protocol] = [GRPC_PORT, ADMIN_PORT, PROTOCOL_PORT].map(|port| format!("{address}:{port}"));
+        Addresses { listen: grpc.clone(), advertise: grpc, admin, protocol }
     }
 
     /// Builds a command in a node's namespace. `ip netns exec` would also create a mount namespace, which keeps

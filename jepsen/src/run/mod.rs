@@ -34,7 +34,8 @@ use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
-    Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, Watchers, bound_to, final_reads, set_splits, set_up,
+    Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, Watchers, bound_to, final_reads,
+    set_splits, set_up,
 };
 use crate::{diagnostic, edn};
 
@@ -68,6 +69,9 @@ pub struct Test {
     /// Whether workloads and watchers use the etcd port. It needs `watch`.
     #[serde(default)]
     pub etcd: bool,
+    /// Whether workloads use the Redis port. It excludes `etcd` and `watch`.
+    #[serde(default)]
+    pub redis: bool,
     /// The duration in seconds.
     pub time_s: u64,
     /// Total operations per second.
@@ -109,12 +113,13 @@ impl Test {
         };
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
-        let mode = match (self.etcd, self.watch) {
-            (true, _) => "etcd-",
-            (false, true) => "watch-",
-            (false, false) => "",
-        };
+        let mode = self.protocol().or(self.watch.then_some("watch")).map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
+    }
+
+    /// The protocol of the workloads, unless it is the native one.
+    fn protocol(&self) -> Option<&'static str> {
+        self.etcd.then_some("etcd").or(self.redis.then_some("redis"))
     }
 
     fn adopts(&self) -> bool {
@@ -158,11 +163,11 @@ impl Test {
             ensure!(self.nodes >= 5, "planner needs 5 or more nodes");
             ensure!(self.at_once.is_none(), "planner lasts for the whole run; omit --at-once");
         }
-        if self.etcd {
+        if let Some(protocol) = self.protocol() {
             // These use other keyspaces, TLS, nodes without the port, or clocks that shorten TTLs.
             use Fault::{Adopt, Certificates, Damage, LeaseClock, LeaseClockBeyond, Planner, Probe, Replace};
             for fault in [Adopt, Planner, Probe, Certificates, Damage, Replace, LeaseClock, LeaseClockBeyond] {
-                ensure!(!self.nemeses.contains(&fault), "run {} without --etcd", fault.name());
+                ensure!(!self.nemeses.contains(&fault), "run {} without --{protocol}", fault.name());
             }
         }
         if self.adopts() {
@@ -177,11 +182,15 @@ impl Test {
     }
 
     fn kinds(&self) -> Result<Vec<Kind>> {
-        let (valid, with) = if self.etcd { (Kind::ETCD, "with") } else { (Kind::NATIVE, "without") };
+        let (valid, with) = match (self.etcd, self.redis) {
+            (true, _) => (Kind::ETCD, "with --etcd"),
+            (false, true) => (Kind::REDIS, "with --redis"),
+            (false, false) => (Kind::NATIVE, "without --etcd or --redis"),
+        };
         let known = valid.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
         let kinds = self.workloads.iter().map(|name| {
             let kind = Kind::by_name(name).filter(|kind| valid.contains(kind));
-            kind.ok_or_else(|| anyhow!("unknown workload {name}; valid workloads {with} --etcd: {known}"))
+            kind.ok_or_else(|| anyhow!("unknown workload {name}; valid workloads {with}: {known}"))
         });
         kinds.collect()
     }
@@ -302,7 +311,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         own_disks: test.nemeses.iter().any(|fault| fault.needs_disks()),
         preload: test.needs_preload(),
         tls: test.nemeses.contains(&Fault::Certificates),
-        etcd: test.etcd,
+        protocol: test.protocol(),
         dir: work,
     };
     let cluster = Arc::new(Cluster::start(plan, net).await?);
@@ -340,8 +349,15 @@ async fn drive(
         gateways.push(cluster.client(Some(node), DEADLINE).await?);
         plain.push(cluster.plain_client(node, DEADLINE).await?);
     }
-    let default =
-        Clients { own: client.clone(), gateways: gateways.clone(), plain, etcd: None, turn: 0, prefix: test.prefix() };
+    let default = Clients {
+        own: client.clone(),
+        gateways: gateways.clone(),
+        plain,
+        etcd: None,
+        redis: None,
+        turn: 0,
+        prefix: test.prefix(),
+    };
     let (mut sides, mut prefixes) = (vec![default], vec![test.prefix().into()]);
     if test.adopts() {
         prefixes.push(prepare_adoption(&client).await?);
@@ -350,6 +366,11 @@ async fn drive(
     if test.etcd {
         let (etcd, prefix) = EtcdClient::prepare(cluster, &client).await?;
         sides[0] = Clients { etcd: Some(etcd), ..sides[0].in_keyspace(ETCD_KEYSPACE).await? };
+        prefixes[0] = prefix;
+    }
+    if test.redis {
+        let (redis, prefix) = RedisClient::prepare(cluster, &client).await?;
+        sides[0] = Clients { redis: Some(redis), ..sides[0].in_keyspace(REDIS_KEYSPACE).await? };
         prefixes[0] = prefix;
     }
     // Watchers start before the first write, so that events alone make up their copies.
@@ -376,12 +397,13 @@ async fn drive(
             let side = &sides[usize::try_from(number / 2)? % sides.len()];
             let own = cluster.client(node, DEADLINE).await?.keyspace(side.own.keyspace_name()).await?;
             let etcd = side.etcd.as_ref().map(|etcd| etcd.pinned(node));
+            let redis = side.redis.as_ref().map(|redis| redis.pinned(node));
             let worker = Worker {
                 kind: *kind,
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, etcd, turn: number, ..side.clone() },
+                clients: Clients { own, etcd, redis, turn: number, ..side.clone() },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),

@@ -26,7 +26,7 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("storage.flush_interval_ms", "500ms".into());
         set("limits.default_deadline_ms", "3s".into());
     }
-    if test.etcd {
+    if test.protocol().is_some() {
         set("limits.default_deadline_ms", "3s".into());
     }
     if test.nemeses.iter().any(|fault| fault.needs_disks()) {

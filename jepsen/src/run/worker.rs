@@ -71,6 +71,7 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Settle => all("settle"),
             Kind::Once => all("once"),
             Kind::Lease => all("lease"),
+            Kind::Queue => all("queue"),
             Kind::Clear => ["d", "k", "r"].map(|letter| format!("{CLEARED}{letter}")).to_vec(),
             Kind::Counter => all("count"),
             Kind::Monotonic => all("mono"),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Interval};
 use drover_workloads::{WorkloadClient, unexpected_value};
 
-use super::{EtcdClient, Gateways};
+use super::{EtcdClient, Gateways, RedisClient};
 
 /// The connections of one workload client.
 #[derive(Debug, Clone)]
@@ -17,6 +17,8 @@ pub struct Clients {
     pub plain: Gateways,
     /// The client of the etcd port, if the workloads use that.
     pub etcd: Option<EtcdClient>,
+    /// The client of the Redis port, if the workloads use that.
+    pub redis: Option<RedisClient>,
     /// A deterministic counter that selects the next gateway.
     pub turn: u64,
     /// Precedes every key in requests. The history omits it, so that both sides of an adoption name a key alike.
@@ -38,9 +40,10 @@ impl Clients {
 
     /// Returns the connection that runs the register, transaction and bank workloads.
     pub(super) fn protocol(&self) -> &dyn WorkloadClient {
-        match &self.etcd {
-            Some(etcd) => etcd,
-            None => &self.own,
+        match (&self.etcd, &self.redis) {
+            (Some(etcd), _) => etcd,
+            (None, Some(redis)) => redis,
+            (None, None) => &self.own,
         }
     }
 

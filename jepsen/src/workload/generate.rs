@@ -156,6 +156,7 @@ impl Generator {
             }
             Kind::Clear => self.clear(),
             Kind::Lease => self.lease(),
+            Kind::Queue => self.queue(),
             Kind::Once => {
                 let key = self.range("once", self.unique());
                 Request { f: "once", value: json!({"key": key, "named": self.rng.random_bool(0.5)}) }
@@ -171,6 +172,15 @@ impl Generator {
     /// A key in one of the ranges.
     fn range(&mut self, name: &str, n: u64) -> String {
         format!("{}/{name}/{n:06}", RANGES[self.rng.random_range(0..RANGES.len())])
+    }
+
+    /// The queues grow and drain in turn, so that they both outgrow their heads and block their consumers.
+    fn queue(&mut self) -> Request {
+        let (key, pushes) = (self.range("queue", 0), if self.drawn % 40 < 15 { 0.8 } else { 0.25 });
+        match self.rng.random_bool(pushes) {
+            true => Request { f: "push", value: json!({"key": key, "element": self.unique()}) },
+            false => Request { f: "pop", value: json!({"key": key, "blocks": self.rng.random_bool(0.5)}) },
+        }
     }
 
     fn transaction(&mut self, name: &str, write: &str) -> Request {

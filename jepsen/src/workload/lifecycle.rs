@@ -84,6 +84,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::Monotonic => vec![Request { f: "versions", value: Value::Null }],
         Kind::LongFork => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Predicate => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
+        Kind::Queue => all("queue").map(|key| Request { f: "remaining", value: json!({"key": key}) }).collect(),
         Kind::Lease => vec![Request { f: "all-expired", value: Value::Null }],
         Kind::Settle => vec![Request { f: "held", value: Value::Null }],
         Kind::Clear => vec![Request { f: "read", value: Value::Null }],

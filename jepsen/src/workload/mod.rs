@@ -2,7 +2,7 @@
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
 //! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
-//! needs the etcd port, and the others use features of the native client.
+//! needs the etcd port, `queue` the Redis port, and the others use features of the native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
@@ -14,6 +14,8 @@ mod generate;
 mod lifecycle;
 mod once;
 mod perform;
+mod redis;
+mod rotation;
 mod settle;
 mod watch;
 
@@ -26,6 +28,7 @@ pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;
 pub(crate) use perform::set_prefix;
+pub use redis::{REDIS_KEYSPACE, RedisClient};
 pub use watch::Watchers;
 
 /// A workload.
@@ -63,11 +66,13 @@ pub enum Kind {
     Once,
     /// etcd leases that are granted, given keys, renewed, and revoked or left to expire.
     Lease,
+    /// Pushes to Redis lists, and pops from their other end, with and without blocking.
+    Queue,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 16] = [
+    pub const ALL: [Kind; 17] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -84,11 +89,14 @@ impl Kind {
         Kind::Clear,
         Kind::Once,
         Kind::Lease,
+        Kind::Queue,
     ];
     /// The workloads that run through the native client.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 1).0;
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 2).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
+    /// The workloads that run through the Redis port.
+    pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue];
 
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
@@ -109,6 +117,7 @@ impl Kind {
             Kind::Clear => "clear",
             Kind::Once => "once",
             Kind::Lease => "lease",
+            Kind::Queue => "queue",
         }
     }
 
@@ -131,7 +140,9 @@ impl Kind {
             Kind::LongFork | Kind::Lease => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
-            Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,
+            Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once | Kind::Queue => {
+                return None;
+            }
         };
         Some((all / clients.max(1)).max(1))
     }

@@ -16,6 +16,7 @@ use super::count::counter;
 use super::etcd::lease::lease;
 use super::generate::{Request, STAMPED, all_expiring};
 use super::once::once;
+use super::redis::queue::queue;
 use super::settle::settle;
 use super::{Clients, Kind};
 use crate::cluster::RANGES;
@@ -38,6 +39,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Settle => settle(clients, request).await,
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
+        Kind::Queue => queue(clients.redis.as_ref().expect("`Test::kinds` requires the Redis port"), request).await,
         Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,
     };
     done.unwrap_or_else(|error| failed(&request.value, &error))

@@ -9,8 +9,6 @@ mod kv;
 pub(super) mod lease;
 
 use std::error::Error as _;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -23,6 +21,7 @@ use drover_workloads::unexpected_value;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
+use super::rotation::Rotation;
 use crate::cluster::{Cluster, READY_TIMEOUT, SPLITS};
 
 /// The served keyspace.
@@ -33,8 +32,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// A client of the etcd port that uses its nodes in turn.
 #[derive(Clone)]
 pub struct EtcdClient {
-    nodes: Vec<drover_etcdtypes::Client>,
-    turn: Arc<AtomicUsize>,
+    nodes: Rotation<drover_etcdtypes::Client>,
     mapping: Revisions,
 }
 
@@ -52,7 +50,7 @@ impl EtcdClient {
     pub async fn prepare(cluster: &Cluster, native: &Client) -> anyhow::Result<(Self, Bytes)> {
         let (mut nodes, native) = (Vec::new(), native.with_deadline(READY_TIMEOUT));
         for node in cluster.nodes() {
-            let endpoint = Endpoint::from_shared(format!("http://{}", cluster.net.addresses(node).etcd))?;
+            let endpoint = Endpoint::from_shared(format!("http://{}", cluster.net.addresses(node).protocol))?;
             let client = drover_etcdtypes::Client::new(endpoint.connect_lazy());
             wait_until("the etcd port", READY_TIMEOUT, async || client.call(get("ready")).await).await?;
             nodes.push(client);
@@ -63,18 +61,17 @@ impl EtcdClient {
         }
         let keyspace = native.keyspace_status(ETCD_KEYSPACE, false).await?;
         let mapping = keyspace.served.and_then(|served| served.revisions).context("the keyspace has no revisions")?;
-        Ok((Self { nodes, turn: Arc::default(), mapping }, keyspace.route_prefix))
+        Ok((Self { nodes: Rotation::new(nodes), mapping }, keyspace.route_prefix))
     }
 
     /// Returns a client of the node `only`, or of all nodes.
     #[must_use]
     pub fn pinned(&self, only: Option<u64>) -> Self {
-        let nodes = self.nodes.iter().zip(1..).filter(|(_, node)| only.is_none_or(|only| only == *node));
-        Self { nodes: nodes.map(|(client, _)| client.clone()).collect(), turn: Arc::default(), mapping: self.mapping }
+        Self { nodes: self.nodes.pinned(only), mapping: self.mapping }
     }
 
     pub(super) fn next_node(&self) -> &drover_etcdtypes::Client {
-        &self.nodes[self.turn.fetch_add(1, Ordering::Relaxed) % self.nodes.len()]
+        self.nodes.next()
     }
 
     pub(super) async fn call<M: Method>(&self, request: M) -> Result<M::Response, Error> {
