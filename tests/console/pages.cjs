@@ -5,11 +5,12 @@ const { withPage } = require("./browser.cjs");
 
 const { URL: url, THIRD_NODE } = process.env;
 const SIZE = String.raw`[1-9][\d.,]* \w*B`;
+const REDIS_ROW = String.raw`\[queues\]jobs\\x00\\\\x00 \(row r\)`;
 
 /** For each page, its cards and their text. White space is collapsed. */
 const EXPECTED = {
   Overview: {
-    Health: `^Healthy .* Nodes up 3 of 3 Groups 3 Routes 3 Data ${SIZE} Requests [\\d.]*[1-9]`,
+    Health: `^Healthy .* Nodes up 3 of 3 Groups 3 Routes 4 Data ${SIZE} Requests [\\d.]*[1-9]`,
     Throughput: String.raw`Reads [\d.]*[1-9].* Writes [\d.]*[1-9]`,
     Latency: String.raw`Read p99 \d.* Write p99 \d`,
     Nodes: `3 Up ${THIRD_NODE} east`,
@@ -19,7 +20,7 @@ const EXPECTED = {
     Groups: `2 Active Node 1.* Node 2.* Node 3( · leader)? 1 [\\d.]+/s ${SIZE}`,
   },
   Keyspaces: { Keyspaces: "shop Alias shop/.* kube Attached · etcd .*Detach", Adoption: "create an alias" },
-  Routes: { Routes: `middle 2 ${SIZE} [\\d.]*[1-9].* middle \\[kube\\]/pods 3 ` },
+  Routes: { Routes: `middle 2 ${SIZE} [\\d.]*[1-9].* middle \\[kube\\]/pods 3 .*${REDIS_ROW} 3 ` },
   Moves: { "Ended moves": "1 Done .*middle.* 2 → 3 olga" },
   Planner: { Plan: "The planner", "Recent actions": "drover-planner add-replica group 2", Policy: "interval 300ms" },
   "Audit log": { "Audit log": "olga .*shop" },

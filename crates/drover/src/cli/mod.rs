@@ -37,6 +37,7 @@ mod init;
 mod interrupt;
 mod job;
 mod join;
+mod key_names;
 mod keyspace;
 mod kv;
 mod load;

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
-use super::notation::Notation;
+use super::key_names::KeyNames;
 use super::output::Output;
 use super::pace::Pace;
 use super::route_keys::RouteKeys;
@@ -119,6 +119,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Show { key } => {
             let key = notation.parse(&key)?;
             let client = global.connect().await?;
+            let key = KeyNames::fetch(&client).await?.first_row(&key);
             let printer = Printer::new(global, &client);
             match client.route_ownership(key.clone()).await {
                 Ok(found) => printer.ownership(output, &found)?,
@@ -138,14 +139,21 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::Split { route, key, expect_version, to_group: Some(group), options } => {
             let key = notation.parse(&key)?;
-            let what = |_: &[Route]| Ok(MoveWhat::From(key.clone()));
+            let what = |_: &[Route], names: KeyNames| Ok(MoveWhat::From(names.first_row(&key)));
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
         Command::Move { route, from, to_key, to_group: group, expect_version, options } => {
             let key = |text: Option<String>| text.map(|text| notation.parse(&text)).transpose();
             let (from, to) = (key(from)?, key(to_key)?);
-            let what =
-                |routes: &[Route]| within(routes, route, from.clone(), to.clone(), notation).map(MoveWhat::Range);
+            let what = |routes: &[Route], names: KeyNames| {
+                // A boundary that is no row's key is printed as it is stored, so it is accepted in that form.
+                let bound = |key: &bytes::Bytes| match routes.iter().any(|route| route.start == key) {
+                    true => key.clone(),
+                    false => names.first_row(key),
+                };
+                let (from, to) = (from.as_ref().map(bound), to.as_ref().map(bound));
+                within(routes, route, from, to, |key| names.format(notation, key)).map(MoveWhat::Range)
+            };
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
         Command::Merge(args) => return super::route_merge::run(global, args, output).await,
@@ -156,6 +164,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Split { route, key, expect_version, .. } => {
             let key = notation.parse(&key)?;
             let client = global.connect().await?;
+            let key = KeyNames::fetch(&client).await?.first_row(&key);
             let split = split(&client, route, key, expect_version, &global.actor()).await?;
             let halves: Vec<Route> = split.left.into_iter().chain(split.right).collect();
             Printer::new(global, &client).list(output, CatalogVersion(split.version), &halves)?;
@@ -215,7 +224,7 @@ fn within(
     route: RouteId,
     from: Option<bytes::Bytes>,
     to: Option<bytes::Bytes>,
-    notation: Notation,
+    format: impl Fn(&[u8]) -> String,
 ) -> Result<Interval, UsageError> {
     let route = routes.iter().find(|found| found.route_id == route.0);
     if let Some(route) = route {
@@ -224,10 +233,10 @@ fn within(
         let (starts, ends) = (from.as_deref().unwrap_or(&route.start), to.as_deref().unwrap_or(&route.start));
         let at_end = route.end.as_deref() == Some(starts);
         if before_start(starts) || after_end(starts) || at_end {
-            return Err(outside(routes, route, starts, notation));
+            return Err(outside(routes, route, starts, format));
         }
         if before_start(ends) || after_end(ends) {
-            return Err(outside(routes, route, ends, notation));
+            return Err(outside(routes, route, ends, format));
         }
     }
     let start = from.or_else(|| route.map(|route| route.start.clone())).unwrap_or_default();
@@ -236,12 +245,12 @@ fn within(
 }
 
 /// The error for a bound outside the route to move.
-fn outside(routes: &[Route], route: &Route, key: &[u8], notation: Notation) -> UsageError {
+fn outside(routes: &[Route], route: &Route, key: &[u8], format: impl Fn(&[u8]) -> String) -> UsageError {
     let bounds = |route: &Route| {
-        let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before {:?}", notation.format(end)));
-        format!("{:?} to {end}", notation.format(&route.start))
+        let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before {:?}", format(end)));
+        format!("{:?} to {end}", format(&route.start))
     };
-    let (id, holds, key_text) = (route.route_id, bounds(route), notation.format(key));
+    let (id, holds, key_text) = (route.route_id, bounds(route), format(key));
     let holder = routes.iter().rev().find(|holder| *holder.start <= *key).filter(|holder| holder.route_id != id);
     let holder = holder.map_or(String::new(), |holder| {
         format!(
@@ -258,11 +267,11 @@ fn outside(routes: &[Route], route: &Route, key: &[u8], notation: Notation) -> U
 async fn run_move(
     global: &Global,
     params: MoveParams,
-    what: impl Fn(&[Route]) -> Result<MoveWhat, UsageError>,
+    what: impl Fn(&[Route], KeyNames) -> Result<MoveWhat, UsageError>,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let printer = job::Printer::new(global, &client);
+    let (printer, names) = (job::Printer::new(global, &client), KeyNames::fetch(&client).await?);
     let mut last = None;
     for _ in 0..SPLIT_ATTEMPTS {
         let routes = client.routes().await?;
@@ -273,7 +282,7 @@ async fn run_move(
         let request = MoveRequest {
             expected: params.expect_version.unwrap_or(routes.version),
             route: params.route,
-            what: what(&routes.routes)?,
+            what: what(&routes.routes, names)?,
             target: params.group,
             max_pause: params.options.pace.max_pause,
             max_bytes_per_second: params.options.pace.max_bytes_per_second(),
@@ -487,7 +496,7 @@ mod tests {
         let routes = [route(1, "", Some("m")), route(2, "m", None)];
         let range = |id, from: Option<&'static str>, to: Option<&'static str>| {
             let interval =
-                within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), Notation::Escaped).ok()?;
+                within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_keys::escape).ok()?;
             Some((interval.start().clone(), interval.end().as_key().cloned()))
         };
         assert_eq!(range(1, None, None), Some(("".into(), Some("m".into()))));
@@ -498,7 +507,7 @@ mod tests {
         assert_eq!(range(2, Some("p"), Some("n")), None);
         assert_eq!(range(1, None, Some("m")), Some(("".into(), Some("m".into()))));
         let refused = |id, from: Option<&'static str>, to: Option<&'static str>| {
-            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), Notation::Escaped).unwrap_err().0
+            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_keys::escape).unwrap_err().0
         };
         // The error names the offending bound and the route that contains it.
         for (id, from, to, holder) in [

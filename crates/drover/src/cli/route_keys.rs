@@ -4,6 +4,7 @@ use drover_client::{Client, Interval, Keyspace};
 use serde_json::{Map, Value};
 
 use super::Global;
+use super::key_names::KeyNames;
 use super::notation::Notation;
 
 pub struct RouteKeys {
@@ -23,19 +24,21 @@ impl RouteKeys {
     pub const PLAIN: Self = Self { notation: Notation::Escaped, keyspaces: Vec::new() };
 
     /// The keyspace of a route key, and its key there. The end of a keyspace has no key.
-    fn locate<'a>(&self, route_key: &'a [u8]) -> Option<(&str, Option<&'a [u8]>)> {
+    fn locate<'a>(&self, route_key: &'a [u8]) -> Option<(&Keyspace, Option<&'a [u8]>)> {
         let within =
             self.keyspaces.iter().find_map(|one| Some((one, Some(route_key.strip_prefix(&one.route_prefix[..])?))));
         let ends = |one: &&Keyspace| {
             Interval::prefix(one.route_prefix.clone()).end().as_key().is_some_and(|end| end == route_key)
         };
-        within.or_else(|| Some((self.keyspaces.iter().find(ends)?, None))).map(|(one, key)| (one.name.as_str(), key))
+        within.or_else(|| Some((self.keyspaces.iter().find(ends)?, None)))
     }
 
     pub fn format(&self, route_key: &[u8]) -> String {
         match self.locate(route_key) {
-            Some((name, Some(key))) => format!("[{name}]{}", self.notation.format(key)),
-            Some((name, None)) => format!("[end of {name}]"),
+            Some((keyspace, Some(key))) => {
+                format!("[{}]{}", keyspace.name, KeyNames::of(keyspace).format(self.notation, key))
+            }
+            Some((keyspace, None)) => format!("[end of {}]", keyspace.name),
             None => self.notation.format(route_key),
         }
     }
@@ -43,10 +46,11 @@ impl RouteKeys {
     /// Adds the route key as [`Notation::add_json`] does, and its keyspace and key as `FIELD_in`.
     pub fn add_json(&self, object: &mut Map<String, Value>, field: &str, route_key: &[u8]) {
         self.notation.add_json(object, field, route_key);
-        if let Some((name, key)) = self.locate(route_key) {
-            let mut place = Map::from_iter([("keyspace".to_owned(), name.into())]);
+        if let Some((keyspace, key)) = self.locate(route_key) {
+            let mut place = Map::from_iter([("keyspace".to_owned(), keyspace.name.as_str().into())]);
             if let Some(key) = key {
                 self.notation.add_json(&mut place, "key", key);
+                KeyNames::of(keyspace).add_json(self.notation, &mut place, key);
             }
             object.insert(format!("{field}_in"), place.into());
         }

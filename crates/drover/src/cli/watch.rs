@@ -9,6 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 
 use super::exit::{Exit, UsageError};
+use super::key_names::KeyNames;
 use super::kv::{no_value_json, row_json};
 use super::notation::{Notation, RangeArgs, parse_time};
 use super::output::Output;
@@ -63,28 +64,30 @@ fn parse_bound(text: &str) -> Result<Timestamp, String> {
 }
 
 impl Options {
-    fn query(&self, interval: Interval) -> Result<WatchQuery, UsageError> {
+    fn query(&self, interval: Interval) -> WatchQuery {
         let mut query = WatchQuery::new(interval);
         if let Some(after) = self.after {
-            if self.until.is_some_and(|until| until < after) {
-                return Err(UsageError("--until is before --after; nothing was sent".to_owned()));
-            }
             query = query.after(after);
         }
         query = if self.initial { query.initial() } else { query };
         query = if self.previous { query.previous() } else { query };
         query = if self.expiries { query.expiries() } else { query };
-        Ok(if self.progress || self.until.is_some() { query.progress(PROGRESS_INTERVAL) } else { query })
+        if self.progress || self.until.is_some() { query.progress(PROGRESS_INTERVAL) } else { query }
     }
 }
 
 pub async fn run(global: &Global, Args { key, range, options }: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
-    let query = options.query(match key.inspect(|key| wildcard::check_key(key)) {
+    let keys = match key.inspect(|key| wildcard::check_key(key)) {
         Some(key) => Interval::point(notation.parse_key(&key)?),
         None => range.interval(notation)?,
-    })?;
-    let mut watch = global.connect().await?.watch(query).await?;
+    };
+    if options.after.zip(options.until).is_some_and(|(after, until)| until < after) {
+        return Err(UsageError("--until is before --after; nothing was sent".to_owned()).into());
+    }
+    let client = global.connect().await?;
+    let names = KeyNames::fetch(&client).await?;
+    let mut watch = client.watch(options.query(names.rows(&keys))).await?;
     let (start, until) = (watch.start_ts(), options.until.unwrap_or(Timestamp::MAX));
     if until < start {
         let message = format!("--until is before the cluster time {start}; nothing was changed; pass --after too");
@@ -110,8 +113,8 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
         let batch = waiter.next(&mut watch, Watch::next, Watch::interruption).await?;
         for event in batch.events.iter().take_while(|event| event.timestamp <= until) {
             match global.json {
-                true => output.json(&event_json(notation, event))?,
-                false => output.line(&event_line(notation, event))?,
+                true => output.json(&event_json(notation, names, event))?,
+                false => output.line(&event_line(notation, names, event))?,
             }
         }
         resolved = batch.resolved_ts.min(until);
@@ -172,10 +175,10 @@ async fn reader_gone() -> io::Error {
 }
 
 /// Timestamp, type, key, value and previous value. Absent fields at the end are omitted.
-fn event_line(notation: Notation, event: &WatchEvent) -> String {
+fn event_line(notation: Notation, names: KeyNames, event: &WatchEvent) -> String {
     let [value, previous] =
         [&event.version, &event.previous].map(|version| Some(notation.format(&version.as_ref()?.value)));
-    let line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), notation.format(&event.key));
+    let line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), names.format(notation, &event.key));
     match (value, previous) {
         (None, None) => line,
         (Some(value), None) => format!("{line}\t{value}"),
@@ -183,9 +186,10 @@ fn event_line(notation: Notation, event: &WatchEvent) -> String {
     }
 }
 
-fn event_json(notation: Notation, event: &WatchEvent) -> Value {
+fn event_json(notation: Notation, names: KeyNames, event: &WatchEvent) -> Value {
     let row = |version| row_json(notation, &event.key, version, false);
     let mut object = event.version.as_ref().map_or_else(|| no_value_json(notation, &event.key), row);
+    names.add_json(notation, object.as_object_mut().expect("a row is an object"), &event.key);
     object["type"] = event.kind.as_str().into();
     object["timestamp"] = event.timestamp.to_string().into();
     if let Some(previous) = &event.previous {

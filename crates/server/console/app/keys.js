@@ -34,12 +34,20 @@ function successor(prefix) {
   return raw(prefix).replace(/([^\xff])\xff*$/, (_, last) => String.fromCharCode(last.charCodeAt(0) + 1));
 }
 
+/** The name of the Redis key that a row belongs to, as the CLI prints it. @param {string} row */
+function redisLabel(row) {
+  const [, name, rest] = /^((?:\\x00\\xff|(?!\\x00)\\.|[^\\])*)\\x00\\x01(.*)$/.exec(row) ?? [];
+  if (name === undefined) return row.startsWith("\\x00\\x00") ? `${row} (internal)` : row;
+  return name.replace(/(\\\\)|(\\x00)\\xff/g, "$1$2") + (rest && ` (row ${rest})`);
+}
+
 /** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */
 export function keyLabel(key) {
   // Only such keys make a page poll the keyspaces.
   const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
   const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
-  if (owner) return `[${owner.name}]${key.slice(owner.route_prefix?.length)}`;
+  const stored = key.slice(owner?.route_prefix?.length);
+  if (owner) return `[${owner.name}]${owner.served?.protocol === "redis" ? redisLabel(stored) : stored}`;
   const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
   return ended ? `[end of ${ended.name}]` : key;
 }

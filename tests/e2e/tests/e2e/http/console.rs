@@ -49,9 +49,11 @@ async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
     ] {
         run(line).await;
     }
-    client.create_served_keyspace("kube", ServedOptions::new("etcd"), "olga").await.unwrap();
-    client.attach_keyspace("kube", AttachOptions::default().force(), "olga").await.unwrap();
-    Churn { client: client.keyspace("kube").await.unwrap(), groups: Vec::new() }.split(b"/pods").await.unwrap();
+    for (name, protocol, key) in [("kube", "etcd", &b"/pods"[..]), ("queues", "redis", b"jobs\0\xff\\x00\0\x01r")] {
+        client.create_served_keyspace(name, ServedOptions::new(protocol), "olga").await.unwrap();
+        client.attach_keyspace(name, AttachOptions::default().force(), "olga").await.unwrap();
+        Churn { client: client.keyspace(name).await.unwrap(), groups: Vec::new() }.split(key).await.unwrap();
+    }
     let mut browser = Command::new("node");
     browser.arg("../console/pages.cjs").env("URL", format!("http://{}/", cluster.nodes()[0].admin_address()));
     let traffic = async {
