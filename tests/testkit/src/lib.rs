@@ -4,7 +4,7 @@
 //!
 //! - [`cluster`]: starts `drover server` processes on loopback, each with its own data directory, and kills, pauses,
 //!   drains and restarts them. Every wait polls a condition with a timeout instead of sleeping for a fixed time.
-//! - [`etcd`]: starts a real etcd.
+//! - [`etcd`] and [`valkey`]: start those servers.
 //! - [`ledger`]: checks that acknowledged writes are present and refused writes are absent.
 //! - [`load`]: closed-loop clients that fill a ledger.
 //! - [`nemesis`]: kills, pauses and isolates nodes during a workload.
@@ -27,8 +27,10 @@ pub mod moves;
 pub mod nemesis;
 pub mod net;
 pub mod preload;
+mod reference;
 pub mod terminal;
 pub mod traffic;
+pub mod valkey;
 pub mod wait;
 
 pub use cluster::Cluster;

@@ -31,6 +31,7 @@ pub struct ClusterBuilder {
     with_tls: bool,
     /// If set, all nodes but these have an etcd port.
     pub(super) etcd_except: Option<Vec<NodeId>>,
+    pub(super) with_redis: bool,
     pub(super) first_port: Option<u16>,
 }
 
@@ -46,6 +47,7 @@ impl Default for ClusterBuilder {
             with_preload: false,
             with_tls: false,
             etcd_except: None,
+            with_redis: false,
             first_port: None,
         }
     }
@@ -136,6 +138,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the nodes a Redis port, except those of [`Cluster::join`]; see [`Node::redis_address`].
+    #[must_use]
+    pub fn redis(mut self) -> Self {
+        self.with_redis = true;
+        self
+    }
+
     /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
@@ -204,6 +213,9 @@ impl ClusterBuilder {
     pub(super) fn write_config(&self, mut root: toml::Table, node: &Node) -> Result<(), ClusterError> {
         if node.serves_etcd() {
             put(&mut root, "etcd.listen", node.etcd_address().into());
+        }
+        if node.serves_redis() {
+            put(&mut root, "redis.listen", node.redis_address().into());
         }
         let own = self.node_settings.get(&node.id()).into_iter().flatten();
         for (path, value) in self.settings.iter().chain(own) {

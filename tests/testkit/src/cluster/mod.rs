@@ -229,6 +229,7 @@ impl Cluster {
         if self.builder.etcd_except.as_ref().is_some_and(|except| !except.contains(&id)) {
             node.etcd = Some(Port::take()?);
         }
+        node.redis = self.builder.with_redis.then(Port::take).transpose()?;
         if let Some(library) = &self.library {
             node.set_preload(library)?;
         }

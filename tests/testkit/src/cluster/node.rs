@@ -36,6 +36,7 @@ pub struct Node {
     preload: Option<(PathBuf, ControlPage)>,
     admin: Port,
     pub(super) etcd: Option<Port>,
+    pub(super) redis: Option<Port>,
     config_path: PathBuf,
     data_dir: PathBuf,
     log_path: PathBuf,
@@ -74,6 +75,7 @@ impl Node {
             preload: None,
             admin,
             etcd: None,
+            redis: None,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
@@ -149,6 +151,19 @@ impl Node {
     /// Whether the node has an etcd port.
     pub fn serves_etcd(&self) -> bool {
         self.etcd.is_some()
+    }
+
+    /// The address of the Redis port, as `host:port`.
+    ///
+    /// # Panics
+    /// If the node has none; see [`ClusterBuilder::redis`](super::ClusterBuilder::redis).
+    pub fn redis_address(&self) -> String {
+        self.redis.as_ref().expect("the node was built with a Redis port").address()
+    }
+
+    /// Whether the node has a Redis port.
+    pub fn serves_redis(&self) -> bool {
+        self.redis.is_some()
     }
 
     /// The path of the configuration file.

@@ -1,5 +1,7 @@
 //! Malformed, huge and unsupported requests, and clients that stall.
 
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

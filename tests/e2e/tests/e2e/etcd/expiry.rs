@@ -61,7 +61,7 @@ fn three_nodes() -> ClusterBuilder {
 async fn with_small_disk(node: NodeId) -> (Etcd, SmallDisk) {
     let builder = three_nodes().set("disk.reserve_bytes", 32 << 20).set("disk.check_interval_ms", 50);
     let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);
-    let etcd = Etcd { cluster: builder.prepare().unwrap() };
+    let etcd = Etcd::of(builder.prepare().unwrap());
     let disk = SmallDisk::mount(etcd.cluster.node(node).data_dir(), 128);
     etcd.cluster.start_all(TIMEOUT).await.unwrap();
     etcd.wait_serving().await;

@@ -1,5 +1,6 @@
 //! The JSON gateway and the probes.
 
+use drover_keys::NodeId;
 use drover_testkit::etcd::ReferenceEtcd;
 use futures::channel::mpsc;
 use serde_json::{Value, json};

@@ -83,7 +83,7 @@ async fn history_outlasts_the_retention_until_a_compaction() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_frozen_cluster_stores_nothing_until_it_is_unfrozen() {
-    let etcd = Etcd { cluster: Cluster::builder().nodes(1).data_groups(1).etcd().prepare().unwrap() };
+    let etcd = Etcd::of(Cluster::builder().nodes(1).data_groups(1).etcd().prepare().unwrap());
     let (cluster, node) = (&etcd.cluster, etcd.cluster.node(NodeId(1)));
     node.set_binary(Some(build_with_version("0.3", cluster.dir()).unwrap()));
     cluster.start_all(TIMEOUT).await.unwrap();

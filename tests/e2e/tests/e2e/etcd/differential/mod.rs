@@ -15,17 +15,12 @@ mod watch;
 use drover_testkit::Cluster;
 
 use super::Etcd;
+use crate::port::seed;
 use generate::{Generator, Step};
 use pair::Pair;
 
 /// Stored keys that separate the lease index, the leases, and the generator's keys.
 const SPLITS: [&[u8]; 4] = [b"\0\0l", b"a/", b"b", b"\xff\xff"];
-
-fn generator(salt: u64) -> Generator {
-    let seed: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
-    eprintln!("PROPTEST_RNG_SEED={seed}");
-    Generator::new(seed ^ salt)
-}
 
 async fn run(pair: &mut Pair, generator: &mut Generator, steps: usize) {
     for _ in 0..steps {
@@ -44,7 +39,7 @@ async fn random_requests_get_the_same_responses_as_from_etcd() {
         churn.place(key, *group).await.unwrap();
     }
     let mut pair = Pair::start(vec![drover.client(1)]).await;
-    run(&mut pair, &mut generator(0), 1_200).await;
+    run(&mut pair, &mut Generator::new(seed()), 1_200).await;
     pair.finish().await;
 }
 
@@ -53,7 +48,7 @@ async fn random_requests_get_the_same_responses_as_from_etcd() {
 async fn random_requests_get_the_same_responses_as_from_etcd_while_ranges_move() {
     let drover = Etcd::start(Cluster::builder().nodes(3).data_groups(3)).await;
     let mut pair = Pair::start((1..=3).map(|node| drover.client(node)).collect()).await;
-    let (churning, mut generator) = (drover.churn().await.start(&SPLITS), generator(u64::MAX));
+    let (churning, mut generator) = (drover.churn().await.start(&SPLITS), Generator::new(!seed()));
     run(&mut pair, &mut generator, 8_000).await;
     // One more round makes sure that requests meet splits, moves and merges on any machine.
     let finished = tokio::spawn(churning.finish());

@@ -1,0 +1,81 @@
+//! What the tests of the etcd and Redis ports share.
+
+use std::marker::PhantomData;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{ClusterBuilder, Node, NodeState, TIMEOUT};
+use drover_testkit::moves::Churn;
+use drover_testkit::wait::wait_until;
+use drover_tls::Dialer;
+
+pub trait Protocol {
+    const KEYSPACE: &str;
+
+    /// Gives the nodes the port.
+    fn enable(builder: ClusterBuilder) -> ClusterBuilder;
+
+    /// The port's address, if the node has one.
+    fn address(node: &Node) -> Option<String>;
+
+    /// Succeeds once the port serves the keyspace.
+    async fn probe(dialer: &Dialer, address: &str) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
+}
+
+/// A cluster that serves a protocol.
+pub struct Serving<P> {
+    pub cluster: Cluster,
+    protocol: PhantomData<P>,
+}
+
+impl<P: Protocol> Serving<P> {
+    /// Wraps a running cluster.
+    pub fn of(cluster: Cluster) -> Self {
+        Self { cluster, protocol: PhantomData }
+    }
+
+    /// Starts the cluster with the ports, and waits until they serve.
+    pub async fn start(builder: ClusterBuilder) -> Self {
+        // The machine may be busy.
+        let builder = P::enable(builder).set_default("limits.default_deadline_ms", 30_000);
+        let serving = Self::of(builder.start().await.unwrap());
+        serving.wait_serving().await;
+        serving
+    }
+
+    /// One node with the data groups 2 and 3.
+    pub async fn single() -> Self {
+        Self::start(Cluster::builder().nodes(1).data_groups(2)).await
+    }
+
+    /// Waits until every running node with the port serves.
+    pub async fn wait_serving(&self) {
+        let running = self.cluster.nodes().iter().filter(|node| node.state() == NodeState::Running);
+        for address in running.filter_map(P::address) {
+            let dialer = self.cluster.dialer();
+            wait_until("the port to serve", TIMEOUT, async || P::probe(&dialer, &address).await).await.unwrap();
+        }
+    }
+
+    /// The address of a node's port, as `host:port`.
+    pub fn address(&self, node: u64) -> String {
+        P::address(self.cluster.node(NodeId(node))).expect("the node has the port")
+    }
+
+    /// A native client of the keyspace.
+    pub async fn native(&self) -> drover_client::Client {
+        self.cluster.client().await.unwrap().with_deadline(TIMEOUT).keyspace(P::KEYSPACE).await.unwrap()
+    }
+
+    /// Splits, moves and merges the keyspace's ranges.
+    pub async fn churn(&self) -> Churn {
+        Churn { client: self.native().await, groups: self.cluster.data_groups() }
+    }
+}
+
+/// The seed of a differential test.
+pub fn seed() -> u64 {
+    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
+    eprintln!("PROPTEST_RNG_SEED={seed}");
+    seed
+}

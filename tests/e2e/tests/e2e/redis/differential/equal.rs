@@ -1,0 +1,56 @@
+//! Compares replies, apart from what Redis leaves unspecified.
+
+use drover_resp::Reply;
+
+use super::generate::Command;
+
+/// How much later one server may run a command than another.
+const MAX_DELAY_S: u64 = 600;
+/// The grammar's absolute expiry times are later than this, and its relative ones earlier.
+const ABSOLUTE_S: u64 = 6_000_000_000;
+
+pub fn equal(command: &Command, one: &Reply, other: &Reply) -> bool {
+    let name = command.name();
+    if let ("TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME", Reply::Integer(one @ 1..), Reply::Integer(other @ 1..)) =
+        (name, one, other)
+    {
+        let second = if name.starts_with('P') { 1_000 } else { 1 };
+        if name.ends_with("TTL") || one.unsigned_abs() < ABSOLUTE_S * second {
+            return one.abs_diff(*other) <= MAX_DELAY_S * second;
+        }
+    }
+    sorted(command, one.clone()) == sorted(command, other.clone())
+}
+
+fn sorted(command: &Command, mut reply: Reply) -> Reply {
+    match (command.name(), &mut reply) {
+        ("SCAN" | "SSCAN", Reply::Array(parts)) => sort(&mut parts[1], false),
+        ("HSCAN" | "ZSCAN", Reply::Array(parts)) => sort(&mut parts[1], true),
+        ("HGETALL", reply) => sort(reply, true),
+        ("HRANDFIELD" | "ZRANDMEMBER", reply) => sort(reply, command.words.len() > 3),
+        ("KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SPOP" | "SRANDMEMBER", reply) => {
+            sort(reply, false);
+        }
+        _ => {}
+    }
+    reply
+}
+
+fn sort(reply: &mut Reply, has_pairs: bool) {
+    match reply {
+        Reply::Map(pairs) => pairs.sort_by_cached_key(|(key, _)| format!("{key:?}")),
+        Reply::Array(items) if has_pairs && matches!(items.first(), Some(Reply::Bulk(_))) => {
+            items.as_chunks_mut::<2>().0.sort_by_cached_key(|[key, _]| format!("{key:?}"));
+        }
+        Reply::Array(items) | Reply::Set(items) => items.sort_by_cached_key(|item| format!("{item:?}")),
+        _ => {}
+    }
+}
+
+#[test]
+fn order_is_ignored_only_where_it_is_unspecified() {
+    let reply = |words: &'static str| Reply::array(words.split(' ').map(Reply::bulk));
+    let same = |name: &str, other| equal(&Command::new(&[name.as_bytes()]), &reply("a 1 b 2"), &reply(other));
+    assert!(same("HGETALL", "b 2 a 1") && same("SMEMBERS", "a 2 b 1"));
+    assert!(!same("HGETALL", "a 2 b 1") && !same("LRANGE", "b 2 a 1"));
+}

@@ -1,0 +1,120 @@
+//! Draws commands from `grammar.txt`, and groups them into pipelines, transactions and scripts.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+#[derive(Clone)]
+pub struct Command {
+    pub words: Vec<Bytes>,
+    /// Whether a script calls it.
+    pub scripted: bool,
+}
+
+impl Command {
+    pub fn new(words: &[&[u8]]) -> Self {
+        Self { words: words.iter().map(|word| Bytes::copy_from_slice(word)).collect(), scripted: false }
+    }
+
+    pub fn name(&self) -> &str {
+        std::str::from_utf8(&self.words[0]).unwrap()
+    }
+
+    /// The words to send.
+    pub fn request(&self) -> Vec<Bytes> {
+        let eval = ["EVAL", "return redis.pcall(unpack(ARGV))", "0"].map(Bytes::from);
+        [if self.scripted { &eval[..] } else { &[] }, &self.words].concat()
+    }
+}
+
+pub struct Generator {
+    rules: BTreeMap<&'static str, Vec<&'static str>>,
+    pub rng: StdRng,
+    drawn: u64,
+}
+
+impl Generator {
+    pub fn new(seed: u64) -> Self {
+        let (mut rules, mut name) = (BTreeMap::<_, Vec<_>>::new(), "");
+        for line in include_str!("grammar.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            match line.strip_prefix("  ") {
+                Some(alternative) => rules.entry(name).or_default().push(alternative),
+                None => name = line.strip_suffix(':').unwrap(),
+            }
+        }
+        Self { rules, rng: StdRng::seed_from_u64(seed), drawn: 0 }
+    }
+
+    /// Commands to send together.
+    pub fn pipeline(&mut self) -> Vec<Command> {
+        match self.rng.random_range(0..10) {
+            0..=5 => self.commands(1),
+            6 | 7 => self.commands(12),
+            8 => self.transaction(),
+            _ => [vec![self.expand("WATCH $key{1,6}")], self.commands(2), self.transaction()].concat(),
+        }
+    }
+
+    fn transaction(&mut self) -> Vec<Command> {
+        [vec![self.expand("MULTI")], self.commands(8), vec![self.expand("EXEC|EXEC|EXEC|EXEC|DISCARD")]].concat()
+    }
+
+    fn commands(&mut self, most: usize) -> Vec<Command> {
+        (0..self.rng.random_range(1..=most)).map(|_| self.command()).collect()
+    }
+
+    fn command(&mut self) -> Command {
+        self.drawn += 1;
+        let mut words = self.expand("$command").words;
+        if words[0] == "!" {
+            words.remove(0);
+        } else if self.rng.random_ratio(1, 8) {
+            let (at, junk) = (self.rng.random_range(1..=words.len()), self.expand("$junk").words.remove(0));
+            match words.get_mut(at) {
+                None => words.push(junk),
+                Some(word) if at > 1 && self.rng.random_ratio(3, 4) => *word = junk,
+                Some(_) => words.truncate(at),
+            }
+        }
+        Command { words, scripted: self.rng.random_ratio(1, 12) }
+    }
+
+    fn expand(&mut self, line: &str) -> Command {
+        let mut words = Vec::new();
+        for token in line.split(' ') {
+            let (choices, times) = match token.strip_suffix('}').and_then(|token| token.split_once('{')) {
+                Some((choices, times)) => (choices, times.split_once(',').unwrap()),
+                None => token.strip_suffix('?').map_or((token, ("1", "1")), |choices| (choices, ("0", "1"))),
+            };
+            let choices: Vec<&str> = choices.split('|').collect();
+            for _ in 0..self.rng.random_range::<u32, _>(times.0.parse().unwrap()..=times.1.parse().unwrap()) {
+                let choice = choices.choose(&mut self.rng).unwrap();
+                match choice.strip_prefix('$').map(|rule| *self.rules[rule].choose(&mut self.rng).unwrap()) {
+                    Some(alternative) => words.extend(self.expand(alternative).words),
+                    None => words.push(self.literal(choice)),
+                }
+            }
+        }
+        Command { words, scripted: false }
+    }
+
+    fn literal(&mut self, text: &str) -> Bytes {
+        let parts = text.chars().map(|symbol| match symbol {
+            '#' => self.rng.random_range(0..60).to_string(),
+            '@' => self.drawn.to_string(),
+            '%' => self.drawn.saturating_sub(self.rng.random_range(0..300)).to_string(),
+            '~' => padding(),
+            '"' => String::new(),
+            _ => symbol.to_string(),
+        });
+        drover_keys::unescape(&parts.collect::<String>()).unwrap().into()
+    }
+}
+
+/// What `~` stands for.
+pub fn padding() -> String {
+    "_".repeat(80)
+}

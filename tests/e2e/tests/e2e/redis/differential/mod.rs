@@ -1,0 +1,49 @@
+//! Sends the same random commands to Drover and to Valkey, and compares the replies and the values that they leave.
+//!
+//! Drover follows Redis 7.0, and Valkey has since changed some replies. So Redis 7.0 gets the commands too, and each
+//! reply must equal Valkey's or Redis's. A run continues after a difference, and reports the shortest example for each
+//! command. `PROPTEST_RNG_SEED` selects other commands.
+
+mod equal;
+mod generate;
+mod servers;
+
+use drover_testkit::Cluster;
+
+use super::{Redis, head_key};
+use crate::port::seed;
+use generate::Generator;
+use servers::Servers;
+
+/// Stored keys that separate these heads from their elements.
+fn splits() -> [Vec<u8>; 5] {
+    ["h1", "l1", "t1", "x1", "z1"].map(|name| [&head_key(name)[..], b"\0"].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_commands_get_the_same_replies_as_from_valkey() {
+    let drover = Redis::single().await;
+    let churn = drover.churn().await;
+    for (key, group) in splits().iter().zip(churn.groups.iter().cycle()) {
+        churn.place(key, *group).await.unwrap();
+    }
+    let mut servers = Servers::start(&drover).await;
+    servers.run(&mut Generator::new(seed()), 600).await;
+    servers.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn random_commands_get_the_same_replies_as_from_valkey_while_ranges_move() {
+    let drover = Redis::start(Cluster::builder().nodes(3).data_groups(3)).await;
+    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(!seed()));
+    let churning = drover.churn().await.start(&splits());
+    servers.run(&mut generator, 4_000).await;
+    // One more round makes sure that commands meet splits, moves and merges on any machine.
+    let finished = tokio::spawn(churning.finish());
+    while !finished.is_finished() {
+        servers.run(&mut generator, 10).await;
+    }
+    servers.finish().await;
+    finished.await.unwrap();
+}
