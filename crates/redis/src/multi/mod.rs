@@ -45,11 +45,6 @@ impl Multi {
         self.queue.as_ref().map(Vec::len)
     }
 
-    /// The number of watched keys.
-    pub fn watched(&self) -> usize {
-        self.watches.len()
-    }
-
     /// Whether the transaction holds part of the node's memory budget.
     pub fn holds_memory(&self) -> bool {
         self.charge.is_some()

@@ -25,10 +25,6 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    pub fn len(&self) -> usize {
-        self.heads.len()
-    }
-
     pub fn heads(&self) -> impl Iterator<Item = &Bytes> {
         self.heads.keys()
     }

@@ -42,7 +42,7 @@ impl From<Delivery> for Reply {
 
 pub(super) struct Inbox {
     /// The connection's id.
-    pub id: u64,
+    pub id: i64,
     /// Nothing follows an error, because it would hide a gap.
     queue: Mutex<Result<Queue>>,
     pub changed: Notify,
@@ -57,7 +57,7 @@ struct Queue {
 }
 
 impl Inbox {
-    pub fn new(id: u64, killed: CancellationToken) -> Arc<Self> {
+    pub fn new(id: i64, killed: CancellationToken) -> Arc<Self> {
         Arc::new(Self { id, queue: Mutex::new(Ok(Queue::default())), changed: Notify::new(), killed })
     }
 

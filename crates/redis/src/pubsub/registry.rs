@@ -41,7 +41,7 @@ impl Listener {
 }
 
 /// By the connection's id.
-pub(super) type Listeners = BTreeMap<u64, Listener>;
+pub(super) type Listeners = BTreeMap<i64, Listener>;
 
 pub(super) struct Registry {
     pub topics: BTreeMap<Topic, Listeners>,
@@ -64,7 +64,7 @@ impl Registry {
         self.topics.entry(topic).or_default().insert(listener.inbox.id, listener);
     }
 
-    pub fn remove(&mut self, topic: &Topic, id: u64) {
+    pub fn remove(&mut self, topic: &Topic, id: i64) {
         let Some(listeners) = self.topics.get_mut(topic) else { return };
         self.weight -= listeners.remove(&id).map_or(0, |_| topic.weight());
         if listeners.is_empty() {

@@ -224,11 +224,6 @@ impl Map {
         Ok(is_new)
     }
 
-    /// Returns the element's value, if it had one.
-    pub async fn remove(&mut self, db: &mut Db<'_>, element: &[u8]) -> Result<Option<Bytes>> {
-        self.get(db, element).await?.map(|value| self.delete(db, element).map(|()| value)).transpose()
-    }
-
     /// Adds an element that is known to be absent.
     pub fn insert(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes) -> Result<()> {
         self.write(db, element, value, true)
