@@ -48,6 +48,7 @@ mod moves;
 mod moves_serializable;
 mod names;
 mod port;
+mod programs;
 mod raised_limits;
 mod range_delete;
 mod readiness;

@@ -2,6 +2,7 @@
 
 mod differential;
 mod names;
+mod programs;
 
 use std::error::Error;
 

@@ -3,9 +3,9 @@
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
 
-use super::process::{Process, command};
-use super::{script, urls};
+use super::urls;
 use crate::etcd::Etcd;
+use crate::programs::{Process, command, script};
 
 async fn run_script(builder: ClusterBuilder) {
     let etcd = Etcd::start(builder.data_groups(2)).await;

@@ -3,16 +3,17 @@
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
-use super::process::{Process, command};
-use super::{confined, installed, script};
+use super::installed;
 use crate::etcd::Etcd;
+use crate::programs::{Process, command, confined, script};
 
 /// `splits` lie among the keys that the suite uses.
 async fn run_suite(library: &str, environment: &str, splits: &[&str]) {
     let etcd = Etcd::start(Cluster::builder().data_groups(2)).await;
     let churn = etcd.churn().await.start(splits);
     let mut suite = command(installed(environment).join("bin/python"));
-    suite.arg(script("suite.py")).args([library, etcd.address(1).rsplit(':').next().unwrap()]);
+    suite.args([script("suite.py"), script("suites.toml")]);
+    suite.args([library, etcd.address(1).rsplit(':').next().unwrap()]);
     Process::start(suite, etcd.cluster.dir().join("suite.log")).succeeds(15 * TIMEOUT).await;
     assert!(churn.moves() >= splits.len(), "only {} moves completed during the suite", churn.moves());
     churn.finish().await;

@@ -8,9 +8,9 @@ use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use serde_json::json;
 
-use super::process::{Process, command};
-use super::{confined, installed};
+use super::installed;
 use crate::etcd::{Etcd, range};
+use crate::programs::{Process, command, confined};
 
 /// Patroni's default.
 const TTL: Duration = Duration::from_secs(30);

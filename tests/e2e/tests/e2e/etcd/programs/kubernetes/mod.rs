@@ -18,9 +18,9 @@ use tokio::time::timeout;
 
 use self::server::ApiServer;
 use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
-use super::process::{Process, command};
 use crate::cli::Cli;
 use crate::etcd::{Etcd, range};
+use crate::programs::{Process, command};
 
 /// Returns only after ranges have moved and whole rounds have run before, during and after the loss of a leader.
 async fn inject_faults(cluster: &Cluster, server: &ApiServer, churn: &Churning, rounds: &Cell<usize>) {

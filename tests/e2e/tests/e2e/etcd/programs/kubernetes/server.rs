@@ -12,8 +12,8 @@ use serde_json::Value;
 use tonic::codegen::http::Request;
 
 use crate::etcd::Etcd;
-use crate::etcd::programs::process::{Process, command};
 use crate::etcd::programs::urls;
+use crate::programs::{Process, command};
 
 const FLAGS: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
     --service-cluster-ip-range=10.0.0.0/24 --tls-cert-file=node.crt --tls-private-key-file=node.key \

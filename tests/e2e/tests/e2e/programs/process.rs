@@ -17,7 +17,7 @@ pub struct Process {
 /// A command that inherits no endpoints, proxies or credentials from the environment.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "ETCD_CLIENTS"));
+    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
     command
 }
 

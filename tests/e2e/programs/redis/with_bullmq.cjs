@@ -1,0 +1,41 @@
+// `work` runs a BullMQ worker. `produce` enqueues the jobs and checks their results.
+// redis/programs/workers.rs describes the files.
+
+const assert = require("node:assert/strict");
+const { appendFileSync, existsSync } = require("node:fs");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { Queue, Worker } = require("bullmq");
+
+const connection = { host: "127.0.0.1", port: Number(process.env.PORT) };
+const numbers = [...Array(Number(process.env.JOBS)).keys()];
+
+async function square({ data: { number } }) {
+  while (!existsSync(`stage-${Math.floor(number / process.env.STAGE_JOBS)}`)) await sleep(50);
+  appendFileSync("done", `${number}\n`);
+  return number * number;
+}
+
+function work() {
+  // If the reply that carries a job is lost, the job stalls until its lock expires. The defaults take a minute.
+  const recovery = { lockDuration: 6000, stalledInterval: 1000, maxStalledCount: 100 };
+  new Worker("jobs", square, { connection, concurrency: 25, ...recovery }).on("error", console.error);
+}
+
+async function produce() {
+  const queue = new Queue("jobs", { connection }).on("error", console.error);
+  // The id makes it safe for the client to send a job again.
+  const jobs = numbers.map((number) => ({ name: "square", data: { number }, opts: { jobId: `n${number}` } }));
+  while (jobs.length) await queue.addBulk(jobs.splice(0, 50));
+  while ((await queue.getCompletedCount()) < numbers.length) {
+    assert.deepEqual(await queue.getFailed(), []);
+    await sleep(250);
+  }
+  assert.deepEqual(
+    new Map((await queue.getCompleted()).map((job) => [job.data.number, job.returnvalue])),
+    new Map(numbers.map((number) => [number, number * number])),
+  );
+  assert.equal(await queue.getJobCountByTypes("waiting", "active", "failed"), 0);
+  await queue.close();
+}
+
+({ work, produce })[process.argv[2]]();
