@@ -48,3 +48,6 @@ use error::{Error, Result};
 pub use node::Host;
 use node::Node;
 pub use port::{PROTOCOL, Server};
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use rows::fuzzing;

@@ -192,9 +192,6 @@ fn take_bytes(input: &mut Bytes) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
     use super::*;
 
     #[test]
@@ -222,16 +219,6 @@ mod tests {
         let empty_extent = b"\x11\x0012345678\0\0\0\0\0";
         for bytes in [&b""[..], b"\x06\0", b"\x10", b"\x01\x07", b"\x01\0\x02a", b"\x01\0\0\0\0\0", empty_extent] {
             assert!(Head::decode(bytes.into(), None).and_then(|head| head.collection()).is_err(), "{bytes:?}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn whatever_decodes_survives_a_round_trip(is_large: bool, bytes in vec(prop_oneof![9 => 0u8..3, 1 => 0u8..], 0..24)) {
-            if let Some((meta, elements)) = decode_collection(&mut bytes.into(), is_large) {
-                let head = Head::of_collection(Kind::Hash, &meta, &elements, None);
-                prop_assert_eq!(head.collection().unwrap(), (meta, elements));
-            }
         }
     }
 }

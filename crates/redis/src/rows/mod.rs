@@ -21,6 +21,8 @@
 //!   or names another, its rows are dead for good.
 
 mod extents;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod head;
 mod heads;
 mod map;

@@ -35,7 +35,10 @@ async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
                 assert_eq!(map.put(db, element, value).await.unwrap(), is_new);
             } else {
                 let element = model.keys().next().filter(|_| turn % 8 > 0).cloned().unwrap_or(element);
-                assert_eq!(map.remove(db, &element).await.unwrap(), model.remove(&element));
+                assert_eq!(map.get(db, &element).await.unwrap().as_ref(), model.get(&element));
+                if model.remove(&element).is_some() {
+                    map.delete(db, &element).unwrap();
+                }
             }
             let span = if turn % 10 == 0 { Span::all() } else { Span { start, end: Some(end) } };
             let mut expected: Vec<_> = model.iter().filter(|(element, _)| span.contains(element)).collect();

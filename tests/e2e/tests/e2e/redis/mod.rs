@@ -1,5 +1,6 @@
 //! The Redis front, and what its tests share.
 
+mod collections;
 mod differential;
 mod names;
 mod programs;

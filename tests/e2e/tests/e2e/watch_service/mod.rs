@@ -44,7 +44,7 @@ pub fn prefix(prefix: &str) -> v1::WatchCreate {
     v1::WatchCreate { keys: Some(Keys::Prefix(prefix.to_owned().into())), ..Default::default() }
 }
 
-async fn metric(cluster: &Cluster, prefix: &str) -> f64 {
+pub async fn metric(cluster: &Cluster, prefix: &str) -> f64 {
     let text = http_get(&cluster.node(FIRST).admin_address(), "/metrics").await.unwrap().body;
     let series = text.lines().filter(|line| line.starts_with(prefix));
     series.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()

@@ -1,0 +1,20 @@
+//! Fuzz entry points and seed inputs for the rows. Not part of the API.
+
+use super::{Head, Kind};
+
+/// Whether the bytes are the value of a head.
+///
+/// # Panics
+/// If a collection does not survive a round trip.
+pub fn head(bytes: &[u8]) -> bool {
+    let Ok(head) = Head::decode(bytes.to_vec().into(), None) else { return false };
+    let Ok((meta, elements)) = head.collection() else { return head.kind() == Kind::String };
+    assert_eq!(Head::of_collection(head.kind(), &meta, &elements, None).collection(), Ok((meta, elements)));
+    true
+}
+
+/// Seeds for [`head`]: a string, a small hash and a large list.
+pub fn heads() -> Vec<Vec<u8>> {
+    let list = b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07";
+    vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec()]
+}
