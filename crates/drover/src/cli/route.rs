@@ -126,12 +126,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 // The group did not respond. Print the catalog's route anyway: the operator needs it most in an outage.
                 Err(error) => {
                     if !global.json
-                        && let Ok(Routes { version, routes }) = client.routes().await
+                        && let Ok(Routes { version, routes }) = route_in_catalog(&client, &key).await
                     {
-                        let holds =
-                            |route: &Route| route.start <= key && route.end.as_ref().is_none_or(|end| key < *end);
-                        let route: Vec<Route> = routes.into_iter().filter(holds).collect();
-                        printer.list(output, version, &route)?;
+                        printer.list(output, version, &routes)?;
                     }
                     return Err(error.into());
                 }
@@ -181,6 +178,15 @@ pub(super) async fn serves_keyspace(client: &Client) -> Result<impl Fn(&Route) -
         _ => Some(client.routes().await?.routes.iter().map(|route| route.route_id).collect()),
     };
     Ok(move |route: &Route| ids.as_ref().is_none_or(|ids| ids.contains(&route.route_id)))
+}
+
+/// Finds the route of a key in the client's keyspace, with its bounds as route keys.
+async fn route_in_catalog(client: &Client, key: &[u8]) -> Result<Routes, Error> {
+    let holds = |route: &Route| route.start <= key && route.end.as_ref().is_none_or(|end| *key < **end);
+    let id = client.routes().await?.routes.into_iter().find(holds).map(|route| route.route_id);
+    let mut map = client.keyspace(DEFAULT_KEYSPACE).await?.routes().await?;
+    map.routes.retain(|route| Some(route.route_id) == id);
+    Ok(map)
 }
 
 async fn split(
