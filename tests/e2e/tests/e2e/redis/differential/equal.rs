@@ -1,4 +1,4 @@
-//! Compares replies, apart from what Redis leaves unspecified.
+//! Compares replies, apart from what Redis leaves unspecified and the differences that the manual lists.
 
 use drover_resp::Reply;
 
@@ -19,10 +19,13 @@ pub fn equal(command: &Command, one: &Reply, other: &Reply) -> bool {
             return one.abs_diff(*other) <= MAX_DELAY_S * second;
         }
     }
-    sorted(command, one.clone()) == sorted(command, other.clone())
+    normalized(command, one.clone()) == normalized(command, other.clone())
 }
 
-fn sorted(command: &Command, mut reply: Reply) -> Reply {
+fn normalized(command: &Command, mut reply: Reply) -> Reply {
+    if command.name().trim_start_matches('B').starts_with('Z') {
+        drop_signs_of_zeros(&mut reply);
+    }
     match (command.name(), &mut reply) {
         ("SCAN" | "SSCAN", Reply::Array(parts)) => sort(&mut parts[1], false),
         ("HSCAN" | "ZSCAN", Reply::Array(parts)) => sort(&mut parts[1], true),
@@ -34,6 +37,15 @@ fn sorted(command: &Command, mut reply: Reply) -> Reply {
         _ => {}
     }
     reply
+}
+
+/// Drover stores a score of -0 as 0.
+fn drop_signs_of_zeros(reply: &mut Reply) {
+    match reply {
+        Reply::Array(items) => items.iter_mut().for_each(drop_signs_of_zeros),
+        Reply::Bulk(score) if *score == "-0" => *score = "0".into(),
+        _ => {}
+    }
 }
 
 fn sort(reply: &mut Reply, has_pairs: bool) {
