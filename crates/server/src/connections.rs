@@ -21,10 +21,10 @@ impl ConnectionLimits {
         Self::of(files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX))
     }
 
-    /// The limits of each port for clients. The etcd port takes half of what the gRPC port would have alone.
+    /// The limits of each port for clients. The gRPC, etcd and Redis ports get equal shares.
     pub fn per_port(config: &Config) -> Self {
         let (Self { clients, reserved, admin }, ports) =
-            (Self::of_process(), 1 + usize::from(config.etcd.listen.is_some()));
+            (Self::of_process(), 1 + [config.etcd.listen, config.redis.listen].iter().flatten().count());
         let allowed = usize::try_from(config.server.max_connections).unwrap_or(usize::MAX);
         Self { clients: allowed.min(clients / ports), reserved: reserved.div_ceil(ports), admin }
     }

@@ -28,6 +28,7 @@ use anyhow::Context;
 use clap::Args;
 use drover_config::{Config, ConfigError, Sources};
 use drover_datadir::durable;
+use drover_keys::NodeId;
 
 use created::CreatedPaths;
 use plan::{Plan, PlanArgs};
@@ -45,15 +46,41 @@ pub struct DevArgs {
     data: PathBuf,
     #[command(flatten)]
     plan: PlanArgs,
-    /// Serve etcd's API, node N on this port plus N - 1 [default: 2379]. Give it on every start.
-    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379")]
-    etcd: Option<u16>,
+    #[command(flatten)]
+    ports: ProtocolPorts,
     /// Restart nodes that exit or are killed.
     #[arg(long)]
     restart: bool,
     /// How long to wait for the nodes to become ready.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     ready_timeout: u64,
+}
+
+/// The ports of node 1 for other protocols.
+#[derive(Debug, Default, Args)]
+struct ProtocolPorts {
+    /// Serve etcd's API, node N on this port plus N - 1 [default: 2379]. Give it on every start.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379")]
+    etcd: Option<u16>,
+    /// Serve Redis clients, node N on this port plus N - 1 [default: 6379]. Give it on every start.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "6379")]
+    redis: Option<u16>,
+}
+
+impl ProtocolPorts {
+    /// The listen settings of a node.
+    fn settings(&self, plan: &Plan, id: NodeId) -> Result<Vec<(&'static str, String)>, UsageError> {
+        if self.etcd.zip(self.redis).is_some_and(|(etcd, redis)| u64::from(etcd.abs_diff(redis)) < plan.nodes) {
+            return Err(UsageError(format!("--etcd and --redis overlap; choose ports at least {} apart", plan.nodes)));
+        }
+        let mut settings = Vec::new();
+        for (setting, flag, port) in [("etcd.listen", "--etcd", self.etcd), ("redis.listen", "--redis", self.redis)] {
+            if let Some(port) = port {
+                settings.push((setting, plan.protocol_address(flag, port, id)?));
+            }
+        }
+        Ok(settings)
+    }
 }
 
 /// Runs a cluster until a signal stops it.
@@ -75,11 +102,12 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let dir = args.data.canonicalize().with_context(|| format!("cannot find {}", args.data.display()))?;
     created.lock(&dir)?;
     let plan = Plan::open(&dir, &args.plan, &mut created)?;
-    let nodes = prepare_nodes(&dir, &plan, args.etcd, certs_dir, &mut created)?;
+    let nodes = prepare_nodes(&dir, &plan, &args.ports, certs_dir, &mut created)?;
     // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
         ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
         ready::ensure_ports_free(node.id, node.etcd.as_ref().as_slice(), "--etcd PORT")?;
+        ready::ensure_ports_free(node.id, node.redis.as_ref().as_slice(), "--redis PORT")?;
     }
     let options = Options {
         restart: args.restart,
@@ -100,7 +128,7 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
 fn prepare_nodes(
     dir: &Path,
     plan: &Plan,
-    etcd_port: Option<u16>,
+    ports: &ProtocolPorts,
     certs_dir: Option<&Path>,
     created: &mut CreatedPaths,
 ) -> anyhow::Result<Vec<NodeSpec>> {
@@ -119,8 +147,7 @@ fn prepare_nodes(
             created.file(&file, &text)?;
         }
         let env = server_cmd::variables(std::env::vars_os())?;
-        let etcd = etcd_port.map(|port| plan.etcd_address(port, id)).transpose()?;
-        let flags = Vec::from_iter(etcd.map(|address| ("etcd.listen", address)));
+        let flags = ports.settings(plan, id)?;
         let config = Config::load(&Sources { file: Some(file.clone()), env, flags })?;
         if config.node.id != id || config.cluster.id != plan.cluster_id {
             let why = format!(
@@ -141,6 +168,7 @@ fn prepare_nodes(
             grpc: config.advertised_grpc(),
             admin: config.advertised_admin(),
             etcd: config.etcd.listen.map(Into::into),
+            redis: config.redis.listen.map(Into::into),
             config: file,
             certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
@@ -159,6 +187,9 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     }
     if let Some(address) = &node.etcd {
         command.args(["--etcd-listen", address.as_str()]);
+    }
+    if let Some(address) = &node.redis {
+        command.args(["--redis-listen", address.as_str()]);
     }
     Ok(command)
 }
@@ -179,6 +210,7 @@ impl Announce for ClusterRecord<'_> {
                     "grpc": node.grpc,
                     "admin": node.admin,
                     "etcd": node.etcd,
+                    "redis": node.redis,
                     "pid": pid,
                     "config": node.config,
                     "log": node.log,
@@ -226,7 +258,8 @@ mod tests {
         let (plan, mut created) = (serde_json::from_str::<Plan>(&plan).unwrap(), CreatedPaths::default());
         let mut prepare = |name: &str, flag: Option<&Path>| {
             ca.issue(&Holder::node(&[name.to_owned()]).unwrap(), hour, Existing::Replace).unwrap();
-            prepare_nodes(temp.path(), &plan, None, flag, &mut created).map(|mut nodes| nodes.remove(0).certs_dir)
+            prepare_nodes(temp.path(), &plan, &ProtocolPorts::default(), flag, &mut created)
+                .map(|mut nodes| nodes.remove(0).certs_dir)
         };
         assert!(prepare("localhost", Some(&certs)).unwrap_err().to_string().contains("lacks the host name"));
         assert_eq!(prepare("127.0.0.1", None).unwrap(), Some(certs));

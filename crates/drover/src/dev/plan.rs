@@ -207,11 +207,11 @@ impl Plan {
         Ok(format!("# Written by drover dev, and kept as it is from then on: changes here stay.\n\n{text}"))
     }
 
-    /// The etcd address of a node, if node 1 has `first_port`.
-    pub fn etcd_address(&self, first_port: u16, id: NodeId) -> Result<String, UsageError> {
+    /// A node's address for another protocol, if `flag` gives node 1 `first_port`.
+    pub fn protocol_address(&self, flag: &str, first_port: u16, id: NodeId) -> Result<String, UsageError> {
         let (port, base) = (u64::from(first_port) + id.0 - 1, u64::from(self.base_port));
         if !(1..1 << 16).contains(&port) || (base..base + 2 * self.nodes).contains(&port) {
-            return Err(UsageError(format!("--etcd {first_port}: node {id} cannot use port {port}; choose another")));
+            return Err(UsageError(format!("{flag} {first_port}: node {id} cannot use port {port}; choose another")));
         }
         Ok(format!("127.0.0.1:{port}"))
     }
@@ -430,7 +430,7 @@ mod tests {
     #[test]
     fn etcd_ports_are_consecutive_and_apart_from_the_others() {
         let plan = Plan::new(ClusterId([5; 16]), &args(3, 3, None)).unwrap();
-        let third = [2379, 8998, 65_534].map(|first| plan.etcd_address(first, NodeId(3)).ok());
+        let third = [2379, 8998, 65_534].map(|first| plan.protocol_address("--etcd", first, NodeId(3)).ok());
         assert_eq!(third, [Some("127.0.0.1:2381".to_owned()), None, None]);
     }
 

@@ -23,6 +23,8 @@ pub struct NodeSpec {
     pub admin: Address,
     /// The listen address of the etcd port.
     pub etcd: Option<Address>,
+    /// The listen address of the Redis port.
+    pub redis: Option<Address>,
     pub config: PathBuf,
     pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,

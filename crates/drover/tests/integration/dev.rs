@@ -35,6 +35,8 @@ fn invalid_options_are_usage_errors_and_leave_no_files() {
         (&["--base-port", "65535"], "there are not enough ports above it"),
         (&["--nodes", "0"], "0 is not in 1..=99"),
         (&["--etcd", "65535"], "node 2 cannot use port 65536"),
+        (&["--redis", "7401"], "--redis 7401: node 1 cannot use port 7401"),
+        (&["--etcd", "6381", "--redis"], "at least 3 apart"),
     ];
     for (args, why) in table {
         let (code, stderr) = refused(dev(&data, args));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drover_front::Front;
 use drover_transport::PeerPool;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio_util::sync::CancellationToken;
 
 use super::health::set_health;
@@ -29,6 +29,7 @@ pub(super) struct Node {
     /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
     pub leaving: CancellationToken,
     pub etcd: Option<Arc<drover_etcd::Server>>,
+    pub redis: Option<Arc<drover_redis::Server>>,
 }
 
 impl Drain for Node {
@@ -36,9 +37,10 @@ impl Drain for Node {
         async move {
             self.leaving.cancel();
             set_health(&self.health, false).await;
-            if let Some(etcd) = &self.etcd {
-                etcd.drain().await;
-            }
+            tokio::join!(
+                OptionFuture::from(self.etcd.as_deref().map(drover_etcd::Server::drain)),
+                OptionFuture::from(self.redis.as_deref().map(drover_redis::Server::drain)),
+            );
             // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
             let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
             let staying = Successors::Staying(&staying);

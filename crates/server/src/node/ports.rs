@@ -14,12 +14,13 @@ use crate::connections::ConnectionLimits;
 use crate::listen::{Incoming, ListenError, listen, listen_for_nodes};
 use crate::tls::NodeTls;
 
-/// The bound gRPC port and the running admin and etcd servers.
+/// The bound gRPC port and the running admin, etcd and Redis servers.
 pub(crate) struct Ports {
     pub grpc: Incoming,
     /// A simulated node has no admin server.
     pub admin: Option<JoinHandle<std::io::Result<()>>>,
     pub etcd: Option<Arc<drover_etcd::Server>>,
+    pub redis: Option<Arc<drover_redis::Server>>,
     pub api: Arc<Api>,
     pub ingress: Arc<Ingress>,
     pub metrics: Arc<Metrics>,
@@ -48,12 +49,19 @@ impl Ports {
             let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
             etcd = Some(drover_etcd::Server::start(config, listener, port, acceptor, metrics, &stop));
         }
+        let mut redis = None;
+        if let Some(address) = config.redis.listen {
+            let (listener, limits) = (listen("redis.listen", address).await?, ConnectionLimits::per_port(config));
+            let port = ingress.port(drover_redis::PROTOCOL, limits.clients, limits.reserved);
+            let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
+            redis = Some(drover_redis::Server::start(config, listener, port, acceptor, metrics, &stop));
+        }
         tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());
         let admin = admin.map(|admin| {
             let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
             tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
         });
-        Ok(Self { grpc, admin, etcd, api, ingress, metrics, readiness, tls, stop })
+        Ok(Self { grpc, admin, etcd, redis, api, ingress, metrics, readiness, tls, stop })
     }
 }

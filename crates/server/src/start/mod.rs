@@ -228,6 +228,7 @@ fn log_start(config: &Config, data: &DataDir) {
         address = %config.advertised_grpc(),
         console = %config.console_url(),
         etcd = config.advertised_etcd().map(tracing::field::display),
+        redis = config.redis.listen.map(tracing::field::display),
         "starting"
     );
 }

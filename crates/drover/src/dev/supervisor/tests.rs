@@ -35,6 +35,7 @@ fn specs(dir: &Path) -> Vec<NodeSpec> {
             grpc: "127.0.0.1:1".parse().unwrap(),
             admin,
             etcd: None,
+            redis: None,
             config: home.join("role"),
             certs_dir: None,
             log: home.join("log"),
