@@ -9,4 +9,6 @@ mod sample;
 pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;
+#[cfg(test)]
+mod tests;
 pub(crate) mod zset;
