@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use drover_client::{ClientBuilder, read_token_file};
-use drover_tls::Files;
+use drover_tls::{Certificates, Dialer, Files};
 
 use super::exit::UsageError;
 
@@ -83,6 +83,14 @@ impl Credentials {
             (None, Some(Token(token))) => builder.token(token),
             (None, None) => builder,
         }
+    }
+
+    /// A dialer for another port of a node, and the token to send. Only TLS proves that a node receives it.
+    pub fn dialer(&self) -> anyhow::Result<(Dialer, Option<&str>)> {
+        let Some(dir) = &self.certs_dir else { return Ok((Dialer::default(), None)) };
+        let token = self.token.as_ref().map(|Token(token)| token.trim());
+        let files = Files::in_dir(dir, self.user().filter(|_| token.is_none()));
+        Ok((Dialer::new(Certificates::for_client(files)?), token))
     }
 
     /// The token file, if it can be read again and still belongs to the same user.

@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
-use drover_keys::{escape_controls, is_control};
+use drover_keys::escape_controls;
 use drover_kv::Error;
 
 /// Shown at the end of `drover --help`. A test checks that docs/reference/cli.md matches.
@@ -83,19 +83,24 @@ pub struct UsageError(pub String);
 #[error("{0}")]
 pub struct LockLost(#[source] pub Error);
 
-/// Escapes the control characters in the arguments that a clap error quotes.
+/// Escapes the control characters in the arguments that a clap error quotes, and hides the credentials in URLs.
 pub fn escape_arguments(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && text.contains(is_control)
+            && let escaped = escape_controls(&hide_credentials(text), &[]).into_owned()
+            && escaped != *text
         {
-            let escaped = escape_controls(text, &[]).into_owned();
             error.insert(kind, ContextValue::String(escaped));
             // A tip may repeat the argument.
             error.remove(ContextKind::Suggested);
         }
     }
     error
+}
+
+fn hide_credentials(text: &str) -> String {
+    let parts = text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1)));
+    parts.map_or_else(|| text.to_owned(), |(scheme, host)| format!("{scheme}://***@{host}"))
 }
 
 /// Converts a clap error. Strips its `error: ` prefix, which the caller adds again.

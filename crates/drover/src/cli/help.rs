@@ -7,7 +7,7 @@ use super::exit::EXIT_CODES;
 const TASKS: &[(&str, &[&str])] = &[
     ("Read and write", &["put", "get", "del", "scan", "increment", "touch", "kv", "txn", "shell"]),
     ("Coordinate", &["watch", "lock", "elect"]),
-    ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd"]),
+    ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),

@@ -33,6 +33,7 @@ mod group;
 mod health;
 pub mod help;
 mod hold;
+mod importing;
 mod init;
 mod interrupt;
 mod job;
@@ -48,6 +49,7 @@ mod output;
 mod pace;
 mod records;
 mod recover;
+mod redis;
 mod route;
 mod route_hot;
 mod route_keys;
@@ -192,6 +194,9 @@ pub enum Command {
     /// Move the data of an etcd cluster into Drover
     #[command(subcommand)]
     Etcd(etcd::Command),
+    /// Move the data of a Redis server into Drover
+    #[command(subcommand)]
+    Redis(redis::Command),
     /// Show the cluster's health, problems, nodes and replicas
     Status,
     /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
@@ -273,6 +278,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Backup(command) => return backup::run(global, command, &mut output).await,
         Command::Restore(args) => backup::restore(global, args, &mut output).await,
+        Command::Redis(command) => return redis::run(global, command, &mut output).await,
         Command::Etcd(command) => return etcd::run(global, command, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
         Command::Balance(command) => balance::run(global, command, &mut output).await,

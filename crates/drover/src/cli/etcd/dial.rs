@@ -1,15 +1,12 @@
 //! Connects to etcd. Drover's own dialer would accept only a node's certificate.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use drover_tls::pem::Pem;
+use anyhow::Result;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,6 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::args::SourceArgs;
 use crate::cli::exit::UsageError;
+use crate::cli::importing::tls_config;
 
 /// How long to wait for the alert with which a TLS 1.3 server refuses a certificate after the handshake.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +26,9 @@ pub fn channel(args: &SourceArgs) -> Result<Channel> {
     let address = address.map_err(|why| UsageError(format!("{why}; nothing was sent")))?;
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let Some(ca) = &args.etcd_cacert else { return Ok(endpoint.connect_lazy()) };
-    let connector = TlsConnector::from(Arc::new(tls_config(ca, args)?));
+    let mut config = tls_config(ca, args.etcd_cert.as_deref().zip(args.etcd_key.as_deref()))?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let connector = TlsConnector::from(Arc::new(config));
     let name = ServerName::try_from(address.host().trim_matches(['[', ']']).to_owned())?;
     // etcd takes the user from a certificate only if the requests have this scheme.
     let endpoint = endpoint.origin(format!("https://{address}").parse()?);
@@ -56,26 +56,6 @@ fn address(url: &str, has_ca: bool) -> Result<Authority, &'static str> {
     address
         .filter(|address| !address.host().is_empty() && address.port().is_some() && !url.contains(['@', ',']))
         .ok_or("give the URL of one etcd member, as http://HOST:PORT or https://HOST:PORT")
-}
-
-fn tls_config(ca: &Path, args: &SourceArgs) -> Result<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    for certificate in Pem::read(ca)?.certificates()? {
-        roots.add(certificate.der).with_context(|| format!("{} has an unusable CA", ca.display()))?;
-    }
-    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs no further build tools")]
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-    let mut config = match args.etcd_cert.as_ref().zip(args.etcd_key.as_ref()) {
-        Some((certificate, key)) => {
-            let chain = Pem::read(certificate)?.certificates()?.into_iter().map(|one| one.der).collect();
-            let config = builder.with_client_auth_cert(chain, Pem::read(key)?.key()?);
-            config.with_context(|| format!("cannot use {} with {}", certificate.display(), key.display()))?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@ mod target;
 use std::io::IsTerminal;
 use std::path::Path;
 use std::pin::pin;
-use std::time::Duration;
 
 use anyhow::Result;
 pub use args::Command;
@@ -34,12 +33,11 @@ use target::Target;
 
 use super::exit::{Exit, UsageError};
 use super::failure::{Syntax, report_error};
+use super::importing::{retry, show_key};
 use super::interrupt::Signals;
 use super::output::Output;
 use super::{Global, notice};
 
-/// The pauses between attempts of a request to either side.
-const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
 /// How often etcd may compact unread changes before the import gives up.
 const MAX_RESTARTS: u32 = 5;
 
@@ -173,24 +171,4 @@ fn wait_for_yes() -> Result<()> {
         notice("type yes to cut over, or press Ctrl-C to stop");
     }
     anyhow::bail!("the input ended before the cut-over was confirmed")
-}
-
-/// Repeats an idempotent request after temporary failures, so that the import outlasts an election.
-async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
-    let mut pauses = BACKOFF_MS.into_iter();
-    loop {
-        match (request().await, pauses.next()) {
-            (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
-            (result, _) => return result,
-        }
-    }
-}
-
-/// A key for a message, which may be too long to print whole.
-fn show_key(key: &[u8]) -> String {
-    const MAX_BYTES: usize = 200;
-    match key.len() {
-        ..=MAX_BYTES => drover_keys::escape(key),
-        size => format!("{}... ({size} bytes)", drover_keys::escape(&key[..MAX_BYTES])),
-    }
 }

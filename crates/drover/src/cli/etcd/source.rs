@@ -1,12 +1,9 @@
 //! Reads the keys and leases of one etcd member. Every read is linearizable.
 
 use std::cell::{Cell, RefCell};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
 use drover_client::{Error, Reason};
 use drover_etcdtypes::{Client, Method, pb};
@@ -15,6 +12,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::args::SourceArgs;
 use super::{dial, refusal, retry};
+use crate::cli::importing::read_password;
 
 /// As a key, the lowest one. As the end of a range, no bound.
 pub const NUL: Bytes = Bytes::from_static(b"\0");
@@ -23,7 +21,6 @@ pub const PAGE_BYTES: usize = 4 << 20;
 const MAX_PAGE_KEYS: usize = 2_000;
 /// A larger page is dropped unread, and requested again with fewer keys.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-const MAX_PASSWORD_BYTES: u64 = 4 << 10;
 
 pub struct Source {
     url: String,
@@ -163,11 +160,4 @@ pub fn is_temporary(status: &Status) -> bool {
 
 fn count_all() -> pb::RangeRequest {
     pb::RangeRequest { key: NUL, range_end: NUL, count_only: true, ..Default::default() }
-}
-
-fn read_password(path: &Path) -> Result<String> {
-    let line =
-        File::open(path).and_then(|file| BufReader::new(file.take(MAX_PASSWORD_BYTES)).lines().next().transpose());
-    line.with_context(|| format!("cannot read {}", path.display()))?
-        .with_context(|| format!("{} has no password", path.display()))
 }

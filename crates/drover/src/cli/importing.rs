@@ -1,0 +1,61 @@
+//! What the imports from etcd and Redis share.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use drover_tls::pem::Pem;
+use rustls::{ClientConfig, RootCertStore};
+
+/// The pauses between attempts of a request to either side.
+const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
+const MAX_PASSWORD_BYTES: u64 = 4 << 10;
+
+/// Repeats an idempotent request after temporary failures, so that the import outlasts an election.
+pub async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
+    let mut pauses = BACKOFF_MS.into_iter();
+    loop {
+        match (request().await, pauses.next()) {
+            (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
+            (result, _) => return result,
+        }
+    }
+}
+
+/// A key for a message, which may be too long to print whole.
+pub fn show_key(key: &[u8]) -> String {
+    const MAX_BYTES: usize = 200;
+    match key.len() {
+        ..=MAX_BYTES => drover_keys::escape(key),
+        size => format!("{}... ({size} bytes)", drover_keys::escape(&key[..MAX_BYTES])),
+    }
+}
+
+pub fn read_password(path: &Path) -> Result<String> {
+    let line =
+        File::open(path).and_then(|file| BufReader::new(file.take(MAX_PASSWORD_BYTES)).lines().next().transpose());
+    line.with_context(|| format!("cannot read {}", path.display()))?
+        .with_context(|| format!("{} has no password", path.display()))
+}
+
+/// TLS for a server that is not a node. `pair` is a client certificate and its key.
+pub fn tls_config(ca: &Path, pair: Option<(&Path, &Path)>) -> Result<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    for certificate in Pem::read(ca)?.certificates()? {
+        roots.add(certificate.der).with_context(|| format!("{} has an unusable CA", ca.display()))?;
+    }
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs no further build tools")]
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+    Ok(match pair {
+        Some((certificate, key)) => {
+            let chain = Pem::read(certificate)?.certificates()?.into_iter().map(|one| one.der).collect();
+            let config = builder.with_client_auth_cert(chain, Pem::read(key)?.key()?);
+            config.with_context(|| format!("cannot use {} with {}", certificate.display(), key.display()))?
+        }
+        None => builder.with_no_client_auth(),
+    })
+}

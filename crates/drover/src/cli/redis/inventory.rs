@@ -1,0 +1,45 @@
+//! What the source's `INFO` says about its data.
+
+use super::report::Finding;
+use super::server::Info;
+
+/// Drover's databases.
+pub const DATABASES: std::ops::Range<u32> = 0..16;
+
+#[derive(Default)]
+pub struct Inventory {
+    /// Those with keys that Drover has too.
+    pub databases: Vec<u32>,
+    pub keys: u64,
+    pub omitted: Vec<Finding>,
+}
+
+impl Inventory {
+    pub fn of(info: &Info) -> Self {
+        let mut inventory = Self::default();
+        let mut omit = |db, what| inventory.omitted.push(Finding { db, key: None, what });
+        if let Some(count) = info.get("number_of_functions").filter(|count| *count != "0") {
+            omit(None, format!("{count} functions"));
+        }
+        for (db, line) in info.iter().filter_map(|(name, line)| Some((name.strip_prefix("db")?.parse().ok()?, line))) {
+            let count = |name| line.split(',').find_map(|part| part.strip_prefix(name)?.parse().ok()).unwrap_or(0u64);
+            if !DATABASES.contains(&db) {
+                omit(Some(db), format!("{} keys, because Drover has {} databases", count("keys="), DATABASES.end));
+                continue;
+            }
+            if let hashes @ 1.. = count("subexpiry=").max(count("keys_with_volatile_items=")) {
+                omit(Some(db), format!("the TTLs of fields in {hashes} hashes"));
+            }
+            inventory.databases.push(db);
+            inventory.keys = inventory.keys.saturating_add(count("keys="));
+        }
+        inventory
+    }
+}
+
+/// Whether the source has certainly changed. A save resets its counter of changes, which leaves out expiries.
+pub fn was_written(before: &Info, after: &Info) -> bool {
+    const CHANGES: &str = "rdb_changes_since_last_save";
+    let has_new_database = after.keys().any(|name| name.starts_with("db") && !before.contains_key(name));
+    has_new_database || after.get(CHANGES).is_some_and(|changes| changes != "0" && before.get(CHANGES) != Some(changes))
+}

@@ -1,0 +1,81 @@
+//! The result of an import.
+
+use std::io;
+
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::cli::Global;
+use crate::cli::exit::Exit;
+use crate::cli::importing::show_key;
+use crate::cli::output::Output;
+
+/// Something that is not copied, or differs.
+pub struct Finding {
+    pub db: Option<u32>,
+    pub key: Option<Bytes>,
+    pub what: String,
+}
+
+impl From<((u32, Bytes), String)> for Finding {
+    fn from(((db, key), what): ((u32, Bytes), String)) -> Self {
+        Self { db: Some(db), key: Some(key), what }
+    }
+}
+
+pub struct Report {
+    /// The keys in the target. `None` if the copy did not start.
+    pub keys: Option<usize>,
+    pub omitted: Vec<Finding>,
+    pub different: Vec<Finding>,
+}
+
+impl Report {
+    pub fn print(&self, global: &Global, allow_partial: bool, output: &mut Output) -> io::Result<Exit> {
+        let done = format!("imported and verified {} keys", self.keys.unwrap_or(0));
+        let (exit, state, summary) = match self.keys {
+            None => (
+                Exit::Refused,
+                "refused",
+                "Drover cannot store what is listed; nothing was changed; remove it, or pass --allow-partial",
+            ),
+            _ if !self.different.is_empty() => (
+                Exit::No,
+                "different",
+                "the copy differs from the source; stop the clients of both, and repeat the import with --replace",
+            ),
+            _ if self.omitted.is_empty() => (Exit::Done, "imported", &*format!("{done}; point the clients at Drover")),
+            _ => (
+                if allow_partial { Exit::Done } else { Exit::No },
+                "partial",
+                &*format!("{done}, without what is listed"),
+            ),
+        };
+        let printed = if global.json { self.json(global, state, summary, output) } else { self.text(summary, output) };
+        // A closed pipe must not turn a failure into success.
+        match printed.and_then(|()| output.flush()) {
+            Err(error) if exit == Exit::Done => Err(error),
+            _ => Ok(exit),
+        }
+    }
+
+    fn json(&self, global: &Global, state: &str, message: &str, output: &mut Output) -> io::Result<()> {
+        let object = |Finding { db, key, what }: &Finding| json!({ "db": db, "key": key.as_ref().map(|key| global.notation().format(key)), "what": what });
+        let [omitted, different] = [&self.omitted, &self.different].map(|list| Vec::from_iter(list.iter().map(object)));
+        let keys = self.keys.unwrap_or(0);
+        output.json(&json!({
+            "state": state, "message": message, "keys": keys, "omitted": omitted, "different": different,
+        }))
+    }
+
+    fn text(&self, summary: &str, output: &mut Output) -> io::Result<()> {
+        for (label, findings) in [("cannot copy", &self.omitted), ("differs", &self.different)] {
+            for Finding { db, key, what } in findings {
+                let db = db.map_or(String::new(), |db| format!("database {db}: "));
+                let key = key.as_ref().map_or(String::new(), |key| format!("key {}: ", show_key(key)));
+                output.line(&format!("{label}: {db}{key}{what}"))?;
+            }
+        }
+        output.line(summary)
+    }
+}

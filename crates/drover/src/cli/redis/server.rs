@@ -1,0 +1,159 @@
+//! A connection to either side, which is opened again after a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_client::{Error, Reason};
+use drover_resp::{Client, Reply};
+
+use super::endpoint::Endpoint;
+use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, words};
+
+/// How many keys are handled together.
+const PAGE_KEYS: usize = 100;
+/// The codes of the errors that a retry can overcome.
+const TEMPORARY: [&str; 3] = ["TRYAGAIN", "LOADING", "BUSY"];
+
+/// The fields of `INFO`.
+pub type Info = BTreeMap<String, String>;
+
+pub struct Key {
+    pub name: Bytes,
+    /// The reply to `TYPE`.
+    pub kind: String,
+    /// In Unix milliseconds.
+    pub expire_at: Option<i64>,
+}
+
+impl Key {
+    pub fn exists(&self) -> bool {
+        self.kind != "none"
+    }
+
+    pub fn command(&self, verb: &'static str, args: Words) -> Words {
+        verb.split(' ').map(Bytes::from).chain([self.name.clone()]).chain(args).collect()
+    }
+}
+
+pub struct Server {
+    pub endpoint: Endpoint,
+    /// Before Redis 7.0, an expiry is the sum of two readings.
+    pub has_exact_expiry: bool,
+    timeout: Duration,
+    db: u32,
+    client: Option<Client>,
+}
+
+impl Server {
+    /// This does not retry, so a wrong argument fails at once.
+    pub async fn connect(endpoint: Endpoint, timeout: Duration) -> Result<Self> {
+        let mut server = Self { endpoint, has_exact_expiry: false, timeout, db: 0, client: None };
+        let replies = server.pipeline(&[words(["PEXPIRETIME", "key"])]).await?;
+        server.has_exact_expiry = matches!(replies[..], [Reply::Integer(_)]);
+        Ok(server)
+    }
+
+    pub fn select(&mut self, db: u32) {
+        if db != self.db {
+            (self.db, self.client) = (db, None);
+        }
+    }
+
+    /// An error with the code `ERR` concerns one command, and is returned as its reply.
+    pub async fn pipeline(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => self.open().await?,
+        };
+        let replies = self.timed(client.pipeline(commands)).await?;
+        if let Some(error) = replies.iter().filter_map(reply::error).find(|error| reply::code(error) != "ERR") {
+            return Err(self.refused(&error));
+        }
+        self.client = Some(client);
+        Ok(replies)
+    }
+
+    /// Like [`Server::pipeline`], but fails for any error.
+    pub async fn call_all(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
+        let replies = self.pipeline(commands).await?;
+        replies.iter().find_map(reply::error).map_or(Ok(replies), |error| Err(self.refused(&error)))
+    }
+
+    pub async fn call<const N: usize>(&mut self, command: [&str; N]) -> Result<Reply> {
+        Ok(self.call_all(&[words(command)]).await?.remove(0))
+    }
+
+    pub async fn info(&mut self, section: &str) -> Result<Info> {
+        let text = reply::text(&self.call(["INFO", section]).await?)?;
+        Ok(text
+            .lines()
+            .filter_map(|line| line.split_once(':'))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect())
+    }
+
+    pub async fn now_ms(&mut self) -> Result<i64> {
+        time_ms(&self.call(["TIME"]).await?)
+    }
+
+    /// Returns the next cursor, and some keys.
+    pub async fn scan(&mut self, cursor: u64) -> Result<(u64, Vec<Key>)> {
+        let page = self.call(["SCAN", &cursor.to_string(), "COUNT", &PAGE_KEYS.to_string()]).await?;
+        let [cursor, names] = reply::pair(&page)?;
+        let names = items(names)?.iter().map(bulk).collect::<Result<BTreeSet<_>>>()?;
+        let keys = self.describe(names.into_iter().collect()).await?;
+        Ok((number(cursor)?, keys.into_iter().filter(Key::exists).collect()))
+    }
+
+    pub async fn describe(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>> {
+        let verbs: &[_] = if self.has_exact_expiry { &["TYPE", "PEXPIRETIME"] } else { &["TYPE", "PTTL", "TIME"] };
+        let command = |verb, name: &Bytes| if verb == "TIME" { words([verb]) } else { vec![verb.into(), name.clone()] };
+        let commands = names.iter().flat_map(|name| verbs.iter().map(move |verb| command(*verb, name)));
+        let replies = self.call_all(&commands.collect::<Vec<_>>()).await?;
+        let key = |(name, replies): (Bytes, &[Reply])| {
+            let (ms, since) = (integer(&replies[1])?, replies.get(2).map_or(Ok(0), time_ms)?);
+            // The key may have expired between the two commands.
+            let kind = if ms == -2 { "none".to_owned() } else { reply::text(&replies[0])? };
+            Ok(Key { name, kind, expire_at: (ms >= 0).then_some(since.saturating_add(ms)) })
+        };
+        names.into_iter().zip(replies.chunks(verbs.len())).map(key).collect()
+    }
+
+    async fn open(&self) -> Result<Client> {
+        let (mut client, login) = (self.timed(self.endpoint.open()).await?, &self.endpoint.login);
+        if !login.is_empty()
+            && let Some(error) =
+                reply::error(&self.timed(client.call([&b"AUTH".into()].into_iter().chain(login))).await?)
+        {
+            // The rest of the error may repeat the password.
+            return Err(self.refused(&format!("{} authentication failed", reply::code(&error))));
+        }
+        let selected = self.timed(client.call(["SELECT", &self.db.to_string()])).await?;
+        reply::error(&selected).map_or(Ok(client), |error| Err(self.refused(&error)))
+    }
+
+    async fn timed<T>(&self, response: impl Future<Output = Result<T, impl Display>>) -> Result<T> {
+        let why = match tokio::time::timeout(self.timeout, response).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response within --timeout".to_owned(),
+        };
+        Err(Error::definite(Reason::Unavailable, format!("cannot reach {}: {why}", self.endpoint)))
+    }
+
+    pub fn refused(&self, error: &str) -> Error {
+        let message = format!("{} replied: {error}", self.endpoint);
+        if TEMPORARY.contains(&reply::code(error)) {
+            Error::definite(Reason::Unavailable, message)
+        } else {
+            refusal(message)
+        }
+    }
+}
+
+fn time_ms(time: &Reply) -> Result<i64> {
+    let [seconds, micros] = reply::pair(time)?;
+    Ok(number::<i64>(seconds)?.saturating_mul(1000).saturating_add(number::<i64>(micros)? / 1000))
+}
