@@ -1,4 +1,4 @@
-//! The limits and the isolation of runs. An end-to-end test compares the language and its libraries with Redis.
+//! The language, the limits and the isolation of runs.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn with_sandbox(cpu_limit: Duration, test: fn(&mut Sandbox)) {
 fn run(sandbox: &mut Sandbox, script: &str) -> Result<Reply, Abort> {
     sandbox.run(script.as_bytes(), &[], &[], &mut |command, _| {
         assert_ne!(command[0], "survived", "{script}");
-        (command[0] != "fatal").then_some(Reply::OK)
+        (command[0] != "fatal").then(|| command.last().cloned().into())
     })
 }
 
@@ -33,6 +33,34 @@ fn assert_aborts(sandbox: &mut Sandbox, body: &str, abort: Abort) {
         assert_eq!(run(sandbox, &script), Err(abort.clone()), "{script}");
     }
     assert_eq!(run(sandbox, "return 1"), Ok(Reply::Integer(1)));
+}
+
+fn show(reply: &Reply) -> String {
+    let escape = |byte: &u8| if (32..127).contains(byte) { char::from(*byte).into() } else { format!("<{byte:02x}>") };
+    let text = |bytes: &[u8]| bytes.iter().map(escape).collect::<String>();
+    match reply {
+        Reply::Null => "nil".to_owned(),
+        Reply::Integer(integer) => integer.to_string(),
+        Reply::Bulk(bytes) => format!("\"{}\"", text(bytes)),
+        Reply::Simple(line) => format!("+{}", text(line)),
+        Reply::Error(line) => format!("-{}", text(line)),
+        Reply::Array(items) => format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(", ")),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Each case is a script, and the reply of Redis 7.0.15 on x86-64.
+#[test]
+fn scripts_give_the_same_replies_as_in_redis() {
+    with_sandbox(AMPLE, |sandbox| {
+        let differences = include_str!("golden.txt").trim_end().split("\n\n").filter_map(|case| {
+            let (script, expected) = case.split_once('\n').unwrap();
+            let found = show(&run(sandbox, script).unwrap());
+            (found != expected).then(|| format!("{case}\n{found}\n\n"))
+        });
+        let differences: String = differences.collect();
+        assert!(differences.is_empty(), "{differences}");
+    });
 }
 
 #[test]

@@ -18,6 +18,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
     ClusterId, DataKey, End, GroupId, Interval, KeyFamily, LogicalKey, NodeId, ShardId, StoreId, memcomparable,
 };
+use drover_lua::fuzzing as lua;
 use drover_mvcc::{Stored, fuzzing as mvcc};
 use drover_raftlog::fuzzing as raftlog;
 use drover_rafttypes::{CommandBytes, decode_entry, decode_snapshot_meta, encode_entry, encode_snapshot_meta};
@@ -48,6 +49,9 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "escaped_text", run: escaped_text, seeds: text_seeds },
     Decoder { name: "data_file", run: drover_records::fuzzing::data_file, seeds: drover_records::fuzzing::data_files },
     Decoder { name: "journal_object", run: drover_journal::fuzzing::object, seeds: drover_journal::fuzzing::objects },
+    Decoder { name: "lua_json", run: lua::json, seeds: lua::json_texts },
+    Decoder { name: "lua_msgpack", run: lua::msgpack, seeds: lua::msgpack_values },
+    Decoder { name: "lua_source", run: lua::source, seeds: lua::sources },
     Decoder { name: "lock_value", run: drover_client::fuzzing::lock_value, seeds: drover_client::fuzzing::lock_values },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
     Decoder { name: "backup_catalog", run: backup::catalog, seeds: backup::catalogs },
