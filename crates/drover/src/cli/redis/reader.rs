@@ -184,3 +184,27 @@ fn stream_id(id: &Reply) -> Result<u128> {
     let part = |digits: &str| digits.parse::<u64>().ok().map(u128::from);
     text(id)?.split_once('-').and_then(|(ms, sequence)| Some(part(ms)? << 64 | part(sequence)?)).ok_or_else(unexpected)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_matches_only_the_same_value() {
+        let array = |line: &str| Reply::array(words(line.split(' ')));
+        let page = |line| Reply::array([Reply::bulk("0"), array(line)]);
+        for (kind, read, same, other) in [
+            ("string", Reply::bulk("a"), Reply::bulk("a"), Reply::bulk("b")),
+            ("list", array("a b"), array("a b"), array("b a")),
+            ("set", page("a b"), Reply::array([true, true]), Reply::array([true, false])),
+            ("hash", page("a 1"), array("1"), array("1.0")),
+            ("zset", array("a 0.1"), array("0.10000000000000001"), array("0.10000000000000002")),
+        ] {
+            let key = Key { name: "k".into(), kind: kind.to_owned(), expire_at: None };
+            let mut reader = Reader::new(&key).unwrap();
+            let [piece, length] = [read, Reply::Integer(1)].map(|reply| reader.advance(reply).unwrap().remove(0));
+            assert!(piece.matches(&same) && !piece.matches(&other), "{kind}");
+            assert!(reader.is_done && !length.matches(&Reply::Integer(2)), "{kind}");
+        }
+    }
+}

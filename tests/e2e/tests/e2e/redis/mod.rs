@@ -2,8 +2,10 @@
 
 mod collections;
 mod differential;
+mod import;
 mod names;
 mod programs;
+mod scripts;
 
 use std::error::Error;
 

@@ -1,0 +1,149 @@
+//! `drover redis import` from a real Valkey.
+
+use drover_resp::{Client, Reply};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::Port;
+use drover_testkit::valkey::ReferenceValkey;
+
+use super::{Redis, call, text};
+use crate::cli::Cli;
+
+struct Setup {
+    reference: ReferenceValkey,
+    drover: Redis,
+}
+
+impl Setup {
+    async fn start(flags: &[&str]) -> Self {
+        let (reference, drover) = tokio::join!(ReferenceValkey::start(flags), Redis::single());
+        Self { reference: reference.unwrap(), drover }
+    }
+
+    async fn source(&self) -> Client {
+        Client::connect(self.reference.address()).await.unwrap()
+    }
+
+    /// Runs a script on the source, with `c` for `redis.call`.
+    async fn fill(&self, script: &str) {
+        let script = format!("local c = redis.call {script}");
+        assert_eq!(self.source().await.call(["EVAL", &script, "0"]).await.unwrap(), Reply::Null);
+    }
+
+    async fn assert_import(&self, flags: &str, code: i32, parts: &[&str]) {
+        let line = format!("redis://{} --to {} {flags}", self.reference.address(), self.drover.address(1));
+        self.assert_ends(&line, code, parts).await;
+    }
+
+    async fn assert_ends(&self, line: &str, code: i32, parts: &[&str]) {
+        let result = Cli::of(&self.drover.cluster).run(&format!("redis import {line} --timeout 60s")).await;
+        let all = result.out + &result.err;
+        assert!(result.code == code && parts.iter().all(|part| all.contains(part)), "{line}: {} {all}", result.code);
+        assert!(!all.contains("secret"), "{all}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
+    let setup = Setup::start(&[]).await;
+    let script = r"
+        for i = 1, 700 do
+            c('rpush', 'list', i) c('sadd', 'set', 'm' .. i) c('hset', 'hash', i, i) c('zadd', 'zset', i / 7, i)
+            c('xadd', 'stream', '5-' .. i, 'a', i, 'a', '') c('set', 'k' .. i % 250, i)
+        end
+        for i = 1, 3 do c('rpush', 'list', string.rep(i, 3e5)) end
+        c('mset', '', '', '\0\255', '\0', 'long', string.rep('abc', 3e5)) c('zadd', 'zset', '-inf', 'low', '-0', 'zero')
+        c('xdel', 'stream', '5-700') c('xadd', 'empty', 'maxlen', 0, '9-9', 'a', 1)
+        c('expire', 'hash', 3600) c('expire', 'k1', 1e12)
+        c('select', 15) c('set', 'far', 1, 'ex', 3600)";
+    setup.fill(script).await;
+    setup.assert_import("", 0, &["verified 260 keys"]).await;
+    let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
+    let reads = "DBSIZE,GET long,LRANGE list 0 -1,SCARD set,HMGET hash 1 700,PEXPIRETIME hash,TTL list,ZRANGE zset 0 -1,\
+                 XRANGE stream - +,XADD stream 5-* a 1,XADD empty 9-* a 1,XLEN empty,SELECT 15,PEXPIRETIME far";
+    for line in reads.split(',') {
+        assert!(call(&mut source, line).await == call(&mut target, line).await, "{line}");
+    }
+    setup.assert_import("", 4, &["is not empty", "nothing was changed"]).await;
+
+    let writer = async {
+        loop {
+            call(&mut source, "INCR busy").await;
+        }
+    };
+    tokio::select! {
+        () = setup.assert_import("--replace", 1, &["written during the import"]) => {}
+        () = writer => {}
+    }
+
+    // Keys that expire during an import are no difference.
+    setup.fill("c('flushall') for i = 1, 300 do c('set', i, i, 'px', 10 * i) end c('set', 'k', 1)").await;
+    setup.assert_import("--replace --json", 0, &[r#""state":"imported""#]).await;
+    assert_eq!(text(&mut target, "EXISTS far").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_lists_what_it_cannot_copy() {
+    let setup = Setup::start(&["--databases", "17"]).await;
+    setup.fill("c('set', 'k', 1) c('set', ('k'):rep(5000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
+    setup.fill("for i = 1, 99 do c('zadd', 'wide', i, i) end c('zadd', 'wide', 100, ('a'):rep(5000))").await;
+    setup.assert_import("", 1, &["key big: an element", "key wide: ERR", "(5000 bytes)", "verified 1 keys"]).await;
+
+    let script = "c('flushall') c('xgroup', 'create', 's', 'g', '$', 'mkstream') c('hset', 'h', 'f', 1)
+                  c('hexpire', 'h', 3600, 'fields', 1, 'f') c('select', 16) c('set', 'k', 1)";
+    setup.fill(script).await;
+    let library = "#!lua name=a\nredis.register_function('f', function() end)";
+    setup.source().await.call(["FUNCTION", "LOAD", library]).await.unwrap();
+    let omitted = ["key s: its consumer groups", "TTLs of fields in 1 ", "database 16: 1 keys", "1 functions"];
+    let mut target = setup.drover.client(1).await;
+    setup.assert_import("--replace", 4, &omitted).await;
+    assert_eq!(text(&mut target, "KEYS *").await, "[k]");
+    setup.assert_import("--replace --allow-partial", 0, &omitted).await;
+    assert_eq!(text(&mut target, "KEYS *").await, "[h, s]");
+
+    let (source, drover) = (setup.reference.address(), setup.drover.address(1));
+    setup.assert_ends(&format!("{drover} --to {source} --replace"), 4, &["is not Drover"]).await;
+    setup.assert_ends(&format!("{drover} --to {drover} --replace"), 4, &["is Drover"]).await;
+    setup.assert_import(&format!("--replace --expect-cluster {}", "1".repeat(32)), 4, &["--expect-cluster"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_logs_in_to_both_sides_and_never_prints_a_password() {
+    let (drover, port) = (Redis::start(Cluster::builder().nodes(1).with_tls()).await, Port::take().unwrap());
+    let (dir, address) = (drover.cluster.certs_dir().unwrap().display().to_string(), port.address());
+    // Without PEXPIRETIME, the source is read like one before Redis 7.0.
+    let flags = format!(
+        "--tls-port {} --tls-cert-file {dir}/node.crt --tls-key-file {dir}/node.key --tls-ca-cert-file {dir}/ca.crt \
+         --rename-command pexpiretime hidden",
+        address.rsplit_once(':').unwrap().1
+    );
+    let setup = Setup { reference: ReferenceValkey::start(&Vec::from_iter(flags.split(' '))).await.unwrap(), drover };
+    let (cli, mut source) = (Cli::of(&setup.drover.cluster), setup.source().await);
+    for line in [
+        "SET k 1 EX 3600",
+        "ACL SETUSER u on >a/secret ~* +@read +@connection +info +time",
+        "CONFIG SET requirepass secret",
+    ] {
+        assert_eq!(text(&mut source, line).await, "OK");
+    }
+    cli.text("user create mover --role admin").await;
+    std::fs::write(format!("{dir}/token"), cli.run("token create mover").await.out).unwrap();
+    std::fs::write(format!("{dir}/password"), "secret\n").unwrap();
+
+    let tls = format!(
+        "--redis-cacert {dir}/ca.crt --redis-cert {dir}/client.root.crt --redis-key {dir}/client.root.key --to {}",
+        setup.drover.address(1)
+    );
+    for (start, code, why) in [
+        ("rediss://", 4, "NOAUTH"),
+        ("rediss://u:secret@", 4, "WRONGPASS"),
+        ("rediss://u:a/secret@", 2, "percent-encoded"),
+        ("redis://:secret@", 2, "rediss URL"),
+        ("extra rediss://:secret@", 2, "unexpected argument"),
+        ("rediss://u:a%2Fsecret@", 0, "verified 1 keys"),
+    ] {
+        setup.assert_ends(&format!("{start}{address} {tls}"), code, &[why]).await;
+    }
+    let files = format!("--replace --token-file {dir}/token --redis-password-file {dir}/password");
+    setup.assert_import(&files, 0, &["verified 1 keys"]).await;
+    assert!(matches!(call(&mut setup.drover.client(1).await, "TTL k").await, Reply::Integer(3000..=3601)));
+}
