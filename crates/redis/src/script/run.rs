@@ -82,7 +82,13 @@ async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool, deadline: Ins
 fn check(command: &[Bytes], read_only: bool) -> Result<()> {
     let mut options = command.iter().take_while(|word| !word.eq_ignore_ascii_case(b"streams"));
     Err(Error::new(match table::find(&command[0]) {
-        None => "Unknown Redis command called from script",
+        None => match table::unsupported_feature(&command[0]) {
+            Some(feature) => return Err(unsupported(feature)),
+            None => "Unknown Redis command called from script",
+        },
+        Some(spec) if ["select", "flushdb", "flushall", "info"].contains(&spec.name) => {
+            return Err(unsupported(&format!("{} in scripts", spec.name.to_uppercase())));
+        }
         Some(spec) if !spec.accepts(command.len()) => "Wrong number of args calling Redis command from script",
         Some(spec) if !spec.is_allowed_in_scripts() => "This Redis command is not allowed from script",
         Some(spec) if read_only && (spec.is_write() || spec.name == "publish") => {
@@ -93,6 +99,13 @@ fn check(command: &[Bytes], read_only: bool) -> Result<()> {
         }
         Some(_) => return Ok(()),
     }))
+}
+
+/// The command works in Redis, so the script is not prepared to stop halfway.
+fn unsupported(feature: &str) -> Error {
+    Error::fatal(format!(
+        "This Redis command is not allowed from script, because Drover does not support {feature}; nothing was changed"
+    ))
 }
 
 pub(super) fn aborted(abort: Abort) -> Error {

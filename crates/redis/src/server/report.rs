@@ -28,11 +28,13 @@ pub(crate) async fn info(client: &mut Client, args: Args<'_>) -> Result<Reply> {
 }
 
 fn server(node: &Node) -> String {
-    let (version, uptime) = (env!("CARGO_PKG_VERSION"), node.started.elapsed().as_secs());
+    let (version, cluster, uptime) =
+        (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
     let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
     format!(
         "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:drover\ndrover_version:{version}\n\
-         drover_node:{id}\narch_bits:{bits}\ntcp_port:{port}\nuptime_in_seconds:{uptime}\nuptime_in_days:{days}\n"
+         drover_cluster:{cluster}\ndrover_node:{id}\narch_bits:{bits}\ntcp_port:{port}\n\
+         uptime_in_seconds:{uptime}\nuptime_in_days:{days}\n"
     )
 }
 

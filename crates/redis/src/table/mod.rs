@@ -14,6 +14,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use keys::{Access, Keys};
+pub(crate) use unknown::unsupported_feature;
 
 use crate::rows::head_key;
 use crate::{Args, Client, Db, Error, Reply, Result};

@@ -31,11 +31,16 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("this command", "debug latency lcs lolwut module monitor shutdown slowlog sort sort_ro"),
 ];
 
+/// What Drover lacks, if only Redis has the command.
+pub(crate) fn unsupported_feature(name: &[u8]) -> Option<&'static str> {
+    let lists_name = |names: &str| names.split(' ').any(|listed| name.eq_ignore_ascii_case(listed.as_bytes()));
+    UNSUPPORTED.iter().find(|(_, names)| lists_name(names)).map(|(feature, _)| *feature)
+}
+
 /// Clients recognize the first words, and may then use another command.
 pub(super) fn error(name: &[u8], args: &[Bytes]) -> Error {
-    let name = quoted(name);
-    let lists_name = |names: &str| names.split(' ').any(|listed| listed.eq_ignore_ascii_case(&name));
-    if let Some((feature, _)) = UNSUPPORTED.iter().find(|(_, names)| lists_name(names)) {
+    let (feature, name) = (unsupported_feature(name), quoted(name));
+    if let Some(feature) = feature {
         return Error::new(format_args!("unknown command '{name}', because Drover does not support {feature}"));
     }
     let mut shown = String::new();

@@ -109,8 +109,10 @@ impl Server {
 
     pub async fn describe(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>> {
         let verbs: &[_] = if self.has_exact_expiry { &["TYPE", "PEXPIRETIME"] } else { &["TYPE", "PTTL", "TIME"] };
-        let command = |verb, name: &Bytes| if verb == "TIME" { words([verb]) } else { vec![verb.into(), name.clone()] };
-        let commands = names.iter().flat_map(|name| verbs.iter().map(move |verb| command(*verb, name)));
+        let command = |verb: &'static str, name: &Bytes| {
+            if verb == "TIME" { words([verb]) } else { vec![verb.into(), name.clone()] }
+        };
+        let commands = names.iter().flat_map(|name| verbs.iter().map(move |verb| command(verb, name)));
         let replies = self.call_all(&commands.collect::<Vec<_>>()).await?;
         let key = |(name, replies): (Bytes, &[Reply])| {
             let (ms, since) = (integer(&replies[1])?, replies.get(2).map_or(Ok(0), time_ms)?);
