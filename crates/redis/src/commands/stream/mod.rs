@@ -12,6 +12,8 @@ mod entry;
 mod id;
 mod info;
 mod read;
+#[cfg(test)]
+mod tests;
 mod trim;
 mod write;
 
