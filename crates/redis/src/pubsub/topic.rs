@@ -11,7 +11,9 @@ const MAX_NAME_BYTES: usize = 1024;
 /// The memory of a subscription besides its name.
 const SUBSCRIPTION_BYTES: usize = 512;
 /// Every message is matched against every pattern, so a pattern's bytes count this many times.
-const PATTERN_WEIGHT: usize = 256;
+const PATTERN_WEIGHT: usize = 64;
+/// The bytes after a `*` may be matched at every position of a channel.
+const BACKTRACKING_WEIGHT: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mode {
@@ -46,6 +48,10 @@ impl Topic {
 
     /// What a subscription counts against the limits.
     pub fn weight(&self) -> usize {
-        SUBSCRIPTION_BYTES + self.name.len() * if self.mode == Mode::Pattern { PATTERN_WEIGHT } else { 1 }
+        if self.mode == Mode::Channel {
+            return SUBSCRIPTION_BYTES + self.name.len();
+        }
+        let after_star = self.name.iter().skip_while(|byte| **byte != b'*').skip(1).count();
+        SUBSCRIPTION_BYTES + self.name.len() * PATTERN_WEIGHT + after_star * BACKTRACKING_WEIGHT
     }
 }

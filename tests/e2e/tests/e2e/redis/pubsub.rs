@@ -40,6 +40,8 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
     };
     tokio::join!(publish, subscribe);
 
+    let costly: String = (0..20).map(|number| format!(" *{number:01000}")).collect();
+    assert!(text(subscriber, &format!("PSUBSCRIBE{costly}")).await.contains("too many subscriptions"));
     // The first message creates its database.
     assert_eq!(text(subscriber, "PSUBSCRIBE n*").await, "[psubscribe, n*, 1]");
     assert_eq!(last(publisher, "SELECT 7; MULTI; PUBLISH new 1; PUBLISH new 2; EXEC").await, "[0, 0]");
