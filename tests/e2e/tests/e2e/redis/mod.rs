@@ -1,10 +1,12 @@
 //! The Redis front, and what its tests share.
 
+mod blocking;
 mod collections;
 mod differential;
 mod import;
 mod names;
 mod programs;
+mod pubsub;
 mod scripts;
 
 use std::error::Error;
