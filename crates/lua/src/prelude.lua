@@ -65,9 +65,15 @@ globals.string = pick(string, "byte char format len lower rep reverse sub upper"
     gsub = bounded(string.gsub),
 })
 
-globals.table = pick(table, "concat foreach foreachi getn insert maxn remove", {})
+globals.table = pick(table, "concat getn insert maxn remove", {})
 
--- Only a comparison that is written in Lua can be interrupted.
+-- Only a callback that is written in Lua can be interrupted.
+for name, each in pick(table, "foreach foreachi", {}) do
+    globals.table[name] = function(list, visit)
+        return each(list, function(key, value) return visit(key, value) end)
+    end
+end
+
 function globals.table.sort(list, less)
     table.sort(list, less and function(a, b) return less(a, b) end or function(a, b) return a < b end)
 end
@@ -79,6 +85,20 @@ globals.math.mod = math.fmod
 -- Lua 5.1 ignores a base.
 function globals.math.log(x)
     return math.log(x)
+end
+
+-- These parse any number of strings as numbers in one step. Parsing them here first lets the time limit apply.
+for library, names in { [globals.math] = "max min", [globals.string] = "char format", [bit] = "band bor bxor" } do
+    for name, variadic in pick(library, names, {}) do
+        library[name] = function(...)
+            if select("#", ...) > 8 then
+                for _, value in { ... } do
+                    tonumber(value)
+                end
+            end
+            return variadic(...)
+        end
+    end
 end
 
 -- The `redis` library.

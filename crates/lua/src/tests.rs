@@ -70,6 +70,7 @@ fn no_script_outlasts_its_cpu_time() {
         for body in [
             "while true do end",
             "while true do pcall(redis.call, 'ping') end",
+            "local t, s = {}, ('1'):rep(1e6) for i = 1, 9999 do t[i] = s end math.max(unpack(t))",
             "for _ in type, 1 do end",
             "string.rep('a', 100):find(string.rep('a*', 50) .. 'b')",
             "local t, s = {}, ('a'):rep(1e6) local u = {s .. 1, s .. 2} for i = 1, 1e4 do t[i] = u[i % 2 + 1] end table.sort(t)",

@@ -1,18 +1,20 @@
 //! `EVAL` and its variants, as functions of a transaction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drover_kv::Reason;
 use drover_lua::{Abort, Writes};
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::pool::Worker;
 use crate::{Args, Db, Error, Reply, Result, dispatch, table};
 
-/// Ends a script that mostly waits for reads, and so uses little CPU time.
+/// Ends a script that mostly waits for reads, or is in a long step that the sandbox cannot interrupt.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn eval(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
@@ -46,24 +48,27 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
         writes => read_only || writes == Writes::Forbidden,
     };
     let deadline = Instant::now() + TIME_LIMIT;
-    let worker = tokio::time::timeout_at(deadline, Worker::acquire()).await.map_err(|_| timed_out())??;
-    // The transaction moves to the script's thread and back, which saves two thread switches for each command. This
+    let worker = timeout_at(deadline, Worker::acquire()).await.map_err(|_| timed_out())??;
+    // The script's thread borrows the transaction, which saves two thread switches for each command. This
     // future is only ever dropped together with its transaction, as when the runtime stops.
-    let (mut txn, context, runtime) = (std::mem::take(db.txn), db.context.clone(), Handle::current());
+    let lent = Arc::new(Mutex::new(std::mem::take(db.txn)));
+    let (txn, context, runtime) = (Arc::clone(&lent), db.context.clone(), Handle::current());
     let dropped = CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let work = worker.run(move |sandbox| {
         let mut failure = None;
         let reply = sandbox.run(&source, &keys, &args, &mut |command, resp3| {
+            let mut txn = txn.blocking_lock();
             let mut db = Db::new(&mut txn, &context);
             db.resp3 = resp3;
             let result = runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only, deadline)))?;
             result.or_else(Error::into_reply).map_err(|error| failure = Some(error)).ok()
         });
-        (txn, reply.map_err(|abort| failure.map_or_else(|| aborted(abort), Error::from)))
+        reply.map_err(|abort| failure.map_or_else(|| aborted(abort), Error::from))
     });
-    let (txn, reply) = work.await;
-    *db.txn = txn;
+    let reply = timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()));
+    // This waits for a command in progress. After the deadline, no other starts.
+    *db.txn = std::mem::take(&mut *lent.lock().await);
     reply
 }
 
