@@ -116,6 +116,8 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "etcd_json", run: etcd::json_request, seeds: etcd::json_requests },
     Decoder { name: "etcd_row", run: etcd::row, seeds: etcd::rows },
     Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
+    Decoder { name: "resp_command", run: drover_resp::fuzzing::command, seeds: drover_resp::fuzzing::commands },
+    Decoder { name: "resp_reply", run: drover_resp::fuzzing::reply, seeds: drover_resp::fuzzing::replies },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },
     Decoder { name: "token_header", run: server::token_header, seeds: server::token_headers },
     Decoder { name: "unary_request", run: server::unary_request, seeds: server::unary_requests },

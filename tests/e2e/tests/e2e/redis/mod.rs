@@ -1,7 +1,9 @@
 //! The Redis front, and what its tests share.
 
+mod bad_input;
 mod blocking;
 mod collections;
+mod connection;
 mod differential;
 mod import;
 mod names;

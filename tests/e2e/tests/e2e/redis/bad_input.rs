@@ -1,0 +1,122 @@
+//! Clients that send garbage, too much or too slowly, or that never read.
+
+use drover_keys::NodeId;
+use drover_resp::{Client, Reply, encode_command};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use futures::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::connection::wait_blocked;
+use super::{Redis, show, text};
+use crate::admission::wait_metric;
+
+const MIB: usize = 1 << 20;
+const SLOW_CLIENTS: &str = r#"drover_connections_closed_total{cause="slow_client",port="redis"}"#;
+
+async fn sent(address: &str, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    timeout(TIMEOUT, stream.write_all(bytes)).await.unwrap().unwrap();
+    stream
+}
+
+async fn rest(mut stream: TcpStream) -> String {
+    let mut replies = String::new();
+    timeout(TIMEOUT, stream.read_to_string(&mut replies)).await.unwrap().unwrap();
+    replies
+}
+
+/// Sends `bytes`, and returns all that the node replies before it closes the connection.
+pub(super) async fn exchange(address: &str, bytes: &[u8]) -> String {
+    rest(sent(address, bytes).await).await
+}
+
+fn echo(bytes: usize) -> Vec<u8> {
+    let mut command = Vec::new();
+    encode_command(["ECHO", &"a".repeat(bytes)], &mut command);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_input_gets_one_error_and_nothing_after_it_runs() {
+    let redis = Redis::single().await;
+    let (address, mut client) = (redis.address(1), redis.client(1).await);
+    for (input, cause) in [
+        ("POST / HTTP/1.1\r\nHost: localhost\r\n\r\n", "not HTTP"),
+        ("SET /key HTTP/1.1\r\n\r\n", "not HTTP"),
+        ("PRI * HTTP/2.0\r\n\r\n", "or gRPC"),
+        ("\x16\x03\x01", "connect without TLS"),
+        ("*2147483647\r\n", "invalid multibulk length"),
+        ("*1\r\n$536870912\r\n", "a command may take"),
+        ("*1\r\n*1\r\n", "expected '$'"),
+        (&"a".repeat(70_000), "too big inline request"),
+    ] {
+        let reply = exchange(&address, format!("{input}SET key 1\r\n").as_bytes()).await;
+        assert!(reply.starts_with("-ERR") && reply.contains(cause) && reply.lines().count() == 1, "{reply}");
+    }
+    assert_eq!(
+        exchange(&address, b"PING\r\n*x\r\n").await,
+        "+PONG\r\n-ERR Protocol error: invalid multibulk length\r\n"
+    );
+    let mut truncated = sent(&address, b"GET key\r\n*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nva").await;
+    truncated.shutdown().await.unwrap();
+    assert_eq!(rest(truncated).await, "$-1\r\n");
+    assert!(show(&client.call(["SET", "key", &"a".repeat(9 * MIB)]).await.unwrap()).starts_with("ERR"));
+    assert_eq!(text(&mut client, "DBSIZE").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_connection_is_still_read() {
+    let redis = Redis::single().await;
+    let (address, mut client) = (redis.address(1), redis.client(1).await);
+    // Far more than the kernel buffers, all sent before the first read.
+    let mut eager = Client::new(sent(&address, &echo(MIB / 4).repeat(120)).await);
+    for _ in 0..120 {
+        assert!(eager.receive().await.unwrap() == Reply::bulk("a".repeat(MIB / 4)));
+    }
+    let mut leaving = sent(&address, &[b"BLPOP list 0\r\n", &echo(MIB)[..]].concat()).await;
+    wait_blocked(&mut client, 1).await;
+    leaving.shutdown().await.unwrap();
+    assert_eq!(rest(leaving).await, "");
+    assert_eq!([text(&mut client, "RPUSH list a").await, text(&mut client, "LPOP list").await], ["1", "a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_that_together_exceed_the_memory_take_turns() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", "1m");
+    let redis = Redis::start(builder.set("limits.inflight_bytes", "8MiB")).await;
+    let value = "a".repeat(2 * MIB);
+    let replies = join_all((0..12).map(async |_| redis.client(1).await.call(["ECHO", &value]).await.unwrap())).await;
+    assert!(replies == vec![Reply::bulk(value); 12]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_keep_memory_are_closed_while_others_are_served() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", 200);
+    let redis = Redis::start(builder.set("limits.inflight_bytes", "16MiB")).await;
+    let (node, address, mut client) = (redis.cluster.node(NodeId(1)), redis.address(1), redis.client(1).await);
+    let admin = node.admin_address();
+    assert_eq!(text(&mut client, &format!("SETRANGE large {} a", 2 * MIB - 1)).await, (2 * MIB).to_string());
+    let before = node.peak_resident_bytes().unwrap();
+
+    let unfinished = echo(8 * MIB)[..MIB].to_vec();
+    let unread = b"GET large\r\nPING\r\n".repeat(500);
+    let abandoned = [b"MULTI\r\n", &echo(MIB)[..]].concat();
+    for input in [unfinished, unread, abandoned] {
+        let closed = std::cell::Cell::new(0);
+        wait_metric(&admin, SLOW_CLIENTS, |count| closed.replace(count) == count).await;
+        let stalled = join_all((0..6).map(|_| sent(&address, &input))).await;
+        assert_eq!([text(&mut client, "SET a 1").await, text(&mut client, "GET a").await], ["OK", "1"]);
+        wait_metric(&admin, SLOW_CLIENTS, |count| count > closed.get()).await;
+        drop(stalled);
+        wait_metric(&admin, r#"drover_connections{port="redis"}"#, |open| open == 1).await;
+    }
+
+    let (mut endless, commands) = (sent(&address, b"").await, echo(1000).repeat(1000));
+    timeout(TIMEOUT, async { while endless.write_all(&commands).await.is_ok() {} }).await.unwrap();
+    wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;
+    let growth = node.peak_resident_bytes().unwrap() - before;
+    assert!(growth < 256 << 20, "{growth}");
+}
