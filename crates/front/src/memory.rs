@@ -55,6 +55,13 @@ impl Memory {
         self.responses().force(bytes)
     }
 
+    /// Like [`Memory::charge_response`], for a response that a protocol may have computed without reading anything. A
+    /// full response pool holds back only reads, so any excess is charged as a request, which refuses further work.
+    pub fn charge_computed_response(&self, bytes: usize) -> Charge {
+        let is_overdrawn = self.responses().used_bytes() > self.responses().capacity();
+        if is_overdrawn { self.requests().force(bytes) } else { self.charge_response(bytes) }
+    }
+
     /// Waits for the memory of a response that the protocol has assembled. It must be charged as a request meanwhile.
     ///
     /// # Errors

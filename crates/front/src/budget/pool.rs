@@ -145,6 +145,11 @@ impl Pool {
         Self { node: Arc::clone(&self.node), share: Some(share) }
     }
 
+    /// The node's capacity.
+    pub(crate) fn capacity(&self) -> usize {
+        self.node.lanes.iter().map(|lane| lane.capacity).sum()
+    }
+
     /// The node's capacity for the largest messages.
     pub(crate) fn large_capacity(&self) -> usize {
         self.node.lanes[lane_of(usize::MAX)].capacity

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_resp::Limit;
@@ -20,6 +20,8 @@ use crate::{Client, Reply, Result, dispatch};
 
 /// The commands for which an idle connection keeps space.
 const KEPT_COMMANDS: usize = 16;
+/// How long a pipeline may keep its thread, since commands that need no storage never wait.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 pub(super) struct Connection<'a> {
     client: Client,
@@ -80,8 +82,14 @@ impl<'a> Connection<'a> {
 
     async fn run_commands(&mut self) -> Result<(), End> {
         self.calls.extend(self.commands.iter().map(|command| self.client.node.statistics.start(&command[0])));
+        let mut slice_began = None;
         while let Some(call) = self.calls.front() {
-            self.entry.status.lock().command = Some((call.name, Instant::now()));
+            let now = Instant::now();
+            self.entry.status.lock().command = Some((call.name, now));
+            if now - *slice_began.get_or_insert(now) > TIME_SLICE {
+                slice_began = None;
+                tokio::task::yield_now().await;
+            }
             self.step().await?;
             if self.client.killed.is_cancelled() {
                 return Err(End::Closed);

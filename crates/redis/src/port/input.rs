@@ -8,7 +8,7 @@ use drover_resp::{Limit, Parser, ProtocolError};
 use drover_tls::Stream;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, ReadHalf};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::account::Account;
@@ -37,6 +37,8 @@ pub(super) struct Input {
     limit: Limit,
     /// Whether reading ahead has stopped for lack of space.
     is_full: bool,
+    /// One deadline covers all waits of a command, so that stalled commands end before those that wait behind them.
+    memory_deadline: Option<Instant>,
     account: Account,
     pace: Pace,
     limits: Limits,
@@ -77,6 +79,7 @@ impl Input {
             batch_bytes: 0,
             limit: Limit::Unauthenticated,
             is_full: false,
+            memory_deadline: None,
             account,
             pace: Pace::new(limits.slow_client_timeout),
             limits,
@@ -127,7 +130,8 @@ impl Input {
 
     async fn wait_for_memory(&mut self) -> Result<(), End> {
         let began = Instant::now();
-        let covered = timeout(self.limits.memory_timeout, self.account.cover_command(self.memory_bytes())).await;
+        let deadline = *self.memory_deadline.get_or_insert(began + self.limits.memory_timeout);
+        let covered = timeout_at(deadline, self.account.cover_command(self.memory_bytes())).await;
         self.pace.excuse(began.elapsed());
         if covered == Ok(true) { Ok(()) } else { Err(End::Refused("memory", self.account.refuse().into())) }
     }
@@ -152,7 +156,7 @@ impl Input {
         if std::mem::take(&mut self.batch_bytes) > 0 {
             self.account.shrink(self.memory_bytes());
             self.pace.restart();
-            self.is_full = false;
+            (self.is_full, self.memory_deadline) = (false, None);
         }
     }
 

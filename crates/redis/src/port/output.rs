@@ -42,11 +42,11 @@ impl Output {
         }
     }
 
-    /// Queues a reply. Its command has run, so it cannot wait for memory. The charge holds back further reads instead.
+    /// Queues a reply. Its command has run, so it cannot wait for memory. The charge holds back later commands instead.
     pub fn push(&mut self, reply: Reply, protocol: Protocol) {
         self.queued_bytes += reply.memory_bytes();
         if self.queued_bytes > self.charged_bytes + SMALL_BYTES {
-            self.charges.push(self.memory.charge_response(self.queued_bytes - self.charged_bytes));
+            self.charges.push(self.memory.charge_computed_response(self.queued_bytes - self.charged_bytes));
             self.charged_bytes = self.queued_bytes;
         }
         self.encoder.push(reply, protocol);
@@ -59,7 +59,7 @@ impl Output {
     }
 
     pub fn blocks_others(&self) -> bool {
-        !self.charges.is_empty() && self.memory.are_responses_exhausted()
+        !self.charges.is_empty() && (self.memory.are_responses_exhausted() || self.memory.are_requests_exhausted())
     }
 
     /// Writes all replies, or returns false if the client is slow. Loses nothing if it is cancelled.

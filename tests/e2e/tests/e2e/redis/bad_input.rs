@@ -120,3 +120,20 @@ async fn clients_that_keep_memory_are_closed_while_others_are_served() {
     let growth = node.peak_resident_bytes().unwrap() - before;
     assert!(growth < 256 << 20, "{growth}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_replies_that_needed_no_read_stay_within_the_budget() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", "10m");
+    let redis = Redis::start(builder.set("limits.inflight_bytes", "96MiB")).await;
+    let mut stalled = Vec::new();
+    loop {
+        let mut stream = sent(&redis.address(1), b"EVAL 'return string.rep(1, 12e6)' 0\r\n").await;
+        if stream.read_u8().await.unwrap() == b'-' {
+            break;
+        }
+        stalled.push(stream);
+        assert!(stalled.len() < 8);
+    }
+    assert!(!stalled.is_empty());
+    assert_eq!(text(&mut redis.client(1).await, "INCR a").await, "1");
+}
