@@ -16,8 +16,10 @@ pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     let channel = Topic::new(Mode::Channel, args.next()?)?;
     db.txn.check(&[], &[channel.rows()]).await?;
     Message { channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
-    let count: usize =
-        inspect(db, |registry, _| registry.matching(&channel.name).map(|(_, listeners)| listeners.len()).sum())?;
+    let count = inspect(db, |registry, _| {
+        let listeners = registry.matching(&channel.name).flat_map(|(_, listeners)| listeners.values());
+        listeners.filter(|listener| !listener.is_leaving).count()
+    })?;
     // Matching the patterns takes time, and a transaction may publish many messages.
     tokio::task::consume_budget().await;
     Ok(count.into())

@@ -25,6 +25,8 @@ pub(super) struct Listener {
     pub caller: Caller,
     /// The connection's database when it subscribed.
     pub keyspace: KeyspaceId,
+    /// It waits in `UNSUBSCRIBE` for earlier messages, so `PUBLISH` no longer counts it.
+    pub is_leaving: bool,
 }
 
 impl Listener {
@@ -62,6 +64,12 @@ impl Registry {
     pub fn add(&mut self, topic: Topic, listener: Listener) {
         self.weight += topic.weight();
         self.topics.entry(topic).or_default().insert(listener.inbox.id, listener);
+    }
+
+    pub fn mark_leaving(&mut self, topic: &Topic, id: i64) {
+        if let Some(listener) = self.topics.get_mut(topic).and_then(|listeners| listeners.get_mut(&id)) {
+            listener.is_leaving = true;
+        }
     }
 
     pub fn remove(&mut self, topic: &Topic, id: i64) {

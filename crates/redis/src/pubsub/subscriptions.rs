@@ -92,10 +92,10 @@ impl Subscriptions {
     }
 
     /// Returns all messages that were published before the call.
-    async fn flush(&self) -> Result<Vec<Reply>> {
-        if let Some((node, inbox)) = &self.link
-            && async { node.pubsub.requests.checkpoint().await?.flush().await }.await.is_err()
-        {
+    async fn flush(&self, leaving: &[Topic]) -> Result<Vec<Reply>> {
+        let Some((node, inbox)) = &self.link else { return Ok(Vec::new()) };
+        leaving.iter().for_each(|topic| node.pubsub.registry.write().mark_leaving(topic, inbox.id));
+        if async { node.pubsub.requests.checkpoint().await?.flush().await }.await.is_err() {
             // Clients do not expect `UNSUBSCRIBE` to fail.
             inbox.fail("its last messages were unavailable when it unsubscribed");
         }
@@ -146,8 +146,9 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
 
     let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);
     let inbox = Arc::clone(&this.link.get_or_insert_with(|| (Arc::clone(&node), Inbox::new(id, killed))).1);
+    let listener = Listener { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
     // The timestamp comes second, so that no later message can pass the registry first.
-    this.register(&node, &added, &Listener { inbox, caller: session.caller().clone(), keyspace })?;
+    this.register(&node, &added, &listener)?;
     let checkpoint = node.pubsub.requests.checkpoint().await;
     let since = checkpoint.inspect_err(|_| added.iter().for_each(|topic| this.remove(topic)))?.at;
     this.topics.extend(added.into_iter().map(|topic| (topic, since)));
@@ -163,7 +164,7 @@ async fn end(this: &mut Subscriptions, names: Args<'_>, mode: Mode, verb: &'stat
         return Ok(Reply::Many(vec![confirmation(verb, None, this.count())]));
     }
     let ends_any = topics.iter().any(|topic| this.topics.contains_key(topic));
-    let mut replies = if ends_any { this.flush().await? } else { Vec::new() };
+    let mut replies = if ends_any { this.flush(&topics).await? } else { Vec::new() };
     for topic in topics {
         this.remove(&topic);
         replies.push(confirmation(verb, Some(topic.name), this.count()));

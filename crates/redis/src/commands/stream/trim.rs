@@ -1,7 +1,7 @@
 //! The options that `XADD` and `XTRIM` share.
 
-use super::Id;
-use crate::rows::{Map, Span};
+use super::{Id, Stream};
+use crate::rows::Span;
 use crate::{Args, Db, Error, Result};
 
 /// `~` removes entries in blocks of this size, as Redis does by default. Most calls of `XADD` then read no entries.
@@ -55,13 +55,13 @@ impl Trim {
     }
 
     /// Returns the number of entries that it removed.
-    pub async fn apply(&self, db: &mut Db<'_>, map: &mut Map) -> Result<u64> {
+    pub async fn apply(&self, db: &mut Db<'_>, Stream { map, added, .. }: &mut Stream) -> Result<u64> {
         let excess = match self.keep {
             None => 0,
             Some(Keep::Newest(length)) => map.len().saturating_sub(length),
             Some(Keep::From(id)) => map.count(db, &Span { end: Some(id.encode()), ..Span::all() }).await?,
         };
-        let removed = self.round(excess, map.len());
+        let removed = self.round(excess, map.len(), *added);
         match removed {
             0 => {}
             _ if removed == map.len() => map.clear(db),
@@ -74,13 +74,15 @@ impl Trim {
         Ok(removed)
     }
 
-    fn round(&self, excess: u64, length: u64) -> u64 {
+    /// Blocks are counted from the first entry ever added.
+    fn round(&self, excess: u64, length: u64, added: u64) -> u64 {
         let allowed = match self.limit {
             _ if !self.is_approximate => return excess,
             Some(0) => excess,
             limit => excess.min(limit.unwrap_or(DEFAULT_LIMIT)),
         };
-        if allowed == length { allowed } else { allowed - allowed % BLOCK_ENTRIES }
+        let in_last_block = (added.saturating_sub(length) + allowed) % BLOCK_ENTRIES;
+        if allowed == length { allowed } else { allowed.saturating_sub(in_last_block) }
     }
 }
 
@@ -94,7 +96,9 @@ mod tests {
 
     #[test]
     fn an_approximate_trim_removes_whole_blocks_within_its_limit() {
-        let round = |limit, excess, length| Trim { keep: None, is_approximate: true, limit }.round(excess, length);
+        let round =
+            |limit, excess, length| Trim { keep: None, is_approximate: true, limit }.round(excess, length, length);
+        assert_eq!(Trim { is_approximate: true, ..Trim::default() }.round(111, 555, 1000), 55);
         assert_eq!([round(None, 99, 500), round(None, 250, 500), round(None, 250, 250)], [0, 200, 250]);
         assert_eq!([round(Some(150), 250, 250), round(Some(1), 4, 4)], [100, 0]);
         assert_eq!([round(None, 20_050, 30_000), round(Some(0), 20_050, 30_000)], [10_000, 20_000]);

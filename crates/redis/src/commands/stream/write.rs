@@ -29,7 +29,7 @@ pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let id = wanted.choose(stream.last, db.now_ms().unsigned_abs())?;
     stream.map.insert(db, id.encode(), entry::encode(args.rest()))?;
     (stream.last, stream.added) = (id, stream.added.saturating_add(1));
-    trim.apply(db, &mut stream.map).await?;
+    trim.apply(db, &mut stream).await?;
     stream.save(db).await?;
     Ok(id.into())
 }
@@ -40,7 +40,7 @@ pub(crate) async fn xtrim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
     args.end()?;
     trim.validate(true)?;
     let mut stream = Stream::open(db, name).await?;
-    let removed = trim.apply(db, &mut stream.map).await?;
+    let removed = trim.apply(db, &mut stream).await?;
     stream.save(db).await?;
     Ok(removed.into())
 }
