@@ -34,6 +34,8 @@ use crate::{Result, Store, commit};
 const ROW_BYTES: usize = 96;
 /// Memory is charged in units of at least this size.
 const CHARGE_BYTES: usize = 64 << 10;
+/// The units double up to this size, because smaller charges share an eighth of the budget with ordinary requests.
+const LARGE_CHARGE_BYTES: usize = 1 << 20;
 /// A transaction that holds this much is told that its own size is the problem.
 const LARGE_BYTES: usize = 24 << 20;
 /// The limit of a transaction without a node, and so without a budget.
@@ -169,12 +171,10 @@ impl Txn {
                 if total > memory.request_capacity() {
                     return Err(too_much(total));
                 }
-                self.charges.push(
-                    memory
-                        .receive(missing)
-                        .map_err(|error| if total < LARGE_BYTES { error } else { too_much(total) })?,
-                );
-                self.charged = total;
+                let step = missing.max(self.charged.min(LARGE_CHARGE_BYTES));
+                let charge = memory.receive(step);
+                self.charges.push(charge.map_err(|error| if total < LARGE_BYTES { error } else { too_much(total) })?);
+                self.charged += step;
             }
             _ => {}
         }
