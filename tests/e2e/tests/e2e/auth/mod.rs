@@ -4,6 +4,7 @@ mod etcd;
 mod isolation;
 mod keyspaces;
 mod lifecycle;
+mod redis;
 mod walk;
 mod watch;
 

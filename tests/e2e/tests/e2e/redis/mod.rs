@@ -1,15 +1,20 @@
 //! The Redis front, and what its tests share.
 
 mod bad_input;
+mod batches;
+mod blocking;
 mod blocking;
 mod collections;
+mod collections;
 mod connection;
+mod databases;
 mod differential;
 mod import;
 mod names;
 mod programs;
 mod pubsub;
 mod scripts;
+mod transactions;
 
 use std::error::Error;
 
@@ -71,6 +76,12 @@ pub async fn call(client: &mut Client, line: &str) -> Reply {
 /// Like [`call`], with the reply as [`show`] prints it.
 pub async fn text(client: &mut Client, line: &str) -> String {
     show(&call(client, line).await)
+}
+
+/// Sends commands in one write. Semicolons separate them, and their replies.
+pub async fn pipeline(client: &mut Client, commands: &str) -> String {
+    let replies = client.pipeline(commands.split(';').map(str::split_whitespace)).await.unwrap();
+    replies.iter().map(show).collect::<Vec<_>>().join("; ")
 }
 
 /// A reply without its types: `OK`, `3`, `nil`, `[a, b]`, `{a: 1}` or `ERR ...`.

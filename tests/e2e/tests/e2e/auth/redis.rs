@@ -1,0 +1,195 @@
+//! Runs every Redis command with exactly the grants that it needs, and without each of them.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+
+use super::*;
+use crate::redis::{Redis, dial, pipeline, text};
+
+/// Commands, and their arguments. `$r` is a key that needs the read grant, `$w` the write grant, and `$b` both.
+const DATA: &[(&str, &str)] = &[
+    ("type expiretime pexpiretime ttl pttl get strlen hlen hkeys hvals hgetall hrandfield llen keys", "$r"),
+    ("smembers scard srandmember zcard zrandmember xlen", "$r"),
+    ("exists touch mget sinter sunion sdiff", "$r $r"),
+    ("hget hmget hexists hstrlen hscan lindex lpos sismember smismember sscan", "$r 0"),
+    ("zscore zmscore zrank zrevrank zscan", "$r 0"),
+    ("getrange substr lrange zcount zrange zrevrange zrangebyscore zrevrangebyscore xrange xrevrange", "$r 0 1"),
+    ("zlexcount zrangebylex zrevrangebylex", "$r - +"),
+    ("sintercard zunion zinter zdiff zintercard", "2 $r $r"),
+    ("scan", "0 MATCH $r"),
+    ("object", "ENCODING $r"),
+    ("memory", "USAGE $r"),
+    ("xinfo", "STREAM $r"),
+    ("xread", "COUNT 1 STREAMS $r $r 0 0"),
+    ("pubsub", "NUMSUB $r"),
+    ("persist", "$w"),
+    ("del unlink", "$w $w"),
+    ("expire pexpire expireat pexpireat set setnx append hdel lpush rpush lpushx rpushx sadd srem zrem", "$w 1"),
+    ("xdel xsetid publish", "$w 1"),
+    ("setex psetex setrange hset hsetnx hmset lset lrem ltrim zadd zremrangebyrank zremrangebyscore", "$w 1 1"),
+    ("mset msetnx", "$w 1 $w 1"),
+    ("linsert", "$w BEFORE 1 1"),
+    ("zremrangebylex", "$w - +"),
+    ("xadd", "$w * f v"),
+    ("xtrim", "$w MAXLEN 1"),
+    ("getdel getex incr decr lpop rpop spop zpopmin zpopmax", "$b"),
+    ("getset incrby decrby incrbyfloat", "$b 1"),
+    ("hincrby hincrbyfloat zincrby", "$b 1 1"),
+    ("set", "$b 1 GET"),
+    ("zadd", "$b INCR 1 1"),
+    ("copy", "$r $w"),
+    ("rename renamenx rpoplpush", "$b $w"),
+    ("smove", "$b $w 1"),
+    ("lmove", "$b $w LEFT LEFT"),
+    ("lmpop", "2 $b $b LEFT"),
+    ("zmpop", "2 $b $b MIN"),
+    ("blmpop", "0.01 2 $b $b LEFT"),
+    ("bzmpop", "0.01 2 $b $b MIN"),
+    ("sinterstore sunionstore sdiffstore", "$w $r $r"),
+    ("zunionstore zinterstore zdiffstore", "$w 2 $r $r"),
+    ("zrangestore", "$w $r 0 1"),
+];
+
+/// Like [`DATA`], for the commands that scripts cannot call.
+const DIRECT: &[(&str, &str)] = &[
+    ("blpop brpop bzpopmin bzpopmax", "$b $b 0.01"),
+    ("blmove", "$b $w LEFT LEFT 0.01"),
+    ("brpoplpush", "$b $w 0.01"),
+    ("watch subscribe psubscribe", "$r"),
+];
+
+/// These need a grant on the whole database, or the role for scripts.
+const PRIVILEGED: &[(&str, &str)] = &[
+    ("dbsize randomkey flushdb flushall", ""),
+    ("keys", "*"),
+    ("scan", "0"),
+    ("eval eval_ro evalsha evalsha_ro", "return 0"),
+    ("script", "FLUSH"),
+];
+
+/// These need only valid credentials.
+const KEYLESS: &[(&str, &str)] = &[
+    ("ping time info command exec discard unwatch unsubscribe punsubscribe", ""),
+    ("echo select", "0"),
+    ("client", "ID"),
+    ("config", "GET save"),
+    ("function", "FLUSH"),
+    ("wait", "0 0"),
+    ("multi", ""),
+];
+
+/// Runs the command that follows it, whose keys are thus undeclared.
+const IN_SCRIPT: &str = "EVAL return(redis.call(unpack(ARGV))) 0";
+
+fn lines(table: &[(&str, &str)]) -> Vec<String> {
+    table.iter().flat_map(|(names, args)| names.split(' ').map(move |name| format!("{name} {args}"))).collect()
+}
+
+/// A node, and a client for `root`. The users `plain` and `scripter` may read the prefix `r`, write `w`, and do both on
+/// `b`. They also have all rights in `default`.
+async fn start() -> (Redis, Client) {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
+    let root = as_user(&redis.cluster, 1, "root").await;
+    let reads = ["r", "b"].map(|prefix| Grant::ReadIn("redis".into(), prefix.into()));
+    let writes = ["w", "b"].map(|prefix| Grant::WriteIn("redis".into(), prefix.into()));
+    create(&root, "plain", &[reads, writes, read_write("")].concat()).await;
+    root.create_role("redis-scripts", &[]).await.unwrap();
+    root.create_user("scripter", &["plain", "redis-scripts"]).await.unwrap();
+    (redis, root)
+}
+
+async fn open(redis: &Redis, certificate: Option<&str>) -> drover_resp::Client {
+    dial(&redis.cluster.certs().dialer(certificate), &redis.address(1)).await
+}
+
+/// Each form of a command in which one key lacks one grant, and then the allowed form.
+fn variants(line: &str, id: usize) -> Vec<(String, bool)> {
+    let fill = |line: &str| {
+        ["r", "w", "b"].iter().fold(line.to_owned(), |line, p| line.replace(&format!("${p}"), &format!("{p}{id}")))
+    };
+    let mut variants = Vec::new();
+    for (at, _) in line.match_indices('$') {
+        for weaker in ["$r", "$w"].into_iter().filter(|weaker| !line[at..].starts_with(weaker)) {
+            variants.push((fill(&[&line[..at], weaker, &line[at + 2..]].concat()), false));
+        }
+    }
+    variants.push((fill(line), true));
+    variants
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_scripts() {
+    let (redis, _) = start().await;
+    let wrap = |line| format!("{line}; {IN_SCRIPT} {line}; MULTI; {line}; EXEC");
+    let data = lines(DATA).into_iter().map(|line| (line, true));
+    let all = data.chain(lines(DIRECT).into_iter().map(|line| (line, false)));
+    // A denial waits for a newer policy, so the commands run side by side.
+    let walks = all.enumerate().map(async |(id, (line, is_data))| {
+        let (mut client, mut wrong) = (open(&redis, Some("scripter")).await, Vec::new());
+        for (line, is_allowed) in variants(&line, id) {
+            let (commands, runs) = if is_data { (wrap(line), 3) } else { (line, 1) };
+            let replies = pipeline(&mut client, &commands).await;
+            if replies.matches("NOPERM").count() != if is_allowed { 0 } else { runs } {
+                wrong.push(format!("{commands}: {replies}"));
+            }
+        }
+        wrong
+    });
+    let wrong = join_all(walks).await.concat();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let (mut plain, mut root) = (open(&redis, Some("plain")).await, redis.client(1).await);
+    assert_eq!(text(&mut root, "KEYS r*").await, "[]");
+    for line in lines(PRIVILEGED) {
+        assert!(text(&mut plain, &line).await.starts_with("NOPERM"), "{line}");
+        assert!(!text(&mut root, &line).await.starts_with("NOPERM"), "{line}");
+    }
+    for line in lines(KEYLESS) {
+        assert!(!text(&mut plain, &line).await.starts_with("NO"), "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_refuses_a_stranger() {
+    let (redis, root) = start().await;
+    let all = [DATA, DIRECT, PRIVILEGED, KEYLESS].map(lines).concat();
+    let walked = all.iter().filter_map(|line| line.split(' ').next()).chain(["auth", "hello", "quit", "reset"]);
+    let listed = text(&mut redis.client(1).await, "COMMAND LIST").await;
+    assert_eq!(BTreeSet::from_iter(walked), listed.trim_matches(['[', ']']).split(", ").collect());
+    let mut anonymous = open(&redis, None).await;
+    for line in &all {
+        assert!(text(&mut anonymous, line).await.contains("NOAUTH"), "{line}");
+    }
+    assert!(text(&mut open(&redis, Some("unknown")).await, "GET r").await.starts_with("NOAUTH"));
+
+    let (token, mut bearer) = (root.create_token("plain", DAY).await.unwrap(), anonymous);
+    let login = format!("AUTH {}; SET b 1; MULTI; SET b 2", token.token);
+    assert_eq!(pipeline(&mut bearer, &login).await, "OK; OK; OK; QUEUED");
+    root.revoke_token(&token.id).await.unwrap();
+    // A node that knows this token knows the earlier revocation.
+    as_bearer(&redis.cluster, 1, &root.create_token("plain", DAY).await.unwrap().token).await.unwrap();
+    assert_eq!(pipeline(&mut bearer, "EXEC; GET b; INFO; PING").await.matches("NOAUTH").count(), 4);
+    assert_eq!(text(&mut redis.client(1).await, "GET b").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_changes_nothing_and_a_cached_row_is_no_exception() {
+    let (redis, root) = start().await;
+    let mut plain = open(&redis, Some("plain")).await;
+    let replies = pipeline(&mut plain, &format!("HSET w large {}; HSET w f 1; HGET w f", "v".repeat(4096))).await;
+    assert!(replies.starts_with("1; 1; NOPERM"), "{replies}");
+    for alone in ["GET w", "SET r 1"] {
+        assert!(text(&mut plain, alone).await.starts_with("NOPERM"), "{alone}");
+    }
+    for denied in ["GET w", "EVAL return 0"] {
+        let replies = pipeline(&mut plain, &format!("MULTI; SET b 1; {denied}; EXEC; GET b")).await;
+        assert!(replies.contains("EXECABORT") && replies.ends_with("; nil"), "{replies}");
+    }
+    assert!(pipeline(&mut plain, "WATCH w; MULTI; SET b 1; EXEC").await.ends_with("QUEUED; nil"));
+
+    assert!(pipeline(&mut plain, "SELECT 1; SET b 1").await.contains("NOPERM database 1 does not exist"));
+    create(&root, "everywhere", &[Grant::WriteIn("*".into(), "".into())]).await;
+    assert_eq!(pipeline(&mut open(&redis, Some("everywhere")).await, "SELECT 1; SET b 1").await, "OK; OK");
+    assert!(text(&mut plain, "GET b").await.starts_with("NOPERM"));
+}
