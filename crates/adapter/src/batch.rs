@@ -15,7 +15,7 @@ use crate::queue::{Keys, Ready};
 use crate::wait::Woken;
 use crate::{Result, Store, Txn};
 
-/// A transaction takes no further job once it has this many, holds this much memory, or has run this long.
+/// A transaction takes no further job once it has this many, has grown by this much memory, or has run this long.
 const MAX_JOBS: usize = 1024;
 const MAX_BYTES: usize = 4 << 20;
 const MAX_RUN: Duration = Duration::from_millis(100);
@@ -152,8 +152,10 @@ impl Batch {
     /// of how many pipelines.
     async fn run_jobs(&mut self, txn: &mut Txn, woken: &mut Woken) -> (usize, usize) {
         let (started, mut jobs, mut pipelines) = (Instant::now(), 0, 0);
+        // The prefetched rows do not count, or each transaction could fetch them all and run one job.
+        let max_bytes = txn.memory_bytes() + MAX_BYTES;
         let is_full = |txn: &Txn, size: usize| {
-            size > 0 && (size >= self.max_jobs || txn.memory_bytes() > MAX_BYTES || started.elapsed() > MAX_RUN)
+            size > 0 && (size >= self.max_jobs || txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN)
         };
         // Another node may have written these rows, and the waiters came before the jobs.
         woken.note(self.keys.iter());

@@ -162,3 +162,12 @@ async fn a_key_that_expires_before_the_commit_is_not_revived() {
     assert_eq!(reply(&mut late).await, "[1, 0]");
     assert_eq!(pipeline(&mut client, "GET count; TTL count; GET lock").await, "1; -1; nil");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_on_large_rows_still_shares_its_snapshots() {
+    let redis = Redis::single().await;
+    let mut client = redis.client(1).await;
+    assert_eq!(text(&mut client, "SETRANGE large 5000000 v").await, "5000001");
+    let replies = pipeline(&mut client, &["STRLEN large; TIME"; 20].join(";")).await;
+    assert!(std::collections::BTreeSet::from_iter(replies.split("; ")).len() < 10, "{replies}");
+}
