@@ -3,8 +3,6 @@
 mod bad_input;
 mod batches;
 mod blocking;
-mod blocking;
-mod collections;
 mod collections;
 mod connection;
 mod databases;
