@@ -98,7 +98,7 @@ async fn clients_that_keep_memory_are_closed_while_others_are_served() {
     let redis = Redis::start(builder.set("limits.inflight_bytes", "16MiB")).await;
     let (node, address, mut client) = (redis.cluster.node(NodeId(1)), redis.address(1), redis.client(1).await);
     let admin = node.admin_address();
-    assert_eq!(text(&mut client, &format!("SETRANGE large {} a", 2 * MIB - 1)).await, (2 * MIB).to_string());
+    assert_eq!(client.call(["SET", "large", &"a".repeat(2 * MIB)]).await.unwrap(), Reply::OK);
     let before = node.peak_resident_bytes().unwrap();
 
     let unfinished = echo(8 * MIB)[..MIB].to_vec();
