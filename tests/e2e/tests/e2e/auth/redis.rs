@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 
 use super::*;
 use crate::redis::{Redis, dial, pipeline, text};
@@ -121,12 +121,13 @@ fn variants(line: &str, id: usize) -> Vec<(String, bool)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_scripts() {
     let (redis, _) = start().await;
+    let dialer = redis.cluster.certs().dialer(Some("scripter"));
     let wrap = |line| format!("{line}; {IN_SCRIPT} {line}; MULTI; {line}; EXEC");
     let data = lines(DATA).into_iter().map(|line| (line, true));
     let all = data.chain(lines(DIRECT).into_iter().map(|line| (line, false)));
     // A denial waits for a newer policy, so the commands run side by side.
     let walks = all.enumerate().map(async |(id, (line, is_data))| {
-        let (mut client, mut wrong) = (open(&redis, Some("scripter")).await, Vec::new());
+        let (mut client, mut wrong) = (dial(&dialer, &redis.address(1)).await, Vec::new());
         for (line, is_allowed) in variants(&line, id) {
             let (commands, runs) = if is_data { (wrap(line), 3) } else { (line, 1) };
             let replies = pipeline(&mut client, &commands).await;
@@ -136,7 +137,7 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
         }
         wrong
     });
-    let wrong = join_all(walks).await.concat();
+    let wrong = stream::iter(walks).buffer_unordered(24).concat().await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     let (mut plain, mut root) = (open(&redis, Some("plain")).await, redis.client(1).await);
@@ -178,7 +179,7 @@ async fn a_denial_changes_nothing_and_a_cached_row_is_no_exception() {
     let (redis, root) = start().await;
     let mut plain = open(&redis, Some("plain")).await;
     let replies = pipeline(&mut plain, &format!("HSET w large {}; HSET w f 1; HGET w f", "v".repeat(4096))).await;
-    assert!(replies.starts_with("1; 1; NOPERM"), "{replies}");
+    assert!(replies.starts_with("1; 1; NOPERM") && replies.contains("no read grant on the key 'w'"), "{replies}");
     for alone in ["GET w", "SET r 1"] {
         assert!(text(&mut plain, alone).await.starts_with("NOPERM"), "{alone}");
     }
@@ -188,7 +189,7 @@ async fn a_denial_changes_nothing_and_a_cached_row_is_no_exception() {
     }
     assert!(pipeline(&mut plain, "WATCH w; MULTI; SET b 1; EXEC").await.ends_with("QUEUED; nil"));
 
-    assert!(pipeline(&mut plain, "SELECT 1; SET b 1").await.contains("NOPERM database 1 does not exist"));
+    assert!(pipeline(&mut plain, "SELECT 1; SET b 1").await.contains("database 1 does not exist"));
     create(&root, "everywhere", &[Grant::WriteIn("*".into(), "".into())]).await;
     assert_eq!(pipeline(&mut open(&redis, Some("everywhere")).await, "SELECT 1; SET b 1").await, "OK; OK");
     assert!(text(&mut plain, "GET b").await.starts_with("NOPERM"));

@@ -11,6 +11,8 @@ use drover_testkit::wait::wait_until;
 
 use super::{Redis, head_key, pipeline, show, text};
 
+pub const UNSENT: CrashPoint = CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent);
+
 pub async fn send(client: &mut Client, command: &str) {
     client.send(command.split_whitespace()).await.unwrap();
 }
@@ -26,8 +28,8 @@ pub async fn assert_waits(client: &mut Client) {
 }
 
 /// Starts `command` on node 1, and pauses its commit until [`release`].
-pub async fn hold(redis: &Redis, moment: Moment, command: &str) -> Client {
-    let (node, point) = (redis.cluster.node(NodeId(1)), CrashPoint::Txn(TxnEntry::Commit, moment));
+pub async fn hold(redis: &Redis, point: CrashPoint, command: &str) -> Client {
+    let node = redis.cluster.node(NodeId(1));
     let mut client = redis.client(1).await;
     node.arm(None, Some(point)).unwrap();
     send(&mut client, command).await;
@@ -57,7 +59,7 @@ async fn with_remote_leader(deadline: &str) -> Redis {
 async fn a_reply_waits_for_its_commit_and_a_later_command_gets_a_later_snapshot() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1)).await;
     let (mut second, mut other) = (redis.client(1).await, redis.client(2).await);
-    let mut first = hold(&redis, Moment::Unsent, "INCR hot").await;
+    let mut first = hold(&redis, UNSENT, "INCR hot").await;
     assert_eq!(pipeline(&mut second, "GET hot; EXISTS hot").await, "nil; 0");
 
     assert_eq!(text(&mut other, "SET cold new").await, "OK");
@@ -68,7 +70,7 @@ async fn a_reply_waits_for_its_commit_and_a_later_command_gets_a_later_snapshot(
     assert_eq!([reply(&mut first).await, reply(&mut second).await], ["1", "[2, new]"]);
 
     // The reply of a run that loses a conflict is never sent.
-    let mut loser = hold(&redis, Moment::Unsent, "INCR hot").await;
+    let mut loser = hold(&redis, UNSENT, "INCR hot").await;
     assert_eq!(text(&mut other, "INCRBY hot 10").await, "12");
     release(&redis);
     assert_eq!(reply(&mut loser).await, "13");
@@ -129,7 +131,7 @@ async fn an_oversized_command_fails_alone() {
         (format!("MSET hot 0 b0 v {} v", "k".repeat(5000)), "ERR"),
         (mset("c", 60), "OK"),
     ];
-    let (mut first, mut clients) = (hold(&redis, Moment::Unsent, "INCR hot").await, Vec::new());
+    let (mut first, mut clients) = (hold(&redis, UNSENT, "INCR hot").await, Vec::new());
     for (command, _) in &commands {
         clients.push(redis.client(1).await);
         send(clients.last_mut().unwrap(), command).await;
@@ -156,7 +158,7 @@ async fn a_key_that_expires_before_the_commit_is_not_revived() {
     assert_eq!(text(&mut client, "MSET count 10 lock mine").await, "OK");
     assert_eq!(pipeline(&mut client, "PEXPIRE lock 700; PEXPIRE count 700").await, "1; 1");
     let script = "EVAL return{redis.call('incr','count'),redis.call('persist','lock')} 0";
-    let mut late = hold(&redis, Moment::Unsent, script).await;
+    let mut late = hold(&redis, UNSENT, script).await;
     wait_expired(&mut client, "count").await;
     release(&redis);
     assert_eq!(reply(&mut late).await, "[1, 0]");

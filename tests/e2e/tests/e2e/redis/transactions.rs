@@ -1,10 +1,10 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 
-use drover_guards::Moment;
+use drover_guards::Place;
 use drover_resp::Client;
 use futures::future::join_all;
 
-use super::batches::{assert_waits, hold, release, reply, send, wait_expired};
+use super::batches::{UNSENT, assert_waits, hold, release, reply, send, wait_expired};
 use super::{Redis, head_key, pipeline, show, text};
 
 /// Whether the client's watched keys let a transaction run.
@@ -80,7 +80,7 @@ async fn watch_sees_every_change_and_nothing_else() {
 async fn watch_sees_a_write_in_the_same_batch() {
     let redis = Redis::single().await;
     let (mut one, mut two) = (redis.client(1).await, redis.client(1).await);
-    let _first = hold(&redis, Moment::Unsent, "INCR hot").await;
+    let _first = hold(&redis, UNSENT, "INCR hot").await;
     for client in [&mut one, &mut two] {
         pipeline(client, "WATCH k; MULTI; INCR hot; INCR k; DEL k").await;
         send(client, "EXEC").await;
@@ -96,7 +96,7 @@ async fn watch_sees_a_write_in_the_same_batch() {
 async fn a_write_in_flight_is_either_read_after_watch_or_seen_by_it() {
     let redis = Redis::single().await;
     let mut watcher = redis.client(1).await;
-    let mut writer = hold(&redis, Moment::Unproposed, "SET k new").await;
+    let mut writer = hold(&redis, Place::WriteTimestamped.into(), "SET k new").await;
     let finish = async {
         assert_waits(&mut writer).await;
         release(&redis);
