@@ -51,11 +51,13 @@ pub struct Row {
     pub expire_at: Option<Timestamp>,
     /// `None` for the transaction's own write.
     commit_ts: Option<Timestamp>,
+    /// Set by [`Txn::put_for`].
+    ttl_ms: Option<u64>,
 }
 
 impl From<Versioned> for Row {
     fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
-        Self { value, expire_at, commit_ts: Some(commit_ts) }
+        Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None }
     }
 }
 
@@ -138,7 +140,14 @@ impl Txn {
         }
         self.limits.check_value(&value)?;
         drover_wire::checked_put(Bytes::new(), None, expire_at)?;
-        self.write(key, Some(Row { value, expire_at, commit_ts: None }))
+        self.write(key, Some(Row { value, expire_at, commit_ts: None, ttl_ms: None }))
+    }
+
+    /// Buffers a put that expires `ttl_ms` after the commit, so a watch always sees its value. With [`Txn::put`], a
+    /// commit after the expiry stores a deletion. Until the commit, the row reads as having no expiry.
+    pub fn put_for(&mut self, key: Bytes, value: Bytes, ttl_ms: u64) -> Result<()> {
+        self.limits.check_value(&value)?;
+        self.write(key, Some(Row { value, expire_at: None, commit_ts: None, ttl_ms: Some(ttl_ms) }))
     }
 
     /// Buffers a delete. Fails beyond a limit.
@@ -245,7 +254,7 @@ impl Txn {
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         let mut mutations = Vec::with_capacity(self.writes.rows().len());
         for (key, row) in self.writes.rows() {
-            let put = |row: &Row| drover_wire::checked_put(row.value.clone(), None, row.expire_at);
+            let put = |row: &Row| drover_wire::checked_put(row.value.clone(), row.ttl_ms, row.expire_at);
             mutations.push(Mutation { key: key.clone(), update: row.as_ref().map_or(Ok(Update::Delete), put)? });
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();

@@ -5,7 +5,6 @@
 
 use bytes::{Buf, Bytes};
 use drover_adapter::Txn;
-use drover_hlc::Timestamp;
 
 use crate::Result;
 
@@ -22,8 +21,7 @@ pub(super) struct Message {
 impl Message {
     pub fn write(&self, txn: &mut Txn) -> Result<()> {
         let key = [PREFIX, &txn.unique_id()].concat();
-        let expire_at = Timestamp::new(txn.now().physical().saturating_add_ms(TTL_MS), 0);
-        Ok(txn.put(key.into(), self.encode(), Some(expire_at))?)
+        Ok(txn.put_for(key.into(), self.encode(), TTL_MS)?)
     }
 
     fn encode(&self) -> Bytes {

@@ -56,16 +56,18 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_arrives_even_if_its_row_expires_before_the_commit() {
+async fn a_message_arrives_even_if_its_commit_or_its_watch_takes_longer_than_its_row_lives() {
     let redis = Redis::single().await;
     let (subscriber, publisher) = (&mut redis.client(1).await, &mut redis.client(1).await);
-    let node = redis.cluster.node(NodeId(1));
+    let (node, prompt) = (redis.cluster.node(NodeId(1)), &mut redis.client(1).await);
     assert_eq!(text(subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
     node.arm(None, Place::ReadAdmitted.into()).unwrap();
     send(publisher, "EVAL redis.call('publish','c','late');redis.call('get','k') 0").await;
+    send(prompt, "PUBLISH c late").await;
     tokio::time::sleep(Duration::from_millis(1200)).await;
     node.arm(None, None).unwrap();
-    assert_eq!([next(publisher).await, next(subscriber).await], ["nil", "[message, c, late]"]);
+    assert_eq!([next(publisher).await, next(prompt).await], ["nil", "1"]);
+    assert_eq!([text(subscriber, "UNSUBSCRIBE").await, next(subscriber).await], ["[message, c, late]"; 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
