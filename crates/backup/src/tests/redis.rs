@@ -62,7 +62,7 @@ async fn neither_a_part_of_a_database_nor_a_time_within_its_restore_is_restored(
     serve(&second.source).await;
     second.backup(full()).await;
     world().await.runner(&second.source).await.restore(&only()).await.unwrap();
-    let halfway = second.source.named("redis").rows().into_iter().find(|row| row.key == "a").unwrap().commit_ts;
+    let halfway = second.source.named("redis").versions().into_iter().find(|row| row.key == "a").unwrap().commit_ts;
     second.backup(incremental()).await;
 
     let runner = second.runner(&Model::starting_at(2 * LATER_MS)).await;

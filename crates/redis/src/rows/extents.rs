@@ -1,7 +1,7 @@
 //! Where a large collection's live elements are, so that scans avoid the tombstones of the others.
 //!
 //! An *extent* is a range of elements and their number. Every element is in exactly one. After [`MAX_DELETED`]
-//! deletions an extent shrinks to its first and last element, so a pop passes fewer tombstones than that.
+//! deletions an extent shrinks to its first and last element, so tombstones cannot pile up at its ends.
 //!
 //! One extent would not suffice for a priority queue: each urgent job would stretch it over all finished jobs. Once an
 //! order has shrunk, an element outside its extents therefore starts a new one, and the two closest merge if there are

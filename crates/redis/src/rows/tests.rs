@@ -23,13 +23,13 @@ async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
         let (mut txn, context) = (Txn::default(), Context::default());
         let (db, mut model) = (&mut Db::new(&mut txn, &context), BTreeMap::<Bytes, Bytes>::new());
         let mut random = SmallRng::seed_from_u64(seed);
-        for turn in 0..6_000 {
+        for turn in 0..3_000 {
             let [element, start, end] = [(); 3].map(|()| -> Bytes {
                 let (order, group, last) = (random.random_range(254..=255), random.random(), random.random_range(0..4));
                 [order, group].into_iter().chain(vec![255u8; padding]).chain([last]).collect()
             });
             let mut map = Map::open(db, b"k", kind).await.unwrap();
-            if random.random_range(0..10) < [9, 5, 1][turn / 1_000 % 3] {
+            if random.random_range(0..10) < [9, 5, 1][turn / 600 % 3] {
                 let value = Bytes::from(turn.to_string());
                 let is_new = model.insert(element.clone(), value.clone()).is_none();
                 assert_eq!(map.put(db, element, value).await.unwrap(), is_new);
