@@ -100,7 +100,8 @@ fn check(command: &[Bytes], read_only: bool) -> Result<()> {
             "Write commands are not allowed from read-only scripts."
         }
         Some(spec) if spec.name == "xread" && options.any(|word| word.eq_ignore_ascii_case(b"block")) => {
-            "xread command is not allowed with BLOCK option from scripts"
+            let name = command[0].escape_ascii();
+            return Err(Error::new(format!("{name} command is not allowed with BLOCK option from scripts")));
         }
         Some(_) => return Ok(()),
     }))
