@@ -54,7 +54,12 @@ impl Generator {
             0..=5 => self.commands(1),
             6 | 7 => self.commands(12),
             8 => self.transaction(),
-            _ => [vec![self.expand("WATCH $key{1,6}")], self.commands(2), self.transaction()].concat(),
+            _ => {
+                let mut watched = [vec![self.expand("WATCH $key{1,6}")], self.commands(2)].concat();
+                // In Drover, an LTRIM that removes nothing is not a change.
+                watched.retain(|command| command.name() != "LTRIM");
+                [watched, self.transaction()].concat()
+            }
         }
     }
 

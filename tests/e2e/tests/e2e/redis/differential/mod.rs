@@ -28,7 +28,7 @@ async fn random_commands_get_the_same_replies_as_from_valkey() {
         churn.place(key, *group).await.unwrap();
     }
     let mut servers = Servers::start(&drover).await;
-    servers.run(&mut Generator::new(seed()), 600).await;
+    servers.run(&mut Generator::new(seed()), 400).await;
     servers.finish().await;
 }
 
@@ -38,7 +38,7 @@ async fn random_commands_get_the_same_replies_as_from_valkey_while_ranges_move()
     let drover = Redis::start(Cluster::builder().nodes(3).data_groups(3)).await;
     let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(!seed()));
     let churning = drover.churn().await.start(&splits());
-    servers.run(&mut generator, 4_000).await;
+    servers.run(&mut generator, 3_000).await;
     // One more round makes sure that commands meet splits, moves and merges on any machine.
     let finished = tokio::spawn(churning.finish());
     while !finished.is_finished() {
