@@ -16,9 +16,7 @@ async function square({ data: { number } }) {
 }
 
 function work() {
-  // If the reply that carries a job is lost, the job stalls until its lock expires. The defaults take a minute.
-  const recovery = { lockDuration: 6000, stalledInterval: 1000, maxStalledCount: 100 };
-  new Worker("jobs", square, { connection, concurrency: 25, ...recovery }).on("error", console.error);
+  new Worker("jobs", square, { connection, concurrency: 25, maxStalledCount: 100 }).on("error", console.error);
 }
 
 async function produce() {

@@ -1,5 +1,7 @@
 //! Splits, moves and merges the ranges of one keyspace.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use drover_client::{Client, End, GroupId, Interval, MergeOptions, MergeProgress, MoveRequest, MoveWhat, RouteId};
@@ -58,6 +60,11 @@ impl Churn {
     /// Splits at each of `keys` and moves the upper part to another group, and then merges the parts again.
     /// Repeats that round in the background.
     pub fn start(self, keys: &[impl AsRef<[u8]>]) -> Churning {
+        self.start_paced(keys, Duration::ZERO)
+    }
+
+    /// Like [`Self::start`], but leaves the processor to the workload for `rest` after each move and merge.
+    pub fn start_paced(self, keys: &[impl AsRef<[u8]>], rest: Duration) -> Churning {
         assert!(!keys.is_empty(), "a round needs a key");
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
         let ((counter, moves), cancel) = (watch::channel(0), CancellationToken::new());
@@ -66,7 +73,7 @@ impl Churn {
         let task = tokio::task::spawn_blocking(move || {
             tokio::runtime::Handle::current().block_on(cancel.run_until_cancelled(async {
                 loop {
-                    self.round(&keys, &counter).await.inspect_err(|error| eprintln!("{error:#}"))?;
+                    self.round(&keys, rest, &counter).await.inspect_err(|error| eprintln!("{error:#}"))?;
                     if counter.is_closed() {
                         return Ok(());
                     }
@@ -76,16 +83,18 @@ impl Churn {
         Churning { moves, task, _cancel }
     }
 
-    async fn round(&self, keys: &[Bytes], moves: &watch::Sender<usize>) -> Result<()> {
+    async fn round(&self, keys: &[Bytes], rest: Duration, moves: &watch::Sender<usize>) -> Result<()> {
         for key in keys {
             let source = self.split(key).await?;
             let position = self.groups.iter().position(|group| *group == source).unwrap_or_default();
             let target = self.groups.iter().chain(&self.groups).skip(position).find(|group| **group != source);
             self.place(key, *target.context("a move needs a second data group")?).await?;
             moves.send_modify(|moves| *moves += 1);
+            tokio::time::sleep(rest).await;
         }
         for key in keys {
             self.merge(key).await?;
+            tokio::time::sleep(rest).await;
         }
         Ok(())
     }

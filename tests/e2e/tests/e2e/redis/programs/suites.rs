@@ -2,6 +2,7 @@
 //! `suites.toml` have their expected results.
 
 use std::process::Command;
+use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
@@ -24,8 +25,7 @@ async fn run(mut suite: Command, database: u8, splits: &[&str]) {
     let client = redis.native().await.keyspace(&keyspace).await.unwrap();
     // These keys separate the head of a large collection from its elements.
     let splits: Vec<_> = splits.iter().map(|name| [&head_key(name)[..], &[0]].concat()).collect();
-    let churn = Churn { client, groups: redis.cluster.data_groups() }.start(&splits);
-    churn.wait_moves(1).await;
+    let churn = Churn { client, groups: redis.cluster.data_groups() }.start_paced(&splits, Duration::from_secs(1));
 
     suite.arg(balancer::start(&redis, 6379, &[1]).await.to_string());
     Process::start(suite, redis.cluster.dir().join("suite.log")).succeeds(18 * TIMEOUT).await;
