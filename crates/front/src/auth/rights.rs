@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drover_catalog::access::{ALL_KEYSPACES, Grant};
 use drover_catalog::keyspace::Keyspaces;
-use drover_keys::{KeyspaceId, Marker};
+use drover_keys::{KeyspaceId, Marker, memcomparable};
 
 use super::key_set::KeySet;
 
@@ -60,6 +60,11 @@ impl Rights {
 
         let mut primaries = Vec::new();
         for keyspace in keyspaces.iter() {
+            if let Some(served) = &keyspace.served {
+                for (prefix, _) in named.entry(keyspace.id).or_insert_with(|| everywhere.clone()) {
+                    *prefix = stored_prefix(&served.protocol, prefix);
+                }
+            }
             for (prefix, writes) in named.get(&keyspace.id).unwrap_or(&everywhere) {
                 let under = |start: &Bytes| Bytes::from([&start[..], prefix].concat());
                 default.extend(keyspace.prefix.as_ref().map(|start| (under(start), *writes)));
@@ -90,6 +95,17 @@ impl Rights {
     }
 }
 
+/// A grant names a protocol's keys as its clients do, but the rows escape zero bytes.
+fn stored_prefix(protocol: &str, prefix: &[u8]) -> Bytes {
+    let mut stored = Vec::new();
+    match (protocol, prefix) {
+        ("redis", _) => memcomparable::encode_open_into(prefix, &mut stored),
+        ("etcd", [0, rest @ ..]) => stored = [&[0, 1], rest].concat(),
+        _ => stored.extend(prefix),
+    }
+    stored.into()
+}
+
 impl KeyRights {
     fn new(prefixes: &Prefixes) -> Self {
         let set = |wanted| {
@@ -101,9 +117,24 @@ impl KeyRights {
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::keyspace::{Keyspace, KeyspaceState};
+    use drover_catalog::keyspace::{Keyspace, KeyspaceState, Served};
 
     use super::*;
+
+    #[test]
+    fn a_zero_byte_in_a_grant_means_the_same_byte_in_a_protocols_key() {
+        let cases: [(_, _, &[u8], &[u8]); 2] =
+            [("redis", "t\0", b"t\0\xffa\0\x01", b"t\0\x01"), ("etcd", "\0", b"\0\x01a", b"\0\0c")];
+        for (protocol, prefix, inside, outside) in cases {
+            let mut keyspace = Keyspace::new(1, "app".into(), None, KeyspaceState::Complete);
+            keyspace.served = Some(Served::new(protocol.into(), true, None));
+            let keyspaces = Keyspaces::new(Default::default(), None, true, [keyspace]);
+            for name in ["app", ALL_KEYSPACES] {
+                let rights = Rights::new([Grant::ReadIn(name.into(), prefix.into())].iter(), &keyspaces);
+                assert_eq!([inside, outside].map(|row| rights.of(KeyspaceId(1)).read.contains(row)), [true, false]);
+            }
+        }
+    }
 
     #[test]
     fn a_grant_covers_its_own_keys_under_both_names_and_no_others() {
