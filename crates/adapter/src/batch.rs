@@ -18,9 +18,10 @@ use crate::{Result, Store, Txn};
 /// A transaction takes no further job once it has this many, has grown by this much memory, or has run this long.
 const MAX_JOBS: usize = 1024;
 const MAX_BYTES: usize = 4 << 20;
-const MAX_RUN: Duration = Duration::from_millis(100);
-/// Each conflict extends the next reservation by this much.
-const LEASE_STEP: Duration = Duration::from_millis(200);
+const MAX_RUN: Duration = Duration::from_millis(300);
+/// Each conflict extends the next reservation by this much. It must outlast a run on a busy node, and delays the other
+/// nodes only if this one stalls.
+const LEASE_STEP: Duration = Duration::from_secs(1);
 /// How often a node forgets which keys were contended, and tries them without a reservation.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 
