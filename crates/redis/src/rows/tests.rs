@@ -6,6 +6,7 @@ use rand::{Rng, SeedableRng};
 
 use super::head::Elements;
 use super::*;
+use crate::testing::run;
 use crate::{Context, Db};
 
 async fn fill(db: &mut Db<'_>, name: &[u8], count: u16) {
@@ -90,4 +91,17 @@ async fn only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_repor
     db.txn.delete(rows[5].clone()).unwrap();
     let map = Map::open(db, b"k\0", Kind::Set).await.unwrap();
     assert_eq!(map.range(db, &Span::all(), false, usize::MAX).await, Err(damaged()));
+}
+
+#[tokio::test]
+async fn a_list_that_has_lost_a_row_reports_damage_instead_of_another_value() {
+    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
+    let db = &mut Db::new(&mut txn, &context);
+    assert_eq!(run(db, &format!("RPUSH l{}", " value".repeat(1000))).await, "1000");
+    let front = db.txn.keys(with_prefix(b"l"), 2).await.unwrap().remove(1);
+    db.txn.delete(front).unwrap();
+    for command in ["LPOP l", "LINDEX l 0", "LRANGE l 0 3", "LPOS l value"] {
+        assert!(run(db, command).await.contains("damaged"), "{command}");
+    }
+    assert_eq!(run(db, "RPOP l").await, "value");
 }

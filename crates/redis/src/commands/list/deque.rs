@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use crate::commands::collection::{ELEMENT_BYTES, End, should_rebuild};
-use crate::rows::{Kind, Map, Span};
+use crate::rows::{Kind, Map, Span, damaged};
 use crate::{Db, Result};
 
 /// The index in the metadata of the front's position.
@@ -55,9 +55,14 @@ impl List {
     }
 
     /// The values at `indexes`, starting with the one nearest to `from`.
-    pub async fn read(&self, db: &mut Db<'_>, indexes: Range<u64>, from: End) -> Result<Vec<Bytes>> {
+    pub async fn read(&self, db: &mut Db<'_>, mut indexes: Range<u64>, from: End) -> Result<Vec<Bytes>> {
         let count = (indexes.end - indexes.start) as usize;
         let pairs = self.0.range(db, &self.onward(&indexes, from), from.is_back(), count).await?;
+        // After a recovery has lost rows, a pop would otherwise return a later value and leave it in the list.
+        let last = if from.is_back() { indexes.next() } else { indexes.next_back() }.map(|index| self.element(index));
+        if pairs.len() != count || pairs.last().map(|(element, _)| element) != last.as_ref() {
+            return Err(damaged());
+        }
         Ok(pairs.into_iter().map(|(_, value)| value).collect())
     }
 
@@ -71,8 +76,10 @@ impl List {
             let step = (3 * searched).max(FIRST_SEARCH_VALUES).max(count as u64).min(depth - searched);
             let mut indexes = from.orient(searched..searched + step, len);
             let span = self.onward(&indexes, from);
-            let mut visit = |_: Bytes, other: &Bytes| {
+            let mut is_torn = false;
+            let mut visit = |element: Bytes, other: &Bytes| {
                 let index = if from.is_back() { indexes.next_back() } else { indexes.next() };
+                is_torn |= index.map(|index| self.element(index)) != Some(element);
                 if other != value {
                     return ControlFlow::Continue(0);
                 }
@@ -84,6 +91,9 @@ impl List {
                 if found.len() < count { ControlFlow::Continue(ELEMENT_BYTES) } else { ControlFlow::Break(()) }
             };
             self.0.walk(db, &span, from.is_back(), step as usize, &mut visit).await?;
+            if is_torn {
+                return Err(damaged());
+            }
             searched += step;
         }
         Ok(found)
