@@ -3,16 +3,20 @@
 //! A command does not declare its size, so its charge grows as it arrives. Incomplete commands could thus fill the pool
 //! and wait for each other. One connection at a time may therefore overdraw the pool, to complete one command.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_front::Memory;
 use drover_front::budget::Charge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 /// The input that needs no charge. It holds a read, and the largest command of an unauthenticated client.
 const FREE_BYTES: usize = 40 << 10;
 /// The least by which a charge grows.
 const STEP_BYTES: usize = 128 << 10;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Account {
     memory: Memory,
@@ -43,7 +47,17 @@ impl Account {
     /// Waits until the pool covers `bytes`. Fails if too many wait already.
     pub async fn cover(&mut self, bytes: usize) -> bool {
         let Some(step) = self.lacking(bytes) else { return true };
-        self.add(step, self.memory.backlog().charge(step).await)
+        // A waiter is woken only by the lane for its step, but most of the pool is in the lane for larger messages.
+        let charge = {
+            let mut waiting = pin!(self.memory.backlog().charge(step));
+            loop {
+                match timeout(RETRY_INTERVAL, &mut waiting).await.map_err(|_| self.memory.backlog().try_charge(step)) {
+                    Ok(charge) | Err(charge @ Some(_)) => break charge,
+                    Err(None) => {}
+                }
+            }
+        };
+        self.add(step, charge)
     }
 
     /// Like [`Account::cover`], but overdraws the pool when it is this connection's turn.
