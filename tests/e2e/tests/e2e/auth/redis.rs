@@ -22,7 +22,6 @@ const DATA: &[(&str, &str)] = &[
     ("memory", "USAGE $r"),
     ("xinfo", "STREAM $r"),
     ("xread", "COUNT 1 STREAMS $r $r 0 0"),
-    ("pubsub", "NUMSUB $r"),
     ("persist", "$w"),
     ("del unlink", "$w $w"),
     ("expire pexpire expireat pexpireat set setnx append hdel lpush rpush lpushx rpushx sadd srem zrem", "$w 1"),
@@ -73,6 +72,8 @@ const KEYLESS: &[(&str, &str)] = &[
     ("ping time info command exec discard unwatch unsubscribe punsubscribe", ""),
     ("echo select", "0"),
     ("client", "ID"),
+    // It hides the channels that the user may not read.
+    ("pubsub", "CHANNELS"),
     ("config", "GET save"),
     ("function", "FLUSH"),
     ("wait", "0 0"),

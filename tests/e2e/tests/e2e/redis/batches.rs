@@ -166,6 +166,7 @@ async fn a_key_that_expires_before_the_commit_is_not_revived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_pipeline_on_large_rows_still_shares_its_snapshots() {
     let redis = Redis::single().await;
     let mut client = redis.client(1).await;

@@ -93,6 +93,7 @@ async fn watch_sees_a_write_in_the_same_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_write_in_flight_is_either_read_after_watch_or_seen_by_it() {
     let redis = Redis::single().await;
     let mut watcher = redis.client(1).await;
@@ -107,6 +108,7 @@ async fn a_write_in_flight_is_either_read_after_watch_or_seen_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn optimistic_updates_across_groups_lose_nothing() {
     let redis = Redis::single().await;
     let (churn, groups) = (redis.churn().await, redis.cluster.data_groups());
