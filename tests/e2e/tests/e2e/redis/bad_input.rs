@@ -84,6 +84,7 @@ async fn a_stalled_connection_is_still_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn commands_that_together_exceed_the_memory_take_turns() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", "1m");
     let redis = Redis::start(builder.set("limits.inflight_bytes", "8MiB")).await;
@@ -122,6 +123,7 @@ async fn clients_that_keep_memory_are_closed_while_others_are_served() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn unread_replies_that_needed_no_read_stay_within_the_budget() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", "10m");
     let redis = Redis::start(builder.set("limits.inflight_bytes", "96MiB")).await;

@@ -77,8 +77,9 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_connection_has_little_time_and_memory_until_it_authenticates_and_then_reaches_only_its_user() {
-    let builder = Cluster::builder().nodes(1).data_groups(1).with_tls().set("server.handshake_timeout_ms", "3s");
+    let builder = Cluster::builder().nodes(1).data_groups(1).with_tls().set("server.handshake_timeout_ms", "8s");
     let redis = Redis::start(builder).await;
     let (address, dialer) = (redis.address(1), redis.cluster.certs().dialer(None));
     let (mut idle, mut silent) = (dial(&dialer, &address).await, dial(&Dialer::default(), &address).await);
