@@ -56,7 +56,7 @@ struct Options {
     /// The duration of set, get, incr and queue
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Pipeline `WAITAOF 1 REPLICAS 0` with each write
+    /// Pipeline `WAIT REPLICAS 0` and `WAITAOF 1 REPLICAS 0` with each write
     #[arg(long, value_name = "REPLICAS")]
     wait_aof: Option<u32>,
 }
@@ -75,6 +75,9 @@ impl Worker {
     async fn timed(&mut self, name: &'static str, arguments: Vec<Bytes>) -> Result<Reply> {
         let mut commands = vec![[vec![name.into()], arguments].concat()];
         if let Some(replicas) = self.options.wait_aof.filter(|_| name != "GET") {
+            // WAITAOF alone takes a second unless other clients wait too: a replica reports its sync only when it is
+            // asked again.
+            commands.push(vec!["WAIT".into(), replicas.to_string().into(), "0".into()]);
             commands.push(vec!["WAITAOF".into(), "1".into(), replicas.to_string().into(), "0".into()]);
         }
         let sent = Instant::now();
