@@ -6,6 +6,7 @@ use std::fmt::Display;
 use drover_kv::Reason;
 
 use crate::Reply;
+use crate::args::quoted;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -82,6 +83,18 @@ impl From<Error> for Reply {
             Error::Cluster(error) => format!("{} {}", code(&error), error.message),
         };
         Reply::Error(line.into())
+    }
+}
+
+/// Makes a denial name what the client sent, instead of a range of rows.
+pub(crate) fn denied(grant: &str, what: &str, name: &[u8]) -> impl FnOnce(drover_kv::Error) -> drover_kv::Error {
+    move |error| match error.is_permission_denied() {
+        false => error,
+        true => drover_kv::Error::permission_denied(format!(
+            "this user has no {grant} grant on {what} '{}'; the command changed nothing; `drover user whoami` shows the \
+             user's roles and grants",
+            quoted(name)
+        )),
     }
 }
 

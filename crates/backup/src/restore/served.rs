@@ -60,8 +60,8 @@ impl Runner {
 
 pub(super) fn not_empty<T>(name: &str) -> Result<T> {
     refuse!(
-        "the served keyspace {name} is not empty; nothing was changed in it; use --keyspace with --to-keyspace, or stop \
-         its clients and delete it with `drover keyspace detach {name}` and `drover keyspace drop {name}`, which also \
-         deletes the grants on it"
+        "the served keyspace {name} is not empty: it has keys or internal rows; nothing was changed in it; use \
+         --keyspace with --to-keyspace and a new name, or stop its clients and delete it with `drover keyspace detach \
+         {name}` and `drover keyspace drop {name}`, which also deletes the grants on it"
     )
 }

@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
+use super::key_names::KeyNames;
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
@@ -237,6 +238,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             if found.is_none() {
                 wildcard::check_key(&text);
+                // Only a hint, so it must not delay or fail the read.
+                if KeyNames::fetch(&client.with_deadline(Duration::from_secs(1))).await == Ok(KeyNames::Redis) {
+                    notice("this keyspace stores Redis keys under encoded names; read them with redis-cli");
+                }
             }
             print_found(global, output, &key, found)
         }

@@ -165,8 +165,9 @@ impl ServedKeyspace {
         let served = keyspace.served.as_ref().filter(|served| served.revisions.is_some() == self.step.is_some());
         let Some(served) = served.filter(|served| served.protocol == *protocol) else {
             let message = format!(
-                "keyspace {name:?} was not created for {protocol}; nothing was changed; name another one in the \
-                 setting {protocol}.keyspace"
+                "keyspace {name:?} was not created for {protocol}; nothing was changed; if it is unused, drop it with \
+                 `drover keyspace drop {name}`, and the port creates its own; otherwise change the setting \
+                 {protocol}.keyspace, which moves no data"
             );
             return Err(Error::definite(Reason::FailedPrecondition, message));
         };

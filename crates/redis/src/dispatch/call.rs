@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_keys::Interval;
 use futures::future::BoxFuture;
 
-use crate::args::quoted;
+use crate::error::denied;
 use crate::rows::head_key;
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Db, Error, Reply, Result};
@@ -39,23 +39,11 @@ async fn authorize(db: &Db<'_>, spec: &Spec, command: &[Bytes]) -> Result<()> {
     for (name, access) in spec.keys(command) {
         let head = [Interval::point(head_key(name))];
         if access.reads() {
-            db.txn.check(&head, &[]).await.map_err(|error| name_key(error, "read", name))?;
+            db.txn.check(&head, &[]).await.map_err(denied("read", "the key", name))?;
         }
         if access.writes() {
-            db.txn.check(&[], &head).await.map_err(|error| name_key(error, "write", name))?;
+            db.txn.check(&[], &head).await.map_err(denied("write", "the key", name))?;
         }
     }
     Ok(())
-}
-
-/// Makes a denial name the Redis key instead of a range of rows.
-fn name_key(error: drover_kv::Error, grant: &str, name: &[u8]) -> drover_kv::Error {
-    if !error.is_permission_denied() {
-        return error;
-    }
-    drover_kv::Error::permission_denied(format!(
-        "this user has no {grant} grant on the key '{}'; the command changed nothing; `drover user whoami` shows the \
-         user's roles and grants",
-        quoted(name)
-    ))
 }

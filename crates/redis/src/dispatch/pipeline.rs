@@ -7,6 +7,7 @@ use drover_adapter::Store;
 use futures::future::BoxFuture;
 
 use super::work::{self, Work};
+use crate::error::denied;
 use crate::rows::{decode_string, encode_string, head_key};
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Reply, Result, script};
@@ -84,13 +85,18 @@ async fn followers(client: &Client, queue: &VecDeque<Vec<Bytes>>) -> Vec<Single>
 /// Runs a plain `GET` or `SET` as one request. Returns `None` for other commands.
 async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result<Option<Reply>> {
     match (single.spec.name, &single.command[1..]) {
-        ("get", [name]) => match store.get(client.session()?, head_key(name)).await {
-            // A transaction finds such a key absent.
-            Err(error) if error.reason == drover_kv::Reason::KeyTooLarge => Ok(None),
-            row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
-        },
+        ("get", [name]) => {
+            match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
+                // A transaction finds such a key absent.
+                Err(error) if error.reason == drover_kv::Reason::KeyTooLarge => Ok(None),
+                row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
+            }
+        }
         ("set", [name, value]) => {
-            store.put(client.session()?, head_key(name), encode_string(value), None).await?;
+            store
+                .put(client.session()?, head_key(name), encode_string(value), None)
+                .await
+                .map_err(denied("write", "the key", name))?;
             Ok(Some(Reply::OK))
         }
         _ => Ok(None),

@@ -9,6 +9,7 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
 use super::Multi;
+use crate::error::denied;
 use crate::rows::head_key;
 use crate::{Args, Client, Error, Reply, Result};
 
@@ -77,8 +78,10 @@ async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
     let since = session.timestamp(None).await?;
     let store = client.node.databases.existing(client.db).await?;
     if let Some(store) = &store {
-        let ranges: Vec<_> = heads.iter().cloned().map(Interval::point).collect();
-        session.check(store.attachment().id(), &ranges, &[], None).await?;
+        for name in names {
+            let head = [Interval::point(head_key(name))];
+            session.check(store.attachment().id(), &head, &[], None).await.map_err(denied("read", "the key", name))?;
+        }
     }
     let watches = &mut client.multi.watches;
     watches.heads.extend(heads.into_iter().map(|head| (head, since)));

@@ -7,14 +7,16 @@ use super::message::Message;
 use super::registry::{Listeners, Registry};
 use super::topic::{Mode, Topic};
 use crate::args::quoted;
+use crate::error::denied;
 use crate::{Args, Db, Error, Reply, Result, glob};
 
 const HELP: [&str; 4] =
     ["PUBSUB CHANNELS [<pattern>]", "PUBSUB NUMPAT", "PUBSUB NUMSUB [<channel> ...]", "PUBSUB HELP"];
 
 pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let channel = Topic::new(Mode::Channel, args.next()?)?;
-    db.txn.check(&[], &[channel.rows()]).await?;
+    let name = args.next()?;
+    let channel = Topic::new(Mode::Channel, name)?;
+    db.txn.check(&[], &[channel.rows()]).await.map_err(denied("write", "the channel", name))?;
     Message { channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
     let count = inspect(db, |registry, _| {
         let listeners = registry.matching(&channel.name).flat_map(|(_, listeners)| listeners.values());

@@ -10,6 +10,7 @@ use super::inbox::Inbox;
 use super::registry::Listener;
 use super::topic::{Mode, Topic};
 use crate::databases::NEW_KEYSPACE;
+use crate::error::denied;
 use crate::{Args, Client, Error, Node, Reply, Result};
 
 /// Limits on the sum of [`Topic::weight`].
@@ -141,8 +142,13 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
         replies.push(confirmation(verb, Some(name.clone()), client.subscriptions.count() + added.len()));
     }
     let keyspace = node.databases.existing(client.db).await?.map_or(NEW_KEYSPACE, |store| store.attachment().id());
-    let rows: Vec<_> = added.iter().map(Topic::rows).collect();
-    session.check(keyspace, &rows, &[], None).await?;
+    for topic in &added {
+        session.check(keyspace, &[topic.rows()], &[], None).await.map_err(denied(
+            "read",
+            "the channel",
+            &topic.name,
+        ))?;
+    }
 
     let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);
     let inbox = Arc::clone(&this.link.get_or_insert_with(|| (Arc::clone(&node), Inbox::new(id, killed))).1);

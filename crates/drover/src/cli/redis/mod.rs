@@ -39,7 +39,7 @@ use super::output::Output;
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.
 const MAX_SKEW_MS: u64 = 60_000;
 const UNCHANGED: &str = "the import did not start, and nothing was changed";
-const UNFINISHED: &str = "the import is unfinished, and the source is unchanged; repeat it with --replace";
+const UNFINISHED: &str = "the import is unfinished, and the source is unchanged; repeat it with --replace and --to";
 
 pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> anyhow::Result<Exit> {
     let (source, target) = (Endpoint::source(&args)?, Endpoint::target(global, &args)?);
@@ -86,7 +86,7 @@ async fn check_servers(global: &Global, args: &ImportArgs, source: &mut Server, 
     for db in DATABASES.filter(|_| !args.replace) {
         target.select(db);
         if reply::integer(&target.call(["DBSIZE"]).await?)? > 0 {
-            let advice = "pass --replace to delete the keys of all its databases";
+            let advice = "pass --replace with --to URL to delete the keys of all its databases";
             return Err(refusal(format!("database {db} of {} is not empty; {advice}", target.endpoint)));
         }
     }

@@ -42,7 +42,7 @@ impl Report {
             _ if !self.different.is_empty() => (
                 Exit::No,
                 "different",
-                "the copy differs from the source; stop the clients of both, and repeat the import with --replace",
+                "the copy differs from the source; stop the clients of both, and repeat the import with --replace and --to",
             ),
             _ if self.omitted.is_empty() => (Exit::Done, "imported", &*format!("{done}; point the clients at Drover")),
             _ => (

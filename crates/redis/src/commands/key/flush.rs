@@ -9,6 +9,7 @@ use drover_adapter::{Job, Store, Txn};
 use drover_front::Session;
 use drover_keys::{End, Interval};
 
+use crate::error::denied;
 use crate::rows::{self, head_key};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, databases};
 
@@ -31,7 +32,8 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     for index in indexes {
         let Some(store) = client.node.databases.existing(index).await? else { continue };
         let attachment = store.attachment();
-        attachment.bind(&session).check(attachment.id(), &[], &[rows::with_prefix(b"")], None).await?;
+        let checked = attachment.bind(&session).check(attachment.id(), &[], &[rows::with_prefix(b"")], None).await;
+        checked.map_err(denied("write", "the prefix", b""))?;
         stores.push(store);
     }
     for store in stores {

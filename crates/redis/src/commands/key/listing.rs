@@ -7,6 +7,7 @@ use drover_keys::Interval;
 use rand::seq::IndexedRandom;
 
 use crate::cursor::{Cursor, Options, Pattern};
+use crate::error::denied;
 use crate::{Args, Db, Reply, Result, rows};
 
 const PAGE_ROWS: usize = 1024;
@@ -63,7 +64,7 @@ async fn readable(db: &mut Db<'_>, pattern: Pattern<'_>) -> Result<Interval> {
     // The encoding can double a prefix, which must still be a valid bound.
     prefix.truncate(db.txn.limits().key_bytes / 2);
     let range = rows::with_prefix(&prefix);
-    db.txn.check(slice::from_ref(&range), &[]).await?;
+    db.txn.check(slice::from_ref(&range), &[]).await.map_err(denied("read", "the prefix", &prefix))?;
     Ok(range)
 }
 

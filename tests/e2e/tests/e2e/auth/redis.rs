@@ -193,5 +193,5 @@ async fn a_denial_changes_nothing_and_a_cached_row_is_no_exception() {
     assert!(pipeline(&mut plain, "SELECT 1; SET b 1").await.contains("database 1 does not exist"));
     create(&root, "everywhere", &[Grant::WriteIn("*".into(), "".into())]).await;
     assert_eq!(pipeline(&mut open(&redis, Some("everywhere")).await, "SELECT 1; SET b 1").await, "OK; OK");
-    assert!(text(&mut plain, "GET b").await.starts_with("NOPERM"));
+    assert!(text(&mut plain, "GET b").await.contains("no read grant on the key 'b'"));
 }

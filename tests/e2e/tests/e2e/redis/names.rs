@@ -23,6 +23,7 @@ async fn routes_and_watches_use_the_names_of_redis_keys() {
     let after = now().await;
     assert_eq!(text(&mut client, &format!("RPUSH jobs {}", "x".repeat(3_000))).await, "1");
     assert_eq!(text(&mut client, "MSET jobs:id 1 other 2").await, "OK");
+    assert!(cli.run(&scoped("get other")).await.err.contains("read them with redis-cli"));
     let period = scoped(&format!("--after {after} --until {}", now().await));
     let lines = cli.text(&format!("watch jobs {period}")).await;
     let keys: Vec<&str> = lines.lines().map(|line| line.split('\t').nth(2).unwrap()).collect();
