@@ -16,7 +16,8 @@ async function square({ data: { number } }) {
 }
 
 function work() {
-  new Worker("jobs", square, { connection, concurrency: 25, maxStalledCount: 100 }).on("error", console.error);
+  const lockDuration = Number(process.env.LOCK_MS);
+  new Worker("jobs", square, { connection, concurrency: 25, lockDuration }).on("error", console.error);
 }
 
 async function produce() {

@@ -79,28 +79,28 @@ fn run_python(producer: &str, worker: &str, splits: [&str; 2]) {
     });
 }
 
-async fn run_bullmq(nodes: &[u64]) {
+async fn run_bullmq(nodes: &[u64], lock: Duration) -> Vec<usize> {
     let node = |role: &str| {
         let mut node = command("node");
         node.arg(script("redis/with_bullmq.cjs")).arg(role).env("NODE_PATH", installed("bullmq/node_modules"));
+        node.env("LOCK_MS", lock.as_millis().to_string());
         node
     };
-    let mut numbers = run_jobs(node("produce"), || node("work"), nodes, ["bull:", "bull:jobs:n5"]).await;
-    // BullMQ repeats a job whose lock expires.
-    numbers.dedup();
-    assert_eq!(numbers, Vec::from_iter(0..JOBS));
+    run_jobs(node("produce"), || node("work"), nodes, ["bull:", "bull:jobs:n5"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bullmq_loses_no_job() {
-    run_bullmq(&[2]).await;
+async fn bullmq_runs_every_job_once() {
+    assert_eq!(run_bullmq(&[2], 20 * TIMEOUT).await, Vec::from_iter(0..JOBS));
 }
 
-/// If the reply that carries a job is lost, BullMQ takes up to a minute to notice.
+/// If the reply that carries a job is lost, the job waits until its lock expires, and may run twice.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn bullmq_loses_no_job_when_its_own_node_dies() {
-    run_bullmq(&[VICTIM.0, 1]).await;
+    let mut numbers = run_bullmq(&[VICTIM.0, 1], TIMEOUT).await;
+    numbers.dedup();
+    assert_eq!(numbers, Vec::from_iter(0..JOBS));
 }
 
 #[test]
