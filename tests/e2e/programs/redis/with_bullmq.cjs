@@ -20,11 +20,16 @@ function work() {
   new Worker("jobs", square, { connection, concurrency: 25, lockDuration }).on("error", console.error);
 }
 
+// After a reconnect, ioredis aborts a pipeline that was partly answered.
+function add(queue, jobs) {
+  return queue.addBulk(jobs).catch((error) => (error.name === "AbortError" ? add(queue, jobs) : Promise.reject(error)));
+}
+
 async function produce() {
   const queue = new Queue("jobs", { connection }).on("error", console.error);
   // The id makes it safe for the client to send a job again.
   const jobs = numbers.map((number) => ({ name: "square", data: { number }, opts: { jobId: `n${number}` } }));
-  while (jobs.length) await queue.addBulk(jobs.splice(0, 50));
+  while (jobs.length) await add(queue, jobs.splice(0, 50));
   while ((await queue.getCompletedCount()) < numbers.length) {
     assert.deepEqual(await queue.getFailed(), []);
     await sleep(250);
