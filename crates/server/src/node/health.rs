@@ -6,7 +6,6 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use super::NodeView;
 use crate::status::{Readiness, ReadinessReport};
 
 /// Interval between updates of the gRPC health service.
@@ -37,7 +36,7 @@ pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {
 }
 
 /// Mirrors `/readyz/traffic` in the gRPC health service until shutdown begins.
-pub(super) async fn report_health(health: HealthReporter, view: NodeView, leaving: CancellationToken) {
+pub(super) async fn report_health(health: HealthReporter, view: impl Readiness, leaving: CancellationToken) {
     let mut reported = None;
     loop {
         let ready = ReadinessReport::new(view.checks()).for_traffic().is_ready();

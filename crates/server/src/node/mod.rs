@@ -233,13 +233,12 @@ pub(crate) async fn run_node(
         clock: Arc::clone(&clock),
         tls: Arc::clone(&tls),
     };
-    readiness.set(view.clone());
+    let (known, registered) = tokio::sync::watch::channel(false);
+    let readiness_view = presence::AfterRegistration(view.clone(), data.created().then(|| registered.clone()));
+    readiness.set(readiness_view.clone());
     observe(&view);
-    let readiness_view = view.clone();
     serve::export(&metrics, &log, &peers, &directory, watch.subscribe(), clock);
     metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*disk_stalled.borrow()).into()));
-    let known = tokio::sync::watch::Sender::new(false);
-    let registered = known.subscribe();
     let announced = presence::announce(
         presence::Announcement {
             node: config.node.id,

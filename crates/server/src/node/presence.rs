@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::dial::{all_addresses, connect_to_peer};
-use crate::status::Readiness;
+use crate::status::{Check, Readiness};
 
 /// This build's capabilities. Some commands require a capability on every node.
 pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_RANGES];
@@ -133,6 +133,21 @@ impl Announcement {
     }
 }
 
+/// Keeps a new node unready until the flag says that it has registered. Before that, the catalog does not know its
+/// capabilities, and would refuse to replace it. A restarted node has no flag.
+#[derive(Clone)]
+pub(super) struct AfterRegistration<R>(pub R, pub Option<watch::Receiver<bool>>);
+
+impl<R: Readiness> Readiness for AfterRegistration<R> {
+    fn checks(&self) -> Vec<Check> {
+        let mut checks = self.0.checks();
+        if self.1.as_ref().is_some_and(|registered| !*registered.borrow()) {
+            checks.push(Check::new("registration", false, "the node has not registered in the catalog yet"));
+        }
+        checks
+    }
+}
+
 /// What to do after an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
@@ -216,6 +231,20 @@ pub async fn announce(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_node_is_unready_until_it_has_registered() {
+        struct Serving;
+        impl Readiness for Serving {
+            fn checks(&self) -> Vec<Check> {
+                vec![Check::new("serving", true, "")]
+            }
+        }
+        for (registered, ready) in [(Some(false), false), (Some(true), true), (None, true)] {
+            let node = AfterRegistration(Serving, registered.map(|flag| watch::channel(flag).1));
+            assert_eq!(node.checks().iter().all(|check| check.ok), ready, "{registered:?}");
+        }
+    }
 
     #[test]
     fn the_error_decides_between_retry_register_and_stop() {
