@@ -8,7 +8,7 @@ use crate::root;
 /// Pure crates and their allowed dependencies. They use no I/O, clock, randomness or async runtime.
 const PURE: &[(&str, &[&str])] = &[
     ("drover-hlc", &["drover-guards", "thiserror"]),
-    ("drover-keys", &["bytes", "drover-guards", "serde", "thiserror"]),
+    ("drover-keys", &["bytes", "drover-guards", "memchr", "serde", "thiserror"]),
     ("drover-kv", &["bytes", "drover-hlc", "drover-keys", "thiserror"]),
     ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
     ("drover-planner", &["bytesize", "drover-catalog", "drover-keys", "drover-wire"]),

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Copy all databases of a Redis or Valkey whose clients have stopped, and verify them
+    /// Copy and verify a Redis or Valkey whose clients have stopped
     Import(ImportArgs),
 }
 
