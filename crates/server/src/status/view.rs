@@ -81,6 +81,7 @@ impl NodeView {
             raftlog_max_bytes: self.raftlog_max_bytes,
             zone: self.zone.clone(),
             served_urls: Default::default(),
+            resources: None,
             tls_stage: self.tls.stage_name().to_owned(),
             tls_warnings: self.tls.warnings(),
             draining: self.front.is_draining(),

@@ -53,6 +53,16 @@ fn node() -> NodeStatus {
     }
 }
 
+fn resources() -> NodeResources {
+    NodeResources {
+        cpu_used_millicores: Some(1),
+        cpu_limit_millicores: 2,
+        cpu_spare_millicores: Some(3),
+        memory_used_bytes: 4,
+        memory_limit_bytes: 5,
+    }
+}
+
 fn statistics() -> Vec<Case> {
     let split = || Some(SplitPoint { key: "b".into(), load_below: Some(1), bytes_below: 2 });
     let route = RouteStatistics {
@@ -100,6 +110,7 @@ fn status() -> Vec<Case> {
             "NodeStatus/tls",
             NodeStatus { tls_stage: "a".into(), tls_warnings: vec!["b".into()], ..NodeStatus::default() },
         ),
+        case("NodeStatus/resources", NodeStatus { resources: Some(resources()), ..NodeStatus::default() }),
         case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
         case(
             "NodeStatus/served",
