@@ -6,7 +6,8 @@ use drover_client::Timestamp;
 
 use crate::error::refuse;
 use crate::format::fact::Fact;
-use crate::{BackupJob, Id, RestoreJob, Result, Series, Summary};
+use crate::format::note::Note;
+use crate::{BackupJob, Damage, Id, RestoreJob, Result, Series, Summary};
 
 /// The state of a backup or restore. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +64,7 @@ pub struct Catalog {
     restores: BTreeMap<Id, Restore>,
     /// The deleted backups, of which only the retirement is still recorded.
     pub(crate) tombstones: BTreeSet<Id>,
+    pub(crate) damage: Vec<Damage>,
 }
 
 impl Catalog {
@@ -89,6 +91,27 @@ impl Catalog {
             }
         }
         catalog
+    }
+
+    pub(crate) fn with_notes(mut self, notes: Vec<Note>) -> Self {
+        for note in notes {
+            match note {
+                Note::Damage { file, reason } => self.damage.push(Damage { file, reason }),
+                Note::InPlace { id, how } => {
+                    self.restores.entry(id).and_modify(|restore| restore.job.in_place = Some(how));
+                }
+            }
+        }
+        self
+    }
+
+    /// The damage that was last found in a backup and its ancestors.
+    pub fn damage(&self, id: &Id) -> Vec<&Damage> {
+        if self.damage.is_empty() {
+            return Vec::new();
+        }
+        let chain = self.chain(id).unwrap_or_default();
+        self.damage.iter().filter(|damage| chain.iter().any(|backup| damage.is_in(&backup.job.id))).collect()
     }
 
     pub(crate) fn advance(&mut self, id: &Id, to: State) {

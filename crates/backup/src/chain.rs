@@ -30,6 +30,12 @@ pub struct Verified {
     pub bytes: u64,
     /// Empty if the backup is intact.
     pub damage: Vec<Damage>,
+    /// Whether it is encrypted and there was no identity, so that its rows were not decoded.
+    pub checksums_only: bool,
+    /// The damage that the catalog shows, but that is gone.
+    cleared: Vec<Damage>,
+    /// Whether the catalog already shows this result. See [`Repository::record_verified`].
+    pub is_recorded: bool,
 }
 
 pub(crate) fn part_files(manifest: &Manifest) -> impl Iterator<Item = PartFile> {
@@ -52,8 +58,9 @@ impl Repository {
 
     /// Reads and checks a whole part.
     pub(crate) async fn part(&self, path: &Path) -> Result<Part> {
-        let file = self.get(path, None).await?;
-        Ok(tokio::task::spawn_blocking(|| Part::decode(file)).await?.map_err(|reason| Damage::new(path, reason))?)
+        let (file, identities) = (self.get(path, None).await?, self.identities.clone());
+        let part = tokio::task::spawn_blocking(move || Part::decode(file, &identities)).await?;
+        Ok(part.map_err(|reason| Damage::new(path, reason))?)
     }
 
     /// Checks that parts of a backup exist and have their sizes, without reading them.
@@ -66,8 +73,14 @@ impl Repository {
         Ok(())
     }
 
-    /// Looks for a missing or truncated file in the chain of a complete backup, without reading its parts.
+    /// Looks for recorded damage, or a missing or truncated file, in the chain of a complete backup. Reads no part.
     pub(crate) async fn find_gap(&self, catalog: &Catalog, id: &Id) -> Result<Option<Damage>> {
+        if let Some(Damage { file, reason }) = catalog.damage(id).first() {
+            return Ok(Some(Damage::new(
+                file,
+                format!("{reason} (if you have replaced it, run `drover backup verify`)"),
+            )));
+        }
         let checked = async {
             for backup in catalog.chain(id)? {
                 let parts: Vec<_> = part_files(&self.manifest(backup).await?).collect();
@@ -89,6 +102,10 @@ impl Repository {
         let catalog = self.catalog().await?;
         let id = catalog.usable(id)?.job.id.clone();
         let chain = catalog.chain(&id)?;
+        let checksums_only = self.identities.is_empty() && !chain[0].job.recipients.is_empty();
+        if !checksums_only {
+            self.identities.check(&chain[0].job)?;
+        }
         let (mut files, mut damage) = (Vec::new(), Vec::new());
         let mut note = |result: Result<()>| match result {
             Err(Error::Damaged(found)) => {
@@ -98,7 +115,13 @@ impl Repository {
             other => other,
         };
         for backup in &chain {
-            note(self.manifest(backup).await.map(|manifest| files.extend(part_files(&manifest))))?;
+            note(self.manifest(backup).await.and_then(|manifest| {
+                files.extend(part_files(&manifest));
+                if !checksums_only {
+                    manifest.read_settings(&self.identities)?;
+                }
+                Ok(())
+            }))?;
         }
         let (parts, bytes) = (files.len() as u64, files.iter().map(|file| file.entry.bytes).sum());
         let rows = files.iter().map(|file| file.entry.rows).sum();
@@ -111,7 +134,12 @@ impl Repository {
             // Files that a prune has deleted meanwhile are not damage.
             self.catalog().await?.usable(Some(&id))?;
         }
+        let recorded = catalog.damage(&id);
+        let cleared: Vec<_> = recorded.iter().copied().filter(|old| !damage.contains(old)).cloned().collect();
         Ok(Verified {
+            is_recorded: cleared.is_empty() && recorded.len() == damage.len(),
+            cleared,
+            checksums_only,
             id,
             chain: chain.iter().map(|backup| backup.job.id.clone()).collect(),
             parts,
@@ -119,6 +147,11 @@ impl Repository {
             bytes,
             damage,
         })
+    }
+
+    /// Makes the catalog show the result of [`Repository::verify`], which itself needs only read access.
+    pub async fn record_verified(&self, verified: &Verified) -> Result<()> {
+        self.update_damage(&verified.damage, &verified.cleared).await
     }
 
     async fn verify_part(&self, PartFile { path, entry }: PartFile, progress: &Progress) -> Result<()> {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_client::{
     AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, KeyspaceOptions,
-    KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp,
+    KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
 use drover_keys::Marker;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -72,7 +72,7 @@ pub enum ServedChange {
     },
 }
 
-/// A cluster, with the keys of one keyspace. All methods but [`Cluster::insert`] retry temporary failures.
+/// A cluster, with the keys of one keyspace. All methods but the two that write rows retry temporary failures.
 #[async_trait]
 pub trait Cluster: Send + Sync {
     async fn id(&self) -> Result<String, Error>;
@@ -112,6 +112,18 @@ pub trait Cluster: Send + Sync {
         let message = format!("this cluster cannot restore the served keyspace {}", keyspace.name);
         Err(Error::definite(Reason::FailedPrecondition, message))
     }
+    /// One row for each key, without a value if the key is absent. The default refuses.
+    async fn get(&self, _keys: &[Bytes], _at: Timestamp) -> Result<Vec<Row>, Error> {
+        Err(only_empty_ranges())
+    }
+    /// Writes and deletes keys atomically, unless one of them has changed since `snapshot`. The default refuses.
+    async fn replace(&self, _snapshot: Timestamp, _rows: &[Row]) -> Result<(), Error> {
+        Err(only_empty_ranges())
+    }
+}
+
+fn only_empty_ranges() -> Error {
+    Error::definite(Reason::FailedPrecondition, "this cluster can only restore into an empty range")
 }
 
 /// A real cluster.
@@ -250,14 +262,22 @@ impl Cluster for Connection {
         let Some((first, last)) = rows.first().zip(rows.last()) else { return Ok(()) };
         let transaction = self.client.begin_at(snapshot);
         transaction.add_read_range(between(&first.key, &last.key));
-        for Row { key, value, expire_at, .. } in rows.iter().cloned() {
-            let value = value.expect("a restore writes only live rows");
-            match expire_at {
-                Some(expire_at) => transaction.put_until(key, value, expire_at),
-                None => transaction.put(key, value),
-            }
-        }
-        transaction.commit().await.map(drop)
+        commit(transaction, rows).await
+    }
+
+    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error> {
+        let found = retry!(self.client.batch_get(keys.to_vec(), Some(at)))?;
+        let rows = keys.iter().cloned().zip(found.versions).map(|(key, version)| match version {
+            Some(version) => live_row(Entry { key, version }),
+            None => Row { key, commit_ts: at, value: None, expire_at: None },
+        });
+        Ok(rows.collect())
+    }
+
+    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+        let transaction = self.client.begin_at(snapshot);
+        rows.iter().for_each(|row| transaction.add_read_key(&row.key));
+        commit(transaction, rows).await
     }
 
     async fn settings(&self) -> Result<Settings, Error> {
@@ -338,6 +358,17 @@ fn default_keys(starts: impl Iterator<Item = Bytes>, keyspaces: &[drover_client:
     });
     // A span that lies within a refused prefix could not be read.
     keys.filter(|key| !is_refused(key)).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+async fn commit(transaction: Transaction, rows: &[Row]) -> Result<(), Error> {
+    for Row { key, value, expire_at, .. } in rows.iter().cloned() {
+        match (value, expire_at) {
+            (Some(value), Some(expire_at)) => transaction.put_until(key, value, expire_at),
+            (Some(value), None) => transaction.put(key, value),
+            (None, _) => transaction.delete(key),
+        }
+    }
+    transaction.commit().await.map(drop)
 }
 
 fn live_row(Entry { key, version }: Entry) -> Row {

@@ -2,6 +2,8 @@
 
 use drover_client::Reason;
 
+use crate::Id;
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Parts of the messages of [`Error::Store`] that waiting does not help with.
@@ -57,6 +59,11 @@ pub struct Damage {
 impl Damage {
     pub(crate) fn new(file: &impl ToString, reason: impl Into<String>) -> Self {
         Self { file: file.to_string(), reason: reason.into() }
+    }
+
+    /// Whether the file belongs to this backup.
+    pub(crate) fn is_in(&self, backup: &Id) -> bool {
+        self.file.starts_with(&format!("data/{backup}/"))
     }
 }
 

@@ -9,7 +9,9 @@ use crate::format::fact::Fact;
 use crate::format::manifest::{self, Manifest};
 use crate::format::part::{self, Part};
 use crate::plan::pieces::Pieces;
-use crate::{Catalog, Location, Retention};
+use crate::{Catalog, Identities, Location, Recipients, Retention};
+
+const IDENTITY: &str = include_str!("format/golden/identity");
 
 /// The same file with a correct first line, without which few mutations would pass the checksum.
 fn resealed(kind: &str, file: &[u8]) -> Vec<u8> {
@@ -21,11 +23,13 @@ fn resealed(kind: &str, file: &[u8]) -> Vec<u8> {
 }
 
 pub fn part(bytes: &[u8]) -> bool {
+    let mut identities = Identities::default();
+    identities.add(IDENTITY).expect("the golden identity is valid");
     // Also as the rows of a block.
-    let (block, stored) = Block::compress(Interval::all(), 1, bytes);
-    let _ = block.decode(&stored);
-    let _ = Part::decode(resealed(part::KIND, bytes).into());
-    Part::decode(Bytes::copy_from_slice(bytes)).is_ok()
+    let (block, stored) = Block::compress(Interval::all(), 1, bytes, &Recipients::default());
+    let _ = block.decode(&stored, &identities);
+    let _ = Part::decode(resealed(part::KIND, bytes).into(), &identities);
+    Part::decode(Bytes::copy_from_slice(bytes), &identities).is_ok()
 }
 
 pub fn parts() -> Vec<Vec<u8>> {
@@ -73,10 +77,17 @@ pub fn locations() -> Vec<Vec<u8>> {
     vec![b"s3://bucket/a/b http://127.0.0.1:1".to_vec(), b"backups".to_vec()]
 }
 
+/// Parses a file of S3 keys, of age identities or of age recipients.
 pub fn key_file(bytes: &[u8]) -> bool {
-    crate::location::keys::parse(&String::from_utf8_lossy(bytes), "default").is_ok()
+    let text = String::from_utf8_lossy(bytes);
+    crate::location::keys::parse(&text, "default").is_ok()
+        || Identities::default().add(&text).is_ok()
+        || Recipients::default().add(&text).is_ok()
 }
 
 pub fn key_files() -> Vec<Vec<u8>> {
-    vec![b"[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = token\n".to_vec()]
+    vec![
+        b"[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = token\n".to_vec(),
+        IDENTITY.into(),
+    ]
 }

@@ -1,4 +1,5 @@
-//! Full and incremental backups in a directory or an S3 bucket, and restore to a point in time.
+//! Full and incremental backups in a directory or an S3 bucket, restore to a point in time, and [`Revert`],
+//! which needs no backup.
 //!
 //! # Model
 //!
@@ -24,7 +25,8 @@
 //! - Parts and manifests are never overwritten, so two processes may run one job.
 //! - The catalog has the checksum of each manifest, the manifest that of each index, and the index that of each block.
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
-//! - A restore never overwrites or deletes a key.
+//! - A restore never deletes a key. Neither it nor a revert overwrites a write that was made after it began.
+//! - Only a restore needs an identity. Recipients come from the caller, never from the repository.
 //! - A served keyspace is restored whole, and attached only after its rows are counted.
 
 mod catalog;
@@ -37,11 +39,14 @@ mod format;
 #[doc(hidden)]
 pub mod fuzzing;
 mod location;
+mod patch;
 mod plan;
 mod progress;
 mod prune;
+mod repair;
 mod repository;
 mod restore;
+mod revert;
 mod runner;
 mod schedule;
 #[cfg(test)]
@@ -53,16 +58,21 @@ pub use cluster::{Cluster, Connection, Holds, Keyspaces, Read, ServedChange};
 pub use create::{CreateOptions, Created, MAX_HOLD};
 pub use error::{Damage, Error, Result};
 pub use format::block::{Cursor, Row};
+pub use format::encryption::{Identities, Recipients};
 pub use format::fact::{BackupJob, RestoreJob, Series, Summary};
 pub use format::id::Id;
 pub use format::keyspace::Keyspace;
 pub use format::manifest::Settings;
+pub use format::note::Existing;
 pub use location::Location;
 pub use plan::failures::Failures;
+pub use plan::patch::{Outcome, Tally};
 pub use plan::retention::Retention;
 pub use plan::schedule::{Due, Schedule};
 pub use progress::{Progress, Status};
 pub use prune::Pruned;
+pub use repair::Repaired;
 pub use repository::{Access, Repository};
 pub use restore::{RestoreOptions, Restored};
+pub use revert::Revert;
 pub use runner::Runner;

@@ -1,6 +1,6 @@
 //! Retires backups and deletes the files and facts that nothing needs.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use drover_guards::{self as guards, Guard};
 
@@ -53,13 +53,16 @@ impl Repository {
             }
         }
         if !self.is_read_only {
-            let deleted = noted.iter().filter(|id| !needed.contains_key(id)).collect();
+            let deleted: BTreeSet<_> = noted.iter().filter(|id| !needed.contains_key(id)).collect();
+            let mut gone = catalog.damage.clone();
+            gone.retain(|damage| deleted.iter().any(|id| damage.is_in(id)));
+            self.update_damage(&[], &gone).await?;
             self.forget(&catalog.obsolete(self.facts().await?, &deleted)).await?;
         }
         Ok(pruned)
     }
 
-    /// Refuses to retire complete backups in favour of one that lacks a file.
+    /// Refuses to retire complete backups in favour of one that lacks a file or has a damaged one.
     async fn check_successors(&self, catalog: &Catalog, retiring: &[Id]) -> Result<()> {
         let complete = retiring.iter().filter_map(|id| catalog.usable(Some(id)).ok());
         let series: HashSet<_> = complete.map(|old| old.job.series()).collect();

@@ -12,12 +12,16 @@ use drover_journal::{Journal, Op, Options, Set, Snapshot, Store};
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
+use serde::Serialize;
 
 use crate::format::fact::Fact;
-use crate::{Catalog, Damage, Error, Id, Location, Result};
+use crate::format::note::Note;
+use crate::{Catalog, Damage, Error, Id, Identities, Location, Result};
 
 const NAMESPACE: &str = "catalog";
 const FACTS: Set<Fact> = Set::new("facts");
+const NOTES: Set<Note> = Set::new("notes");
+const UNDECODABLE: &str = "the catalog, which a newer release may have written,";
 /// Keeps a write below the journal's size limit.
 const WRITE_BYTES: usize = drover_journal::limits::MAX_BATCH_BYTES / 4;
 /// The pauses between the attempts to upload a file.
@@ -33,6 +37,8 @@ pub enum Access {
     Write,
     /// Also create it.
     Create,
+    /// Change a repository that exists, but may have lost its catalog.
+    Repair,
 }
 
 /// An open repository. Clones share it.
@@ -44,6 +50,7 @@ pub struct Repository {
     objects: Arc<dyn ObjectStore>,
     journal: Journal,
     pub(crate) is_read_only: bool,
+    pub(crate) identities: Identities,
 }
 
 impl Repository {
@@ -56,16 +63,44 @@ impl Repository {
 
     pub(crate) async fn on(store: Store, name: String, access: Access, options: Options) -> Result<Self> {
         let (objects, action) = (Arc::clone(store.objects()), format!("open {name}"));
-        let first = objects.list(Some(&NAMESPACE.into())).try_next().await;
-        if first.map_err(|error| Error::store(&action, &error))?.is_none() && access != Access::Create {
-            return Err(Error::Store(format!(
-                "{name} is not a backup repository, or has lost its {NAMESPACE}/; a full backup makes a new one"
-            )));
+        let has = |prefix: &str| {
+            let mut files = objects.list(Some(&prefix.into()));
+            async move { files.try_next().await.map(|first| first.is_some()) }
+        };
+        let failed = |error: object_store::Error| Error::store(&action, &error);
+        if !has(NAMESPACE).await.map_err(failed)? && access != Access::Create {
+            if !has("data").await.map_err(failed)? {
+                return Err(Error::Store(format!("{name} is not a backup repository; a full backup makes a new one")));
+            }
+            if access != Access::Repair {
+                return Err(Error::Store(format!(
+                    "{name} has lost its {NAMESPACE}/; rebuild it with `drover backup repair`"
+                )));
+            }
         }
         let is_read_only = access == Access::Read;
         let journal = Journal::open(store, NAMESPACE, options.read_only(is_read_only)).await;
-        let journal = journal.map_err(|error| Error::store(&action, &error))?;
-        Ok(Self { name, directory: None, is_remote: false, objects, journal, is_read_only })
+        let journal = journal.map_err(|error| match Error::store(&action, &error) {
+            Error::Store(why) if why.contains("is damaged") => Error::Store(format!(
+                "{why}; or move {NAMESPACE}/ out of the repository, and rebuild it with `drover backup repair`"
+            )),
+            other => other,
+        })?;
+        Ok(Self {
+            name,
+            directory: None,
+            is_remote: false,
+            objects,
+            journal,
+            is_read_only,
+            identities: Identities::default(),
+        })
+    }
+
+    /// Decrypts backups with these identities.
+    #[must_use]
+    pub fn decrypt_with(self, identities: Identities) -> Self {
+        Self { identities, ..self }
     }
 
     /// Compacts the catalog if that is due, and closes it. An error loses nothing.
@@ -85,12 +120,14 @@ impl Repository {
 
     /// Reads the catalog, with every fact that any process recorded before this call.
     pub async fn catalog(&self) -> Result<Catalog> {
-        self.facts().await.map(Catalog::new)
+        let snapshot = self.flush().await?;
+        let decoded = FACTS.members(&snapshot).and_then(|facts| Ok((facts, NOTES.members(&snapshot)?)));
+        let (facts, notes) = decoded.map_err(|error| self.failed("decode", UNDECODABLE, &error))?;
+        Ok(Catalog::new(facts).with_notes(notes))
     }
 
     pub(crate) async fn facts(&self) -> Result<Vec<Fact>> {
-        let what = "the catalog, which a newer release may have written,";
-        FACTS.members(&self.flush().await?).map_err(|error| self.failed("decode", what, &error))
+        FACTS.members(&self.flush().await?).map_err(|error| self.failed("decode", UNDECODABLE, &error))
     }
 
     /// Whether a job was retired or a restore completed. Unless `fresh`, the answer may be a sync interval old.
@@ -108,7 +145,19 @@ impl Repository {
         self.write(facts, |fact| FACTS.remove(fact)).await
     }
 
-    async fn write(&self, mut facts: &[Fact], op: fn(&Fact) -> Op) -> Result<()> {
+    pub(crate) async fn note(&self, notes: &[Note]) -> Result<()> {
+        self.write(notes, |note| NOTES.add(note)).await
+    }
+
+    pub(crate) async fn update_damage(&self, found: &[Damage], gone: &[Damage]) -> Result<()> {
+        let [found, gone] = [found, gone].map(|damage| {
+            Vec::from_iter(damage.iter().cloned().map(|Damage { file, reason }| Note::Damage { file, reason }))
+        });
+        self.note(&found).await?;
+        self.write(&gone, |note| NOTES.remove(note)).await
+    }
+
+    async fn write<T: Serialize>(&self, mut facts: &[T], op: fn(&T) -> Op) -> Result<()> {
         while !facts.is_empty() {
             let mut bytes = 0;
             let fitting = facts.iter().take_while(|fact| {

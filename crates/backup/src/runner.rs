@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::format::fact::Fact;
 use crate::format::part::Sizes;
-use crate::{Cluster, Id, Progress, Repository, Result};
+use crate::{Cluster, Existing, Id, Progress, Recipients, Repository, Result};
 
 /// Runs one backup or restore. After an error, [`Runner::progress`] names the job to resume, if there is one.
 #[derive(Clone)]
@@ -20,6 +20,9 @@ pub struct Runner {
     pub(crate) sizes: Sizes,
     pub(crate) merge_bytes: usize,
     pub(crate) batch_rows: usize,
+    pub(crate) recipients: Recipients,
+    pub(crate) existing: Option<Existing>,
+    pub(crate) is_dry_run: bool,
     bytes_per_second: u64,
     /// When the bytes so far are paid for.
     paced_until: Arc<Mutex<Instant>>,
@@ -35,6 +38,9 @@ impl Runner {
             sizes: Sizes { block_bytes: 512 << 10, part_bytes: 16 << 20 },
             merge_bytes: 96 << 20,
             batch_rows: 1_024,
+            recipients: Recipients::default(),
+            existing: None,
+            is_dry_run: false,
             bytes_per_second: 0,
             paced_until: Arc::new(Mutex::new(Instant::now())),
         }
@@ -50,6 +56,18 @@ impl Runner {
     #[must_use]
     pub fn max_rate(self, bytes_per_second: u64) -> Self {
         Self { bytes_per_second, ..self }
+    }
+
+    /// Encrypts backups to these recipients.
+    #[must_use]
+    pub fn encrypt_to(self, recipients: Recipients) -> Self {
+        Self { recipients, ..self }
+    }
+
+    /// Lets a restore write into a range that is in use. With `None`, the target must be empty.
+    #[must_use]
+    pub fn existing(self, existing: Option<Existing>) -> Self {
+        Self { existing, ..self }
     }
 
     pub fn progress(&self) -> &Progress {
@@ -77,7 +95,7 @@ impl Runner {
     }
 
     pub(crate) fn set_resumable(&self, job: Option<&Id>) {
-        self.progress.update(|status| status.job = job.cloned());
+        self.progress.update(|status| status.job = job.filter(|_| !self.is_dry_run).cloned());
     }
 
     /// Ends a job that cannot succeed, so that it protects no files.

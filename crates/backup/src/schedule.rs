@@ -12,7 +12,7 @@ impl Runner {
     pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
         let catalog = self.repository.catalog().await?;
         let (holds, keyspaces) = (self.cluster.holds().await?, self.cluster.keyspaces().await?);
-        schedule.due(&catalog, &self.cluster.id().await?, &holds, &keyspaces)
+        schedule.due(&catalog, &self.cluster.id().await?, &holds, &keyspaces, &self.recipients.names())
     }
 
     /// Takes a full backup of the present if `error` shows that the chain cannot continue, after telling `warn` why.

@@ -72,6 +72,8 @@ impl Runner {
         let series = series(&cluster, options.keyspace.as_deref(), &range);
         let parent = options.incremental.then(|| plan::parent(catalog.newest(series), &holds, at));
         let parent = parent.transpose()?;
+        let recipients = self.recipients.names();
+        plan::check_recipients(&catalog, &cluster, parent, &recipients)?;
         if let Some(parent) = parent
             && let Some(damage) = self.repository.find_gap(&catalog, &parent.id).await?
         {
@@ -90,6 +92,7 @@ impl Runner {
             splits: Vec::new(),
             keyspaces: Vec::new(),
             legacy_changes: 0,
+            recipients,
         };
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
@@ -155,6 +158,9 @@ impl Runner {
             refuse!("backup {id} is of another cluster, {}; nothing was changed", job.cluster);
         }
         if *state == State::Unfinished {
+            if job.recipients != self.recipients.names() {
+                refuse!("{}; nothing was changed; resume it with the same --recipient", plan::encryption(job));
+            }
             self.set_resumable(Some(id));
             match self.copy_under_hold(&catalog, job, hold.max(MIN_LEASE)).await {
                 Ok(summary) => self.repository.record(&[Fact::Complete { id: id.clone(), summary }]).await?,
@@ -248,7 +254,7 @@ impl Runner {
         self.check_hold(job, MIN_LEASE).await?;
         // So would a prefix that is refused now, or a new keyspace with an old name.
         self.check_keyspaces(job).await?;
-        self.write_manifest(&Manifest { job: job.clone(), parts, settings }).await
+        self.write_manifest(&Manifest::new(job.clone(), parts, settings, &self.recipients)).await
     }
 
     async fn write_manifest(&self, manifest: &Manifest) -> Result<Summary> {

@@ -14,6 +14,8 @@ use crate::format::manifest::PartEntry;
 use crate::format::part::{Part, PartWriter, Position};
 use crate::{Damage, Id, Read, Result, Row, Runner};
 
+const OTHER_ROWS: &str = "the cluster returns other rows than those of its stored parts";
+
 impl Runner {
     /// Returns the parts of a span. A part that is already stored stays, and the copy continues from its end.
     pub(super) async fn copy_span(
@@ -44,7 +46,8 @@ impl Runner {
     /// Writes parts to the end of the span, or returns the position at which another runner was first.
     async fn write_parts(&self, from: Position, read: Read, entries: &mut Vec<PartEntry>) -> Result<Option<Position>> {
         let (sender, mut parts) = mpsc::channel(1);
-        let builder = AbortOnDropHandle::new(tokio::spawn(self.clone().build_parts(from, read, sender)));
+        let stored_rows = entries.iter().map(|entry| entry.rows).sum();
+        let builder = AbortOnDropHandle::new(tokio::spawn(self.clone().build_parts(from, stored_rows, read, sender)));
         while let Some(Part { index, entry, chunks }) = parts.recv().await {
             if self.repository.has_ended(&index.position.backup, false).await? {
                 refuse!("it was abandoned");
@@ -58,10 +61,12 @@ impl Runner {
     }
 
     /// Sends parts until the span ends or the receiver is gone.
-    async fn build_parts(self, from: Position, read: Read, sender: mpsc::Sender<Part>) -> Result<()> {
-        let after = from.after.clone();
+    async fn build_parts(self, from: Position, stored_rows: u64, read: Read, sender: mpsc::Sender<Part>) -> Result<()> {
+        // An encrypted part does not reveal its last key, so the stored rows are read again and counted.
+        let (after, mut skip) = if self.recipients.is_empty() { (from.after.clone(), 0) } else { (None, stored_rows) };
+        let last_ts = from.after.as_ref().map(|after| after.commit_ts);
         let mut pages = self.cluster.read(Read { after: after.clone(), ..read.clone() });
-        let mut writer = PartWriter::new(from, self.sizes);
+        let mut writer = PartWriter::new(from, self.sizes, self.recipients.clone());
         let mut page = match pages.try_next().await {
             // A forwarded key can be too long for a bound in `default`, so the stored rows are read and skipped.
             Err(error) if after.is_some() && refuses_bounds(&error) => {
@@ -73,6 +78,15 @@ impl Runner {
         while let Some(mut rows) = page {
             let bytes = rows.iter().map(Row::size).sum();
             self.pace(bytes).await;
+            let skipped = skip.min(rows.len() as u64);
+            skip -= skipped;
+            if rows
+                .drain(..skipped as usize)
+                .next_back()
+                .is_some_and(|last| skip == 0 && Some(last.commit_ts) != last_ts)
+            {
+                refuse!("{OTHER_ROWS}");
+            }
             rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
             self.progress.update(|status| {
                 status.rows += rows.len() as u64;
@@ -91,6 +105,9 @@ impl Runner {
                     return Ok(());
                 }
             }
+        }
+        if skip > 0 {
+            refuse!("{OTHER_ROWS}");
         }
         let _ = sender.send(spawn_blocking(|| writer.finish()).await?).await;
         Ok(())

@@ -1,4 +1,5 @@
 //! A block: one zstd frame of length-delimited protobuf rows, by ascending key and then descending timestamp.
+//! In an encrypted backup, it is an age file that contains the frame.
 
 use std::io::Read;
 
@@ -7,7 +8,8 @@ use drover_client::{Interval, Timestamp};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::{check, checksum, text};
+use super::encryption::{Identities, Recipients};
+use super::{check, checksum, is_default, text};
 
 /// Higher levels make compression slower than the scan.
 const ZSTD_LEVEL: i32 = 1;
@@ -86,22 +88,30 @@ pub struct Block {
     pub rows: u32,
     pub raw_bytes: u32,
     pub bytes: u32,
+    /// Of the stored bytes, so it reveals nothing of an encrypted block, and checking it needs no identity.
     pub checksum: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub encrypted: bool,
 }
 
 impl Block {
-    pub fn compress(keys: Interval, rows: u32, raw: &[u8]) -> (Self, Bytes) {
+    pub fn compress(keys: Interval, rows: u32, raw: &[u8], recipients: &Recipients) -> (Self, Bytes) {
         let mut stored = zstd::bulk::compress(raw, ZSTD_LEVEL).expect("the level is valid and the buffer suffices");
+        let encrypted = !recipients.is_empty();
+        if encrypted {
+            stored = recipients.encrypt(&stored);
+        }
         stored.shrink_to_fit();
         let [raw_bytes, bytes] = [raw.len(), stored.len()].map(|n| u32::try_from(n).expect("values are far smaller"));
-        (Self { keys, rows, raw_bytes, bytes, checksum: checksum(&stored) }, stored.into())
+        (Self { keys, rows, raw_bytes, bytes, checksum: checksum(&stored), encrypted }, stored.into())
     }
 
-    pub fn decode(&self, stored: &[u8]) -> Result<Vec<Row>, String> {
+    pub fn decode(&self, stored: &[u8], identities: &Identities) -> Result<Vec<Row>, String> {
         check(stored, self.checksum)?;
+        let decrypted = self.encrypted.then(|| identities.decrypt(stored)).transpose()?;
         let limit = u64::from(self.raw_bytes).min(MAX_RAW_BYTES) + 1;
         let mut raw = Vec::with_capacity(limit.min(PREALLOCATED_BYTES) as usize);
-        zstd::Decoder::with_buffer(stored)
+        zstd::Decoder::with_buffer(decrypted.as_deref().unwrap_or(stored))
             .and_then(|decoder| decoder.take(limit).read_to_end(&mut raw))
             .map_err(|error| format!("a block cannot be decompressed: {error}"))?;
         let (raw_bytes, mut raw, mut rows) = (raw.len(), Bytes::from(raw), Vec::new());

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::id::Id;
 use super::keyspace::Keyspace;
+use super::note::{Existing, InPlace};
 use super::{is_default, text};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +54,9 @@ pub struct BackupJob {
     /// See [`crate::Keyspaces::legacy_changes`]. Zero if it has no keys of `default`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) legacy_changes: u64,
+    /// The age recipients that can decrypt it, ascending. Empty for plaintext. A chain has one set.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recipients: Vec<String>,
 }
 
 /// The cluster, keyspace and range that the backups of a series share.
@@ -150,9 +154,17 @@ pub struct RestoreJob {
     /// Whether it restores the named keyspaces of the backup beside `default`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub all_keyspaces: bool,
+    /// Set if the target need not be empty. It is stored as a note.
+    #[serde(skip)]
+    pub(crate) in_place: Option<InPlace>,
 }
 
 impl RestoreJob {
+    /// What it does with the keys that the target has. `None` if the target must be empty.
+    pub fn existing(&self) -> Option<Existing> {
+        self.in_place.as_ref().map(|how| how.existing)
+    }
+
     pub(crate) fn target_key(&self, key: Bytes) -> Bytes {
         match key.strip_prefix(&self.range.start()[..]) {
             Some(rest) if self.range != self.target => [&self.target.start()[..], rest].concat().into(),

@@ -7,9 +7,11 @@ use drover_client::Interval;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
+use super::encryption::{Encrypted, Identities, Recipients};
 use super::fact::{BackupJob, Summary};
 use super::id::Id;
 use super::{checksum, envelope, is_default, text};
+use crate::Damage;
 
 pub const KIND: &str = "drover-manifest";
 
@@ -21,6 +23,9 @@ pub struct Manifest {
     pub parts: Vec<PartEntry>,
     /// Only a backup of all keys has them.
     pub settings: Option<Settings>,
+    /// Replaces `settings` in an encrypted backup.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub encrypted_settings: Option<Encrypted>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +33,7 @@ pub struct Manifest {
 pub struct PartEntry {
     pub span: u32,
     pub number: u32,
+    /// All keys if the part is encrypted.
     #[serde(with = "text")]
     pub keys: Interval,
     pub rows: u64,
@@ -52,6 +58,16 @@ pub struct Settings {
 }
 
 impl Manifest {
+    pub fn new(job: BackupJob, parts: Vec<PartEntry>, mut settings: Option<Settings>, recipients: &Recipients) -> Self {
+        let secret = settings.take_if(|_| !recipients.is_empty());
+        Self { job, parts, settings, encrypted_settings: secret.map(|settings| Encrypted::new(&settings, recipients)) }
+    }
+
+    pub fn read_settings(&self, identities: &Identities) -> Result<Option<Settings>, Damage> {
+        let Some(encrypted) = &self.encrypted_settings else { return Ok(self.settings.clone()) };
+        encrypted.open(identities).map(Some).map_err(|reason| Damage::new(&Self::path(&self.job.id), reason))
+    }
+
     pub fn path(backup: &Id) -> Path {
         format!("data/{backup}/manifest").into()
     }
@@ -71,7 +87,7 @@ impl Manifest {
             parts: self.parts.len() as u64,
             rows: self.parts.iter().map(|part| part.rows).sum(),
             bytes: self.parts.iter().map(|part| part.bytes).sum(),
-            settings: self.settings.is_some(),
+            settings: self.settings.is_some() || self.encrypted_settings.is_some(),
             manifest_checksum: checksum(file),
         }
     }

@@ -4,11 +4,13 @@
 //! know, so an older program never restores data whose meaning it misses.
 
 pub mod block;
+pub mod encryption;
 pub mod envelope;
 pub mod fact;
 pub mod id;
 pub mod keyspace;
 pub mod manifest;
+pub mod note;
 pub mod part;
 pub mod served;
 #[cfg(test)]

@@ -1,15 +1,19 @@
 //! A part: an [`Index`] in an envelope, then its blocks. A reader can fetch and check each block alone.
+//!
+//! The index of an encrypted part names no key: its cursors have empty keys, and the bounds of its blocks are encrypted.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use drover_client::Interval;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::block::{Block, Cursor, Row, between};
+use super::encryption::{Encrypted, Identities, Recipients};
 use super::id::Id;
 use super::manifest::PartEntry;
-use super::{checksum, envelope};
+use super::{check, checksum, envelope, is_default, text};
 
 pub const KIND: &str = "drover-part";
 
@@ -41,9 +45,35 @@ pub struct Index {
     /// Where the next part continues; `None` in the last part of a span.
     pub end: Option<Cursor>,
     pub blocks: Vec<Block>,
+    /// The bounds of each encrypted block.
+    #[serde(default, skip_serializing_if = "is_default")]
+    bounds: Option<Encrypted>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Bounds(#[serde(with = "text")] Interval);
+
 impl Index {
+    fn encrypt(&mut self, recipients: &Recipients) {
+        let bounds = self.blocks.iter_mut().map(|block| Bounds(std::mem::replace(&mut block.keys, Interval::all())));
+        self.bounds = Some(Encrypted::new(&bounds.collect::<Vec<_>>(), recipients));
+        if let Some(end) = &mut self.end {
+            end.key = Bytes::new();
+        }
+    }
+
+    /// Gives encrypted blocks their bounds.
+    pub fn decrypt(mut self, identities: &Identities) -> Result<Self, String> {
+        if let Some(bounds) = self.bounds.take() {
+            let bounds: Vec<Bounds> = bounds.open(identities)?;
+            if bounds.len() != self.blocks.len() {
+                return Err("its bounds disagree with its blocks".to_owned());
+            }
+            self.blocks.iter_mut().zip(bounds).for_each(|(block, Bounds(keys))| block.keys = keys);
+        }
+        Ok(self)
+    }
+
     pub fn next(&self) -> Option<Position> {
         let after = Some(self.end.clone()?);
         Some(Position { number: self.position.number + 1, after, ..self.position.clone() })
@@ -84,13 +114,18 @@ pub struct Part {
 }
 
 impl Part {
-    /// Checks every row of a file.
-    pub fn decode(file: Bytes) -> Result<Self, String> {
+    /// Checks every row of a file. Without identities, checks only the checksums of an encrypted one.
+    pub fn decode(file: Bytes, identities: &Identities) -> Result<Self, String> {
         let (index, index_bytes) = envelope::open::<Index>(KIND, &file)?;
         let entry = index.entry(&file[..index_bytes]);
         entry.check_size(file.len() as u64)?;
+        let index = if identities.is_empty() { index } else { index.decrypt(identities)? };
         for (block, extent) in index.extents(entry.index_bytes) {
-            block.decode(&file[extent.start as usize..extent.end as usize])?;
+            let stored = &file[extent.start as usize..extent.end as usize];
+            match block.encrypted && identities.is_empty() {
+                true => check(stored, block.checksum)?,
+                false => drop(block.decode(stored, identities)?),
+            }
         }
         Ok(Self { index, entry, chunks: vec![file] })
     }
@@ -107,6 +142,7 @@ pub struct Sizes {
 #[derive(Debug)]
 pub struct PartWriter {
     sizes: Sizes,
+    recipients: Recipients,
     position: Position,
     blocks: Vec<(Block, Bytes)>,
     last: Option<Cursor>,
@@ -117,9 +153,9 @@ pub struct PartWriter {
 }
 
 impl PartWriter {
-    pub fn new(position: Position, sizes: Sizes) -> Self {
+    pub fn new(position: Position, sizes: Sizes, recipients: Recipients) -> Self {
         let last = position.after.clone();
-        Self { sizes, position, blocks: Vec::new(), last, first: Vec::new(), rows: 0, raw: Vec::new() }
+        Self { sizes, recipients, position, blocks: Vec::new(), last, first: Vec::new(), rows: 0, raw: Vec::new() }
     }
 
     /// Adds a row, and returns the part if that filled it.
@@ -150,13 +186,16 @@ impl PartWriter {
             // Frees the page that the key came from.
             last.key = last.key.to_vec().into();
             let (rows, raw) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.raw));
-            self.blocks.push(Block::compress(between(&self.first, &last.key), rows, &raw));
+            self.blocks.push(Block::compress(between(&self.first, &last.key), rows, &raw, &self.recipients));
         }
     }
 
     fn end_part(&mut self, end: Option<Cursor>) -> Part {
         let (blocks, mut chunks): (Vec<_>, Vec<_>) = self.blocks.drain(..).unzip();
-        let index = Index { position: self.position.clone(), end, blocks };
+        let mut index = Index { position: self.position.clone(), end, blocks, bounds: None };
+        if !self.recipients.is_empty() {
+            index.encrypt(&self.recipients);
+        }
         if let Some(next) = index.next() {
             self.position = next;
         }

@@ -20,16 +20,19 @@ fn id(text: &str) -> Id {
 
 fn write(rows: &[Row], sizes: Sizes) -> Vec<Vec<u8>> {
     let after = Some(Cursor { key: Bytes::new(), commit_ts: Timestamp::ZERO });
-    let mut writer = PartWriter::new(Position { backup: id("b"), span: 1, number: 2, after }, sizes);
+    let mut writer =
+        PartWriter::new(Position { backup: id("b"), span: 1, number: 2, after }, sizes, Default::default());
     let mut parts: Vec<_> = rows.iter().filter_map(|row| writer.push(row.clone())).collect();
     parts.push(writer.finish());
     parts.iter().map(|part| part.chunks.concat()).collect()
 }
 
 fn read(file: &[u8]) -> Vec<Row> {
-    let Part { index, entry, .. } = Part::decode(file.to_vec().into()).unwrap();
+    let Part { index, entry, .. } = Part::decode(file.to_vec().into(), &Default::default()).unwrap();
     let blocks = index.extents(entry.index_bytes);
-    blocks.flat_map(|(block, at)| block.decode(&file[at.start as usize..at.end as usize]).unwrap()).collect()
+    blocks
+        .flat_map(|(block, at)| block.decode(&file[at.start as usize..at.end as usize], &Default::default()).unwrap())
+        .collect()
 }
 
 #[test]
@@ -53,11 +56,12 @@ fn version_1_has_its_golden_bytes() {
         keyspace: None,
         keyspaces: Vec::new(),
         legacy_changes: 0,
+        recipients: Vec::new(),
     };
     let settings =
         Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into(), adopt: false });
-    let manifest =
-        Manifest { job: job.clone(), parts: vec![Part::decode(part.clone().into()).unwrap().entry], settings };
+    let parts = vec![Part::decode(part.clone().into(), &Default::default()).unwrap().entry];
+    let manifest = Manifest::new(job.clone(), parts, settings, &Default::default());
     let (cluster, range, target) = ("d".to_owned(), Interval::all(), Interval::point("t"));
     let facts = vec![
         Fact::Begun(job),
@@ -75,6 +79,7 @@ fn version_1_has_its_golden_bytes() {
             to_keyspace: None,
             creates_keyspace: false,
             all_keyspaces: false,
+            in_place: None,
         }),
         Fact::RestoreProgress { id: id("r"), rows: 7 },
         Fact::RestoreComplete(id("r")),
@@ -103,6 +108,13 @@ fn a_served_keyspace_has_its_golden_bytes() {
     assert_eq!(serde_json::to_string(&keyspace).unwrap(), text);
     assert_eq!(keyspace.revisions().unwrap().revision("1001.0".parse().unwrap()), 137);
     assert!(serde_json::from_str::<crate::Keyspace>(&text.replace(":512", ":0")).is_err());
+}
+
+#[test]
+fn notes_have_their_golden_bytes() {
+    let text = include_str!("golden/notes-1");
+    let notes: Vec<super::note::Note> = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::to_string(&notes).unwrap(), text);
 }
 
 #[test]

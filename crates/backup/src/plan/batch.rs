@@ -6,7 +6,7 @@ use drover_client::{End, Interval};
 use crate::Row;
 
 /// Maximum size of a batch's keys and values, unless it has only one row.
-const BATCH_BYTES: usize = 256 << 10;
+pub const BATCH_BYTES: usize = 256 << 10;
 
 /// All rows that belong in an interval, in key order.
 #[derive(Debug)]

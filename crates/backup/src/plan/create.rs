@@ -37,6 +37,33 @@ pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> R
     Ok(job)
 }
 
+/// Keeps one set of recipients in a chain, and keeps a forgotten flag from storing a cluster in plaintext.
+pub fn check_recipients(
+    catalog: &Catalog,
+    cluster: &str,
+    parent: Option<&BackupJob>,
+    recipients: &[String],
+) -> Result<()> {
+    let is_encrypted = |backup: &&Backup| backup.job.cluster == cluster && !backup.job.recipients.is_empty();
+    if let Some(other) = catalog.complete().find(is_encrypted).filter(|_| recipients.is_empty()) {
+        refuse!(
+            "{}; nothing was changed; pass --recipient, or use another repository for plaintext",
+            encryption(&other.job)
+        );
+    }
+    if let Some(parent) = parent.filter(|parent| parent.recipients != recipients) {
+        refuse!("{}; nothing was changed; take a full backup to change the recipients", encryption(parent));
+    }
+    Ok(())
+}
+
+pub fn encryption(BackupJob { id, recipients, .. }: &BackupJob) -> String {
+    match recipients.is_empty() {
+        true => format!("backup {id} is not encrypted"),
+        false => format!("backup {id} is encrypted to {}", recipients.join(", ")),
+    }
+}
+
 /// The named keyspaces that a new job covers.
 pub fn keyspaces(job: &BackupJob, found: &Keyspaces) -> Result<Vec<Keyspace>> {
     match job.keyspace.as_deref().filter(|_| !job.has_default()) {

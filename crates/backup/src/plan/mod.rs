@@ -2,7 +2,8 @@
 //!
 //! A driver reads the repository's catalog and the cluster's holds and keyspaces. From these, this module chooses a
 //! backup's parent and spans, the source and targets of a restore, the backups to retire, and what is due next. During
-//! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions.
+//! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions. `patch`
+//! decides which keys of a range in use are written.
 //!
 //! Nothing here does I/O or reads a clock: the time is an argument.
 
@@ -10,6 +11,7 @@ pub mod batch;
 pub mod create;
 pub mod failures;
 pub mod merge;
+pub mod patch;
 pub mod pieces;
 pub mod restore;
 pub mod retention;

@@ -48,6 +48,10 @@ impl Pieces {
                 ));
             }
         }
+        if let Some(how) = &job.in_place {
+            pieces.check(found)?;
+            pieces.keyspaces.retain(|one| !how.keyspaces.contains(&one.name));
+        }
         pieces.with_served(catalog, &last.job, job, found)
     }
 
@@ -63,6 +67,15 @@ impl Pieces {
             let source = backup.keyspaces.iter().find(|one| Some(one.id) == piece.stored_in);
             if source.is_some_and(|source| source.served.is_some()) {
                 self.keyspaces.retain(|one| Some(&one.name) != piece.to_keyspace.as_ref());
+            }
+            if let Some(Keyspace { name, served: Some(served), .. }) = source.filter(|_| job.in_place.is_some()) {
+                let why = format!("keyspace {name} serves {}, whose rows depend on each other", served.protocol);
+                let advice = "restore it without --missing-only and --overwrite, with --to-keyspace if it is in use";
+                if !job.all_keyspaces {
+                    refuse!("{why}; nothing was changed; {advice}");
+                }
+                self.warnings.push(format!("{why}, so it is left out; {advice}"));
+                continue;
             }
             if let Some(Keyspace { name, .. }) = source.filter(|source| is_unusable(source, job.at)) {
                 let why = format!(
@@ -122,12 +135,15 @@ impl Pieces {
         Ok(())
     }
 
-    /// The ranges that must be empty, each with its named keyspace. A new keyspace would get the keys of its prefix.
+    /// The ranges of existing keyspaces that get rows, each with its named keyspace.
     pub fn targets(&self, found: &Keyspaces) -> Vec<(Option<&str>, Interval)> {
         let targets = self.pieces.iter().map(|piece| (piece.to_keyspace.as_deref(), piece.target.clone()));
-        let existing = targets.filter(|(name, _)| name.is_none_or(|name| found.get(name).is_some()));
-        let new = self.keyspaces.iter().filter(|one| found.get(&one.name).is_none() && !one.prefix.is_empty());
-        existing.chain(new.map(|one| (None, Interval::under(&one.prefix)))).collect()
+        targets.filter(|(name, _)| name.is_none_or(|name| found.get(name).is_some())).collect()
+    }
+
+    /// The new keyspaces that would take the keys of a prefix from `default`.
+    pub fn claiming(&self, found: &Keyspaces) -> Vec<&Keyspace> {
+        self.keyspaces.iter().filter(|one| found.get(&one.name).is_none() && !one.prefix.is_empty()).collect()
     }
 }
 

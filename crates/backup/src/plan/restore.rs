@@ -60,6 +60,7 @@ pub fn new_job(
         creates_keyspace: to_keyspace.as_ref().is_some_and(|name| found.get(name).is_none()),
         to_keyspace,
         all_keyspaces,
+        in_place: None,
     })
 }
 

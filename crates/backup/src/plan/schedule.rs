@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_client::{Interval, Timestamp};
 
-use super::create::{can_extend, lost_snapshot};
+use super::create::{can_extend, check_recipients, lost_snapshot};
 use crate::format::fact::series;
 use crate::{Backup, Catalog, CreateOptions, Holds, Id, Keyspaces, MAX_HOLD, Result, State};
 
@@ -52,11 +52,20 @@ impl Schedule {
         CreateOptions { keyspace, range, incremental: false, at: None, hold: self.hold() }
     }
 
-    pub(crate) fn due(&self, catalog: &Catalog, cluster: &str, holds: &Holds, found: &Keyspaces) -> Result<Due> {
+    pub(crate) fn due(
+        &self,
+        catalog: &Catalog,
+        cluster: &str,
+        holds: &Holds,
+        found: &Keyspaces,
+        recipients: &[String],
+    ) -> Result<Due> {
+        check_recipients(catalog, cluster, None, recipients)?;
         let create = |incremental, at| Due::Create(CreateOptions { incremental, at, ..self.full() });
         let counts = |backup: &&Backup| match backup.state {
             State::Unfinished => {
                 holds.at.contains_key(&backup.job.id.hold())
+                    && backup.job.recipients == recipients
                     && elapsed(backup.job.at, holds.now) < RESUME_FOR.max(self.hold())
             }
             state => state == State::Complete,
@@ -71,6 +80,10 @@ impl Schedule {
         // A new chain starts where the old one ends, so that every moment stays restorable.
         if incremental && elapsed(catalog.chain(&newest.id)?[0].job.at, newest.at) >= self.full_every {
             return Ok(create(false, lost_snapshot(newest, found).is_none().then_some(newest.at)));
+        }
+        // A full backup of the same snapshot need not sort after another, so new recipients start at the present.
+        if newest.recipients != recipients {
+            return Ok(create(false, None));
         }
         Ok(match self.every.saturating_sub(elapsed(newest.at, holds.now)) {
             Duration::ZERO => create(incremental, None),

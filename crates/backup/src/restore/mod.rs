@@ -4,6 +4,7 @@
 //! A resumed restore compares every row again instead of trusting its recorded progress, because the target may have
 //! been changed or rebuilt in between.
 
+mod in_place;
 mod read;
 mod served;
 mod write;
@@ -22,10 +23,13 @@ use write::Writer;
 use crate::chain::{PartFile, part_files};
 use crate::error::refuse;
 use crate::format::fact::Fact;
+use crate::format::note::{InPlace, Note};
+use crate::patch::Patcher;
 use crate::plan::batch::Batcher;
+use crate::plan::patch::Rules;
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Damage, Id, Keyspaces, Read, RestoreJob, Result, Row, Runner, Settings};
+use crate::{Damage, Id, Keyspace, Keyspaces, Outcome, Read, RestoreJob, Result, Row, Runner, Settings, Tally};
 
 /// How often to record the progress and fetch the routes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -64,14 +68,42 @@ pub struct Restored {
     pub keyspaces: BTreeSet<String>,
     /// What the operator might expect, but was not restored.
     pub warnings: Vec<String>,
+    /// What became of each row.
+    pub tally: Tally,
+}
+
+impl Restored {
+    fn new(job: RestoreJob, pieces: Vec<Piece>, tally: Tally, warnings: Vec<String>) -> Self {
+        let names = pieces.into_iter().map(|piece| piece.to_keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned()));
+        let (rows, expired) = (tally.written(), tally.count(Outcome::Expired));
+        Self { job, rows, expired, keyspaces: names.collect(), warnings, tally }
+    }
 }
 
 impl Runner {
-    /// Restores a backup into an empty range. With read access to the repository, it records nothing.
+    /// Restores a backup into an empty range, or as [`Runner::existing`] allows. With read access to the repository, it
+    /// records nothing.
     pub async fn restore(&self, options: &RestoreOptions) -> Result<Restored> {
-        let (job, Pieces { keyspaces, pieces, mut warnings }) = self.define_restore(options).await?;
+        let (job, pieces) = self.define_restore(options).await?;
+        match job.in_place.as_ref().map(|how| how.began) {
+            Some(began) => self.restore_in_place(options, job, pieces, began).await,
+            None => self.run_restore(options, job, pieces).await,
+        }
+    }
+
+    /// Returns what [`Runner::restore`] would do. Changes neither a key nor the repository.
+    pub async fn preview_restore(&self, options: &RestoreOptions) -> Result<Restored> {
+        let mut runner = self.clone();
+        (runner.is_dry_run, runner.repository.is_read_only) = (true, true);
+        runner.restore(options).await
+    }
+
+    async fn run_restore(&self, options: &RestoreOptions, job: RestoreJob, pieces: Pieces) -> Result<Restored> {
+        let Pieces { keyspaces, pieces, mut warnings } = pieces;
         let is_new = !options.resume && !self.repository.is_read_only;
         if is_new {
+            let note = job.in_place.clone().map(|how| Note::InPlace { id: job.id.clone(), how });
+            self.repository.note(note.as_slice()).await?;
             self.repository.record(&[Fact::RestoreBegun(job.clone())]).await?;
         }
         self.set_resumable(Some(&job.id));
@@ -81,6 +113,10 @@ impl Runner {
         }
         let (parts, settings) = found?;
         self.progress.update(|status| status.total = parts.iter().flatten().map(|part| part.entry.bytes).sum());
+        if self.is_dry_run {
+            let tally = self.count_rows(&job, &pieces, parts).await?;
+            return Ok(Restored::new(job, pieces, tally, warnings));
+        }
         for keyspace in &keyspaces {
             self.check_open(&job.id).await?;
             self.cluster.set_up_keyspace(keyspace).await?;
@@ -99,10 +135,10 @@ impl Runner {
             open.push((piece, parts));
         }
         let detached: Vec<_> = open.iter().filter_map(|(piece, _)| piece.served.as_ref()).collect();
-        let (mut rows, mut expired) = (0, 0);
+        let mut tally = Tally::default();
         for (piece, parts) in open {
-            let written = self.in_keyspace(piece.to_keyspace.as_deref()).await?.write_rows(&job, piece, parts).await?;
-            (rows, expired) = (rows + written.0, expired + written.1);
+            let runner = self.in_keyspace(piece.to_keyspace.as_deref()).await?;
+            tally.merge(runner.write_rows(&job, piece, parts, job.in_place.as_ref()).await?);
         }
         self.check_open(&job.id).await?;
         // The settings may take the right to attach from the caller.
@@ -116,8 +152,19 @@ impl Runner {
         }
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
-        let names = pieces.into_iter().map(|piece| piece.to_keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned()));
-        Ok(Restored { job, rows, expired, keyspaces: names.collect(), warnings })
+        Ok(Restored::new(job, pieces, tally, warnings))
+    }
+
+    /// Takes the rows of a dry run through the same steps, without setting up a keyspace.
+    async fn count_rows(&self, job: &RestoreJob, pieces: &[Piece], parts: Vec<Vec<PartFile>>) -> Result<Tally> {
+        let mut tally = Tally::default();
+        for (piece, parts) in pieces.iter().zip(parts) {
+            let name = piece.to_keyspace.as_deref();
+            let in_place = job.in_place.as_ref().filter(|how| name.is_none_or(|name| how.keyspaces.contains(name)));
+            let runner = self.in_keyspace(in_place.and(name)).await?;
+            tally.merge(runner.write_rows(job, piece, parts, in_place).await?);
+        }
+        Ok(tally)
     }
 
     async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {
@@ -127,8 +174,23 @@ impl Runner {
         let found = self.cluster.keyspaces().await?;
         let job = match options.resume && !self.repository.is_read_only {
             true => plan::open_job(&catalog, options, &cluster)?.clone(),
-            false => plan::new_job(&catalog, options, &cluster, &found, Id::new(now, rand::random()))?,
+            false => {
+                let job = plan::new_job(&catalog, options, &cluster, &found, Id::new(now, rand::random()))?;
+                let keyspaces = found.named.iter().map(|one| one.name.clone()).collect();
+                RestoreJob {
+                    in_place: self.existing.map(|existing| InPlace { existing, began: now, keyspaces }),
+                    ..job
+                }
+            }
         };
+        if self.existing.is_some() && self.existing != job.existing() {
+            refuse!(
+                "restore {0} began without this flag; nothing was changed; omit --missing-only and --overwrite, or end \
+                 it with `drover backup prune REPO --abandon {0}` and start a new one",
+                job.id
+            );
+        }
+        self.repository.identities.check(&catalog.backup(&job.backup)?.job)?;
         if now <= job.at && guards::on(Guard::RestoreAfterItsTime) {
             refuse!(
                 "the cluster's time, {now}, has not passed the time to restore, {}; nothing was changed; correct the \
@@ -139,11 +201,25 @@ impl Runner {
         let pieces = Pieces::of(&catalog, &job, &found)?;
         pieces.check(&found)?;
         if !options.resume {
+            for keyspace in pieces.claiming(&found) {
+                self.check_unclaimed(keyspace).await?;
+            }
+        }
+        if !options.resume && job.in_place.is_none() {
             for (keyspace, target) in pieces.targets(&found) {
                 self.check_empty(keyspace, &target, &found).await?;
             }
         }
         Ok((job, pieces))
+    }
+
+    async fn check_unclaimed(&self, Keyspace { name, prefix, .. }: &Keyspace) -> Result<()> {
+        let Some(Row { key, .. }) = self.first_row(None, &Interval::under(prefix)).await? else { return Ok(()) };
+        refuse!(
+            "the new keyspace {name} would take a prefix of keyspace default that is not empty: it has the key {}; \
+             nothing was changed; delete its keys, or use --keyspace with --to-keyspace",
+            escape(&key)
+        )
     }
 
     async fn check_empty(&self, keyspace: Option<&str>, target: &Interval, found: &Keyspaces) -> Result<()> {
@@ -153,8 +229,8 @@ impl Runner {
             return served::not_empty(name);
         }
         refuse!(
-            "the target range {target} of keyspace {name} is not empty: it has the key {}; nothing was changed; delete \
-             its keys, restore a smaller range, or use --to-keyspace, or --prefix with --to-prefix",
+            "the target range {target} of keyspace {name} is not empty: it has the key {}; nothing was changed; pass \
+             --missing-only or --overwrite, or restore elsewhere with --to-keyspace, or --prefix with --to-prefix",
             escape(&key)
         )
     }
@@ -187,9 +263,12 @@ impl Runner {
         for backup in catalog.chain_to(&job.backup, job.at)? {
             let manifest = self.repository.manifest(backup).await?;
             let (spans, mut needed) = (backup.job.spans().unwrap_or_default(), Vec::new());
-            for part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
+            for mut part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
                 let span = spans.get(part.entry.span as usize);
-                let (keyspace, _) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;
+                let (keyspace, keys) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;
+                if !backup.job.recipients.is_empty() {
+                    part.entry.keys = keys.clone();
+                }
                 for (piece, parts) in pieces.iter().zip(&mut parts) {
                     if piece.stored_in == keyspace.map(|one| one.id) && part.entry.keys.overlaps(&piece.stored) {
                         parts.push(part.clone());
@@ -199,17 +278,25 @@ impl Runner {
             }
             self.repository.check_present(&backup.job.id, &needed).await?;
             if job.settings && backup.job.at <= job.at {
-                settings = manifest.settings;
+                settings = manifest.read_settings(&self.repository.identities)?;
             }
         }
         Ok((parts, settings))
     }
 
-    /// Returns the numbers of restored and expired rows.
-    async fn write_rows(&self, job: &RestoreJob, piece: &Piece, parts: Vec<PartFile>) -> Result<(u64, u64)> {
+    async fn write_rows(
+        &self,
+        job: &RestoreJob,
+        piece: &Piece,
+        parts: Vec<PartFile>,
+        in_place: Option<&InPlace>,
+    ) -> Result<Tally> {
+        let rules =
+            in_place.map(|how| Rules { existing: how.existing, cutoff: how.began, began: how.began, undo: false });
+        let patcher = rules.map(|rules| Patcher { cluster: self.cluster.clone(), rules, dry_run: self.is_dry_run });
         let mut source = Rows::new(self, &piece.stored, job.at, parts);
         let mut batcher = Batcher::new(piece.target.clone(), self.cluster.route_starts().await?, self.batch_rows);
-        let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone()), Instant::now());
+        let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone(), patcher), Instant::now());
         while let Some(rows) = source.next().await? {
             for row in rows {
                 let row = match &piece.served {

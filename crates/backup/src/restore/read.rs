@@ -111,11 +111,13 @@ impl Pass {
 
 async fn read_index(repository: Repository, PartFile { path, entry }: PartFile) -> Result<Index> {
     let bytes = repository.get(&path, Some(0..entry.index_bytes.into())).await?;
-    let opened = check(&bytes, entry.index_checksum).and_then(|()| envelope::open(part::KIND, &bytes));
-    Ok(opened.map_err(|reason| Damage::new(&path, reason))?.0)
+    let opened = check(&bytes, entry.index_checksum).and_then(|()| envelope::open::<Index>(part::KIND, &bytes));
+    let index = opened.and_then(|(index, _)| index.decrypt(&repository.identities));
+    Ok(index.map_err(|reason| Damage::new(&path, reason))?)
 }
 
 async fn read_block(repository: Repository, path: Path, extent: Range<u64>, block: Block) -> Result<Vec<Row>> {
     let bytes = repository.get(&path, Some(extent)).await?;
-    Ok(tokio::task::spawn_blocking(move || block.decode(&bytes)).await?.map_err(|reason| Damage::new(&path, reason))?)
+    let rows = tokio::task::spawn_blocking(move || block.decode(&bytes, &repository.identities)).await?;
+    Ok(rows.map_err(|reason| Damage::new(&path, reason))?)
 }

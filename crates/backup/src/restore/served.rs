@@ -46,7 +46,7 @@ impl Runner {
 
     pub(super) async fn end_served(&self, job: &RestoreJob, piece: &ServedPiece) -> Result<()> {
         if piece.revisions.is_none() {
-            let mut writer = Writer::new(self.in_keyspace(Some(&piece.target.name)).await?, job.id.clone());
+            let mut writer = Writer::new(self.in_keyspace(Some(&piece.target.name)).await?, job.id.clone(), None);
             let mut batcher = Batcher::new(Interval::point(MARK_KEY), Vec::new(), self.batch_rows);
             for batch in batcher.push(mark(job)).into_iter().chain([batcher.finish()]) {
                 writer.start(batch).await?;

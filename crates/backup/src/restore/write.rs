@@ -2,6 +2,7 @@
 //!
 //! A batch commits at a snapshot that was taken before the catalog last showed the job as unfinished. If another runner
 //! completes the job meanwhile, it writes the same keys after that snapshot, so the late commit conflicts.
+//! In a range that is in use, a [`Patcher`] writes the batches instead, and no count is possible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,9 @@ use tokio::time::Instant;
 
 use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::error::refuse;
+use crate::patch::Patcher;
 use crate::plan::batch::Batch;
-use crate::{Error, Id, Read, Result, Row, Runner};
+use crate::{Error, Id, Outcome, Read, Result, Row, Runner, Tally};
 
 const DEFAULT_PARALLEL: usize = 16;
 /// Maximum size of the batches in flight, unless there is only one.
@@ -28,10 +30,10 @@ const BATCHES_PER_COUNT: usize = 128;
 
 pub struct Writer {
     shared: Arc<Shared>,
-    /// Each returns the bytes of its batch and the number of expired rows.
-    tasks: JoinSet<Result<(usize, u64)>>,
+    /// Each returns the bytes of its batch and what became of its rows.
+    tasks: JoinSet<Result<(usize, Tally)>>,
     bytes: usize,
-    expired: u64,
+    tally: Tally,
     expected: Vec<Expected>,
 }
 
@@ -48,13 +50,14 @@ struct Expected {
 struct Shared {
     runner: Runner,
     id: Id,
+    patcher: Option<Patcher>,
     snapshot: Mutex<Option<(Timestamp, Instant)>>,
 }
 
 impl Writer {
-    pub fn new(runner: Runner, id: Id) -> Self {
-        let shared = Arc::new(Shared { runner, id, snapshot: Mutex::default() });
-        Self { shared, tasks: JoinSet::new(), bytes: 0, expired: 0, expected: Vec::new() }
+    pub fn new(runner: Runner, id: Id, patcher: Option<Patcher>) -> Self {
+        let shared = Arc::new(Shared { runner, id, patcher, snapshot: Mutex::default() });
+        Self { shared, tasks: JoinSet::new(), bytes: 0, tally: Tally::default(), expected: Vec::new() }
     }
 
     fn parallel(&self) -> usize {
@@ -68,14 +71,16 @@ impl Writer {
             let is_full = self.tasks.len() >= self.parallel() || self.bytes + batch.bytes > IN_FLIGHT_BYTES;
             let done = if is_full { self.tasks.join_next().await } else { self.tasks.try_join_next() };
             let Some(done) = done else { break };
-            let (bytes, expired) = done??;
+            let (bytes, tally) = done??;
             self.bytes -= bytes;
-            self.expired += expired;
+            self.tally.merge(tally);
         }
-        self.note(&batch);
+        if self.shared.patcher.is_none() && !self.shared.runner.is_dry_run {
+            self.note(&batch);
+        }
         self.bytes += batch.bytes;
         let shared = Arc::clone(&self.shared);
-        self.tasks.spawn(async move { Ok((batch.bytes, shared.write(&batch).await?)) });
+        self.tasks.spawn(async move { Ok((batch.bytes, shared.restore(batch).await?)) });
         Ok(())
     }
 
@@ -97,15 +102,15 @@ impl Writer {
         self.expected.push(expected);
     }
 
-    /// Waits for all batches, checks that their rows are still there, and returns how many were restored and expired.
-    pub async fn finish(mut self) -> Result<(u64, u64)> {
+    /// Waits for all batches, and checks that their rows are still there.
+    pub async fn finish(mut self) -> Result<Tally> {
         while let Some(done) = self.tasks.join_next().await {
-            self.expired += done??.1;
+            self.tally.merge(done??.1);
         }
-        let (rows, parallel) = (self.expected.iter().map(|expected| expected.rows).sum::<u64>(), self.parallel());
+        let parallel = self.parallel();
         let counts = stream::iter(self.expected).map(|expected| self.shared.check_count(expected));
         counts.buffer_unordered(parallel).try_collect::<()>().await?;
-        Ok((rows - self.expired, self.expired))
+        Ok(self.tally)
     }
 }
 
@@ -121,19 +126,33 @@ impl Shared {
         Ok(snapshot)
     }
 
-    /// Returns the number of expired rows. An attempt with an unknown outcome is safe to repeat, because two attempts
+    async fn restore(&self, batch: Batch) -> Result<Tally> {
+        let at = match &self.patcher {
+            // Taking a snapshot also checks that the job is unfinished.
+            Some(patcher) => self.snapshot(false).await.map(|_| patcher.rules.began)?,
+            None if self.runner.is_dry_run => self.snapshot(false).await?,
+            None => self.write(&batch).await?,
+        };
+        let (live, expired): (Vec<_>, Vec<_>) = batch.rows.into_iter().partition(|row| row.is_live_at(at));
+        let mut tally = Tally::default();
+        expired.iter().for_each(|row| tally.add(Outcome::Expired, &row.key));
+        match &self.patcher {
+            Some(patcher) => tally.merge(patcher.apply(&live).await?),
+            None => live.iter().for_each(|row| tally.add(Outcome::Created, &row.key)),
+        }
+        self.runner.progress.update(|status| status.rows += tally.written());
+        Ok(tally)
+    }
+
+    /// Returns the snapshot of the write. An attempt with an unknown outcome is safe to repeat, because two attempts
     /// to write a key conflict.
-    async fn write(&self, batch: &Batch) -> Result<u64> {
+    async fn write(&self, batch: &Batch) -> Result<Timestamp> {
         let (mut pauses, mut is_retry) = (BACKOFF_MS.into_iter(), false);
         loop {
             let snapshot = self.snapshot(is_retry).await?;
             let written = async { self.insert(snapshot, &self.missing(snapshot, batch).await?).await };
             match (written.await, pauses.next()) {
-                (Ok(()), _) => {
-                    let live = batch.rows.iter().filter(|row| row.is_live_at(snapshot)).count();
-                    self.runner.progress.update(|status| status.rows += live as u64);
-                    return Ok((batch.rows.len() - live) as u64);
-                }
+                (Ok(()), _) => return Ok(snapshot),
                 (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
                     tokio::time::sleep(Duration::from_millis(ms)).await;
                 }

@@ -60,3 +60,28 @@ async fn a_backup_that_lacks_a_part_is_not_extended_and_replaces_no_older_one() 
     assert_fails(runner.repository.prune(&Retention::Last(1), None).await, &format!("{path} is damaged"));
     world.assert_restorable(&first).await;
 }
+
+#[tokio::test]
+async fn the_catalog_shows_verified_damage_until_the_file_is_replaced_or_pruned() {
+    let (world, first) = World::changed().await;
+    let (second, runner) = (world.backup(incremental()).await, world.runner(&world.source).await);
+    let (path, repository) = (part::path(&first.id, 0, 0), &runner.repository);
+    let file = repository.get(&path, None).await.unwrap();
+    for is_damaged in [true, false, true] {
+        world
+            .store
+            .put(&path, if is_damaged { vec![0; file.len()].into() } else { file.clone().into() })
+            .await
+            .unwrap();
+        for is_recorded in [false, true] {
+            let verified = repository.verify(None, &Progress::default()).await.unwrap();
+            assert_eq!(verified.is_recorded, is_recorded);
+            repository.record_verified(&verified).await.unwrap();
+        }
+        assert_eq!(world.catalog().await.damage(&second.id).len(), usize::from(is_damaged));
+    }
+    assert_fails(runner.create(&incremental()).await, &format!("{path} is damaged"));
+    world.backup(full()).await;
+    repository.prune(&Retention::Last(1), None).await.unwrap();
+    assert_eq!(world.catalog().await.damage, []);
+}

@@ -166,3 +166,18 @@ async fn a_new_chain_does_not_start_at_a_snapshot_that_has_lost_a_keyspace() {
     world.source.drop_keyspace("plain");
     assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(schedule.full()));
 }
+
+#[tokio::test]
+async fn a_restore_in_place_creates_missing_keyspaces_and_keeps_the_forwarding_of_the_others() {
+    let world = world().await;
+    world.backup(full()).await;
+    world.source.set_up_keyspace(&Keyspace { refuse: true, ..keyspace("forwarded", "f/") }).await.unwrap();
+    let expected = contents(&world.source);
+    world.source.drop_keyspace("plain");
+    world.source.named("forwarded").delete_all();
+    let (before, runner) = (contents(&world.source), world.runner(&world.source).await.existing(Some(Existing::Keep)));
+    assert_eq!(runner.preview_restore(&RestoreOptions::default()).await.unwrap().rows, 2);
+    assert_eq!(contents(&world.source), before);
+    assert_eq!(runner.restore(&RestoreOptions::default()).await.unwrap().rows, 2);
+    assert_eq!(contents(&world.source), expected);
+}

@@ -2,11 +2,15 @@
 
 mod create;
 mod damage;
+mod encryption;
+mod in_place;
 mod keyspaces;
 mod model;
 mod prune;
 mod redis;
+mod repair;
 mod restore;
+mod revert;
 mod served;
 mod steps;
 
@@ -54,6 +58,12 @@ fn range(start: &'static str, end: &'static str) -> Interval {
 fn assert_fails<T: std::fmt::Debug>(result: Result<T>, expected: &str) {
     let error = result.unwrap_err().to_string();
     assert!(error.contains(expected), "{error}");
+}
+
+/// The live rows as `key=value`.
+fn listed(cluster: &Model) -> String {
+    let pairs = cluster.rows().into_iter().map(|row| [row.key, row.value.unwrap()].join(&b'='));
+    String::from_utf8(pairs.collect::<Vec<_>>().join(&b' ')).unwrap()
 }
 
 impl World {

@@ -137,6 +137,27 @@ impl Model {
         self.rows_at(now)
     }
 
+    async fn transact(&self, snapshot: Timestamp, rows: &[Row], reads: Vec<Interval>) -> Result<(), Error> {
+        if rows.len() > MAX_MUTATIONS {
+            return Err(Error::definite(Reason::BatchTooLarge, "too many keys"));
+        }
+        self.steps.step().await;
+        let mut data = self.data();
+        if data
+            .versions(&self.prefix)
+            .any(|row| row.commit_ts > snapshot && reads.iter().any(|read| read.contains(&row.key)))
+        {
+            return Err(Error::definite(Reason::TxnConflict, "changed"));
+        }
+        for row in rows {
+            data.commit(self.stored(row.clone()));
+        }
+        self.steps.commits.fetch_add(1, SeqCst);
+        let Some(left) = data.lost_responses.checked_sub(1) else { return Ok(()) };
+        data.lost_responses = left;
+        Err(Error::unknown(Reason::TimeoutIndefinite, "lost"))
+    }
+
     pub fn delete_all(&self) {
         for row in self.rows() {
             self.data().commit(self.stored(Row { value: None, ..row }));
@@ -203,21 +224,20 @@ impl Cluster for Model {
     }
 
     async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
-        if rows.len() > MAX_MUTATIONS {
+        self.transact(snapshot, rows, vec![between(&rows[0].key, &rows[rows.len() - 1].key)]).await
+    }
+
+    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+        self.transact(snapshot, rows, rows.iter().map(|row| Interval::point(row.key.clone())).collect()).await
+    }
+
+    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error> {
+        if keys.len() > MAX_MUTATIONS {
             return Err(Error::definite(Reason::BatchTooLarge, "too many keys"));
         }
-        self.steps.step().await;
-        let (mut data, read) = (self.data(), between(&rows[0].key, &rows[rows.len() - 1].key));
-        if data.versions(&self.prefix).any(|row| row.commit_ts > snapshot && read.contains(&row.key)) {
-            return Err(Error::definite(Reason::TxnConflict, "changed"));
-        }
-        for row in rows {
-            data.commit(self.stored(row.clone()));
-        }
-        self.steps.commits.fetch_add(1, SeqCst);
-        let Some(left) = data.lost_responses.checked_sub(1) else { return Ok(()) };
-        data.lost_responses = left;
-        Err(Error::unknown(Reason::TimeoutIndefinite, "lost"))
+        let live = self.call(|data| data.scan(&self.prefix, at)).await?;
+        let absent = keys.iter().map(|key| Row { key: key.clone(), commit_ts: at, value: None, expire_at: None });
+        Ok(absent.map(|absent| live.iter().find(|row| row.key == absent.key).cloned().unwrap_or(absent)).collect())
     }
 
     async fn settings(&self) -> Result<Settings, Error> {

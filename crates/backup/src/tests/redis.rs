@@ -70,3 +70,16 @@ async fn neither_a_part_of_a_database_nor_a_time_within_its_restore_is_restored(
     assert_fails(runner.restore(&RestoreOptions { range: Some(range("a", "c")), ..only() }).await, "a part of it");
     assert_eq!(runner.restore(&only()).await.unwrap().rows, 4);
 }
+
+#[tokio::test]
+async fn a_restore_in_place_never_touches_a_database() {
+    let world = world().await;
+    world.source.named("redis").write("b", None, None);
+    let before = world.source.named("redis").versions();
+    for existing in [Existing::Keep, Existing::Overwrite] {
+        let runner = world.runner(&world.source).await.existing(Some(existing));
+        assert_fails(runner.restore(&only()).await, "serves redis");
+        assert!(runner.restore(&RestoreOptions::default()).await.unwrap().warnings[0].contains("left out"));
+        assert!(is_attached(&world.source) && world.source.named("redis").versions() == before);
+    }
+}

@@ -1,0 +1,126 @@
+//! Encryption to [age](https://age-encryption.org/v1) recipients. Each ciphertext is a complete age file.
+//!
+//! Errors never quote their input, which may be a secret key in the wrong place.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use age::x25519;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::refuse;
+use crate::{BackupJob, Error, Result};
+
+const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
+
+/// The public keys that a backup is encrypted to. Without any, it is plaintext.
+#[derive(Debug, Clone, Default)]
+pub struct Recipients(BTreeMap<String, x25519::Recipient>);
+
+/// Secret keys, by their recipients.
+#[derive(Clone, Default)]
+pub struct Identities(Arc<BTreeMap<String, x25519::Identity>>);
+
+/// An encrypted JSON document, in base64.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encrypted(String);
+
+/// Parses at least one key, each on a line of its own. Skips empty lines and comments.
+fn parse_keys<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Result<Vec<T>> {
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let keys = lines.map(|(number, line)| parse(line).map_err(|why| Error::Invalid(format!("line {number} {why}"))));
+    let keys = keys.collect::<Result<Vec<_>>>()?;
+    if keys.is_empty() { Err(Error::Invalid("it has no key".to_owned())) } else { Ok(keys) }
+}
+
+impl Recipients {
+    /// Adds one recipient, or those of a recipients file.
+    pub fn add(&mut self, text: &str) -> Result<()> {
+        let keys: Vec<x25519::Recipient> = parse_keys(text, |line| match line.starts_with(IDENTITY_PREFIX) {
+            true => Err("is a secret key; `age-keygen -y FILE` prints its recipient"),
+            false => line.parse().or(Err("is not an X25519 recipient (age1...); `age-keygen` creates one")),
+        })?;
+        self.0.extend(keys.into_iter().map(|key| (key.to_string(), key)));
+        Ok(())
+    }
+
+    /// The recipients as text, ascending.
+    pub fn names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
+        let recipients = self.0.values().map(|key| key as &dyn age::Recipient);
+        let encryptor = age::Encryptor::with_recipients(recipients).expect("there are recipients, all of one type");
+        let written = encryptor.wrap_output(Vec::new()).and_then(|mut writer| {
+            writer.write_all(plain)?;
+            writer.finish()
+        });
+        written.expect("a vector grows")
+    }
+}
+
+impl Identities {
+    /// Adds the keys of a file that `age-keygen` wrote.
+    pub fn add(&mut self, text: &str) -> Result<()> {
+        let keys: Vec<x25519::Identity> = parse_keys(text, |line| match line {
+            _ if line.starts_with("age1") => Err("is a public key; pass the file that `age-keygen` wrote"),
+            "age-encryption.org/v1" | "-----BEGIN AGE ENCRYPTED FILE-----" => {
+                Err("starts an encrypted file; pass the output of `age --decrypt`")
+            }
+            _ => line.parse().or(Err("is not an X25519 identity (AGE-SECRET-KEY-1...)")),
+        })?;
+        Arc::make_mut(&mut self.0).extend(keys.into_iter().map(|key| (key.to_public().to_string(), key)));
+        Ok(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Refuses a backup that none of these can decrypt.
+    pub(crate) fn check(&self, BackupJob { id, recipients, .. }: &BackupJob) -> Result<()> {
+        if recipients.is_empty() || recipients.iter().any(|recipient| self.0.contains_key(recipient)) {
+            return Ok(());
+        }
+        let given = match self.is_empty() {
+            true => "no identity was given".to_owned(),
+            false => format!("the identity given is for {}", Vec::from_iter(self.0.keys().cloned()).join(", ")),
+        };
+        refuse!(
+            "backup {id} is encrypted to {}, but {given}; nothing was changed; pass the file with its secret key to \
+             --identity",
+            recipients.join(", ")
+        )
+    }
+
+    pub(crate) fn decrypt(&self, encrypted: &[u8]) -> Result<Vec<u8>, String> {
+        let (identities, mut plain) = (self.0.values().map(|key| key as &dyn age::Identity), Vec::new());
+        age::Decryptor::new_buffered(encrypted)
+            .and_then(|decryptor| decryptor.decrypt(identities))
+            .map_err(io::Error::other)
+            .and_then(|mut reader| reader.read_to_end(&mut plain))
+            .map_err(|why| format!("it cannot be decrypted: {why}"))?;
+        Ok(plain)
+    }
+}
+
+impl Encrypted {
+    pub fn new(document: &impl Serialize, recipients: &Recipients) -> Self {
+        let json = serde_json::to_vec(document).expect("the documents have only string keys");
+        Self(BASE64_STANDARD.encode(recipients.encrypt(&json)))
+    }
+
+    pub fn open<T: DeserializeOwned>(&self, identities: &Identities) -> Result<T, String> {
+        let encrypted = BASE64_STANDARD.decode(&self.0).map_err(|why| format!("it cannot be decrypted: {why}"))?;
+        let json = identities.decrypt(&encrypted)?;
+        serde_json::from_slice(&json).map_err(|why| format!("a newer release may have written it: {why}"))
+    }
+}

@@ -1,0 +1,115 @@
+//! Writes old values into a range that is in use, for a revert or a restore.
+//!
+//! An attempt takes a snapshot, leaves out the keys with a version between the cutoff and that snapshot, and commits the
+//! rest with those keys as its read set. So each write is the key's first after the cutoff: it overwrites no other
+//! client's, and an attempt is safe to repeat, in any process and however late. An undo writes only the second.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_client::{Error, Reason, Timestamp};
+use futures::TryStreamExt;
+
+use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::format::block::between;
+use crate::plan::batch::BATCH_BYTES;
+use crate::plan::patch::{Edit, Later, Rules};
+use crate::{Cluster, Read, Row, Tally};
+
+pub struct Patcher {
+    pub cluster: Arc<dyn Cluster>,
+    pub rules: Rules,
+    pub dry_run: bool,
+}
+
+/// Reads as many of the first `keys` as fit into a response. `limit` remembers that number.
+pub async fn get_some(
+    cluster: &dyn Cluster,
+    keys: &[Bytes],
+    at: Timestamp,
+    limit: &mut usize,
+) -> Result<Vec<Row>, Error> {
+    loop {
+        let keys = &keys[..keys.len().min(*limit)];
+        match cluster.get(keys, at).await {
+            Err(error) if error.reason == Reason::BatchTooLarge && keys.len() > 1 => *limit = keys.len() / 2,
+            other => return other,
+        }
+    }
+}
+
+impl Patcher {
+    /// Brings keys to the state of these ascending rows, as far as the rules allow.
+    pub async fn apply(&self, rows: &[Row]) -> Result<Tally, Error> {
+        let keys: Vec<_> = rows.iter().map(|row| row.key.clone()).collect();
+        let (mut tally, mut done, mut limit) = (Tally::default(), 0, keys.len());
+        while done < keys.len() {
+            let found = get_some(&*self.cluster, &keys[done..], self.rules.cutoff, &mut limit).await?;
+            let mut writes = Vec::new();
+            for (wanted, found) in rows[done..].iter().zip(&found) {
+                match self.rules.compare(wanted, found) {
+                    outcome if outcome.is_write() => writes.push(Edit { wanted, found, outcome }),
+                    outcome => tally.add(outcome, &wanted.key),
+                }
+            }
+            done += found.len();
+            tally.merge(self.write(&writes).await?);
+        }
+        Ok(tally)
+    }
+
+    /// Halves a transaction that is too large or conflicts, so that busy keys cannot starve the others.
+    async fn write(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
+        let (mut tally, mut pending, mut pauses) = (Tally::default(), vec![writes], BACKOFF_MS.into_iter());
+        while let Some(writes) = pending.pop() {
+            let (low, high) = writes.split_at(writes.len() / 2);
+            if writes.len() > 1 && writes.iter().map(|edit| self.rules.row(edit).size()).sum::<usize>() > BATCH_BYTES {
+                pending.extend([high, low]);
+                continue;
+            }
+            match self.attempt(writes).await {
+                Ok(done) => {
+                    tally.merge(done);
+                    pauses = BACKOFF_MS.into_iter();
+                }
+                Err(Error { reason: Reason::BatchTooLarge | Reason::TxnConflict, .. }) if writes.len() > 1 => {
+                    pending.extend([high, low]);
+                }
+                Err(error) => {
+                    let is_stale = matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld);
+                    let Some(ms) = pauses.next().filter(|_| is_stale || is_temporary(&error)) else {
+                        return Err(error);
+                    };
+                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                    pending.push(writes);
+                }
+            }
+        }
+        Ok(tally)
+    }
+
+    async fn attempt(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
+        let Some((first, last)) = writes.first().zip(writes.last()) else { return Ok(Tally::default()) };
+        let (interval, snapshot) = (between(&first.wanted.key, &last.wanted.key), self.cluster.now().await?);
+        let mut pages = self.cluster.read(Read { interval, at: snapshot, since: Some(self.rules.cutoff), after: None });
+        let mut later = vec![Later::default(); writes.len()];
+        while let Some(page) = pages.try_next().await? {
+            for version in page {
+                if let Ok(index) = writes.binary_search_by(|edit| edit.wanted.key.cmp(&version.key)) {
+                    self.rules.observe(&writes[index], &mut later[index], &version);
+                }
+            }
+        }
+        let (mut tally, mut rows) = (Tally::default(), Vec::new());
+        for (edit, later) in writes.iter().zip(later) {
+            let (outcome, is_due) = self.rules.decide(edit, later);
+            tally.add(outcome, &edit.wanted.key);
+            rows.extend(is_due.then(|| self.rules.row(edit).clone()));
+        }
+        if !self.dry_run && !rows.is_empty() {
+            self.cluster.replace(snapshot, &rows).await?;
+        }
+        Ok(tally)
+    }
+}

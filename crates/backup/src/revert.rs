@@ -1,0 +1,118 @@
+//! Puts a range back as it was, from the cluster's own history. `docs/internals/design/0029-revert.md` has the reasons.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_client::{Client, Interval, Timestamp};
+use futures::TryStreamExt;
+use tokio::task::JoinSet;
+
+use crate::error::refuse;
+use crate::patch::{Patcher, get_some};
+use crate::plan::patch::Rules;
+use crate::{Cluster, Connection, Existing, Progress, Read, Result, Tally};
+
+const BATCH_KEYS: usize = 1_024;
+const PARALLEL: usize = 4;
+
+/// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
+///
+/// It stores no state. Hold the snapshot at `to`, or it fails once that is collected.
+pub struct Revert {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) range: Interval,
+    pub(crate) to: Timestamp,
+    pub(crate) until: Timestamp,
+    pub(crate) existing: Existing,
+    pub(crate) undo: bool,
+}
+
+impl Revert {
+    /// Defines a revert in the keyspace of `client`. Refuses a served keyspace, even a detached one.
+    pub async fn new(
+        client: &Client,
+        range: Interval,
+        (to, until): (Timestamp, Timestamp),
+        existing: Existing,
+    ) -> Result<Self> {
+        let name = client.keyspace_name();
+        if client.keyspace_id() != 0
+            && let Some(served) = client.keyspace_status(name, false).await?.served
+        {
+            refuse!(
+                "keyspace {name} serves {}, whose rows depend on each other, so it cannot be reverted; nothing was \
+                 changed; run `drover backup create REPO --keyspace {name} --at {to}` now, and restore that backup",
+                served.protocol
+            );
+        }
+        let now = client.now().await?;
+        if to.max(until) > now {
+            refuse!("{} is in the future: the cluster's time is {now}; nothing was changed", to.max(until));
+        }
+        if to > until {
+            refuse!("--until, {until}, is before --to, {to}; nothing was changed");
+        }
+        Ok(Self {
+            cluster: Arc::new(Connection::new(client.clone(), String::new())),
+            range,
+            to,
+            until,
+            existing,
+            undo: false,
+        })
+    }
+
+    /// Makes a run take back the writes of this revert, except on keys that have changed again since.
+    #[must_use]
+    pub fn undo(self, undo: bool) -> Self {
+        Self { undo, ..self }
+    }
+
+    /// Returns what [`Revert::run`] would return.
+    pub async fn preview(&self, began: Timestamp, progress: &Progress) -> Result<Tally> {
+        self.pass(began, true, progress).await
+    }
+
+    /// Writes the keys. `began` is the cluster's time before the first run; pass it again to resume or to undo. The
+    /// result of a resume includes what earlier runs wrote.
+    pub async fn run(&self, began: Timestamp, progress: &Progress) -> Result<Tally> {
+        self.pass(began, false, progress).await
+    }
+
+    async fn pass(&self, began: Timestamp, dry_run: bool, progress: &Progress) -> Result<Tally> {
+        if !(self.until..=self.cluster.now().await?).contains(&began) {
+            refuse!("this revert cannot have begun at {began}; nothing was changed; use the command that it printed");
+        }
+        let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
+        let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, dry_run });
+        let read = Read { interval: self.range.clone(), at: self.until, since: Some(self.to), after: None };
+        let (mut pages, mut last) = (self.cluster.read(read), None);
+        let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
+        // A page ends with its route, so most batches commit in one group.
+        while let Some(page) = pages.try_next().await? {
+            let mut keys: Vec<_> = page.into_iter().map(|row| row.key).collect();
+            keys.retain(|key| last.replace(key.clone()).as_ref() != Some(key));
+            for keys in keys.chunks(BATCH_KEYS) {
+                if tasks.len() == PARALLEL {
+                    tally.merge(tasks.join_next().await.expect("there are tasks")??);
+                }
+                tasks.spawn(revert_keys(Arc::clone(&patcher), keys.to_vec(), self.to, progress.clone()));
+            }
+        }
+        while let Some(done) = tasks.join_next().await {
+            tally.merge(done??);
+        }
+        Ok(tally)
+    }
+}
+
+async fn revert_keys(patcher: Arc<Patcher>, keys: Vec<Bytes>, to: Timestamp, progress: Progress) -> Result<Tally> {
+    let (mut tally, mut done, mut limit) = (Tally::default(), 0, keys.len());
+    while done < keys.len() {
+        let old = get_some(&*patcher.cluster, &keys[done..], to, &mut limit).await?;
+        tally.merge(patcher.apply(&old).await?);
+        progress.update(|status| status.rows += old.len() as u64);
+        done += old.len();
+    }
+    Ok(tally)
+}

@@ -1,0 +1,120 @@
+use age::secrecy::ExposeSecret;
+use futures::TryStreamExt;
+use object_store::{ObjectStore, ObjectStoreExt};
+
+use super::*;
+use crate::format::part;
+
+fn key_pair() -> (Recipients, Identities) {
+    let (key, mut pair) = (age::x25519::Identity::generate(), <(Recipients, Identities)>::default());
+    pair.0.add(&key.to_public().to_string()).unwrap();
+    pair.1.add(&format!("# a comment\r\n\r\n{}\r\n", key.to_string().expose_secret())).unwrap();
+    pair
+}
+
+/// Its first span has three parts.
+fn world() -> World {
+    let world = World::default();
+    for key in ["a", "b", "c", "d", "e", "x"] {
+        world.source.write(&format!("{key}-secret"), Some("the-secret"), None);
+    }
+    world.source.data().settings.access = "user-secret".into();
+    world
+}
+
+async fn reader(world: &World, target: &Model, identities: &Identities) -> Runner {
+    let mut runner = world.runner(target).await;
+    runner.repository = runner.repository.decrypt_with(identities.clone());
+    runner
+}
+
+async fn assert_restores(world: &World, identities: &Identities) {
+    let target = Model::starting_at(LATER_MS);
+    let options = RestoreOptions { settings: true, ..RestoreOptions::default() };
+    reader(world, &target, identities).await.restore(&options).await.unwrap();
+    assert_eq!(target.rows(), world.source.rows());
+    assert_eq!(target.data().settings, world.source.data().settings);
+}
+
+#[tokio::test]
+async fn no_file_shows_a_key_a_value_or_a_user_and_only_a_restore_needs_an_identity() {
+    let (world, (mut recipients, one), (second, other)) = (world(), key_pair(), key_pair());
+    recipients.add(&second.names()[0]).unwrap();
+    let runner = world.runner(&world.source).await.encrypt_to(recipients);
+    for (key, options) in [("a-secret", full()), ("b-secret", full()), ("x-secret", incremental())] {
+        world.source.write(key, None, None);
+        runner.create(&options).await.unwrap();
+    }
+    assert_eq!(world.prune(Retention::Last(1)).await.deleted.len(), 1);
+    for file in world.store.list(None).try_collect::<Vec<_>>().await.unwrap() {
+        let bytes = runner.repository.get(&file.location, None).await.unwrap();
+        assert!(!String::from_utf8_lossy(&bytes).contains("-secret"), "{}", file.location);
+    }
+    for (identities, cause) in [(Identities::default(), "no identity was given"), (key_pair().1, "given is for age1")] {
+        let runner = reader(&world, &Model::starting_at(LATER_MS), &identities).await;
+        assert_fails(runner.restore(&RestoreOptions::default()).await, cause);
+    }
+    assert_restores(&world, &one).await;
+    assert_restores(&world, &other).await;
+}
+
+#[tokio::test]
+async fn verify_finds_a_flipped_bit_with_and_without_an_identity() {
+    let (world, (recipients, identities)) = (world(), key_pair());
+    let runner = world.runner(&world.source).await.encrypt_to(recipients);
+    let path = part::path(&runner.create(&full()).await.unwrap().backup.job.id, 0, 1);
+    let mut file = runner.repository.get(&path, None).await.unwrap().to_vec();
+    *file.last_mut().unwrap() ^= 1;
+    world.store.put(&path, file.into()).await.unwrap();
+    let verify = async |keys| runner.repository.clone().decrypt_with(keys).verify(None, &Progress::default()).await;
+    for (identities, checksums_only) in [(identities, false), (Identities::default(), true)] {
+        let verified = verify(identities).await.unwrap();
+        assert_eq!((verified.damage.len(), verified.checksums_only), (1, checksums_only));
+    }
+    assert_fails(verify(key_pair().1).await, "is encrypted to");
+}
+
+#[tokio::test]
+async fn an_encrypted_backup_resumes_from_every_step_with_only_its_recipients() {
+    let (recipients, identities) = key_pair();
+    for step in 0.. {
+        let world = world();
+        let work = async |runner: Runner| runner.encrypt_to(recipients.clone()).create(&full()).await;
+        let mut stopped = world.until(step, &world.source, work).await;
+        let Some(backup) = world.catalog().await.backups().next().cloned() else { continue };
+        if backup.state == State::Complete {
+            assert!(step > 15);
+            break;
+        }
+        let second = world.runner(&world.source).await;
+        assert_fails(second.resume(&backup.job.id, HOUR).await, "the same --recipient");
+        let resumed = second.encrypt_to(recipients.clone()).resume(&backup.job.id, HOUR).await.unwrap().backup;
+        assert_eq!(resumed.summary.unwrap().rows, 6, "step {step}");
+        assert_eq!(stopped.wake().await.unwrap().backup, resumed);
+        assert_restores(&world, &identities).await;
+    }
+}
+
+#[tokio::test]
+async fn new_recipients_start_a_new_chain_and_plaintext_does_not_return() {
+    let ((world, _), schedule) = (World::changed().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+    for _ in 0..2 {
+        let runner = world.runner(&world.source).await.encrypt_to(key_pair().0);
+        assert_fails(runner.create(&incremental()).await, "take a full backup to change the recipients");
+        assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(schedule.full()));
+        runner.create(&full()).await.unwrap();
+        assert!(matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_)));
+    }
+    let plain = world.runner(&world.source).await;
+    assert_fails(plain.create(&full()).await, "pass --recipient");
+    assert_fails(plain.due(&schedule).await, "pass --recipient");
+}
+
+#[test]
+fn a_key_of_the_wrong_kind_is_named_but_not_repeated() {
+    let error = Recipients::default().add(include_str!("../format/golden/identity")).unwrap_err().to_string();
+    assert!(error.contains("line 3 is a secret key") && !error.contains("KEY-1"), "{error}");
+    assert_fails(Identities::default().add(&key_pair().0.names()[0]), "is a public key");
+    assert_fails(Recipients::default().add("ssh-ed25519 AAAA"), "is not an X25519 recipient");
+    assert_fails(Recipients::default().add("# nothing\n"), "has no key");
+}

@@ -1,0 +1,44 @@
+use futures::TryStreamExt;
+use object_store::{ObjectStore, ObjectStoreExt};
+
+use super::*;
+use crate::format::manifest::Manifest;
+use crate::format::part;
+
+async fn lose_catalog(world: &World) {
+    for file in world.store.list(Some(&"catalog".into())).try_collect::<Vec<_>>().await.unwrap() {
+        world.store.delete(&file.location).await.unwrap();
+    }
+}
+
+async fn repair(world: &World) -> Repaired {
+    world.process(&world.source, Access::Repair).await.0.repository.repair().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_repair_rebuilds_the_catalog_and_the_chain_continues() {
+    let (world, first) = World::changed().await;
+    let (second, before) = (world.backup(incremental()).await, world.catalog().await);
+    lose_catalog(&world).await;
+    assert_eq!(repair(&world).await.added, [first.id, second.id]);
+    assert!(world.catalog().await.backups().eq(before.backups()));
+    world.assert_restorable(&world.backup(incremental()).await).await;
+    world.prune(Retention::Last(1)).await;
+    assert_eq!(repair(&world).await.added, []);
+    assert_eq!(world.catalog().await.complete().count(), 1);
+}
+
+#[tokio::test]
+async fn a_repair_skips_a_chain_without_its_manifest_and_records_a_missing_part() {
+    let (world, first) = World::changed().await;
+    let (orphan, partial) = (world.backup(incremental()).await, world.backup(full()).await);
+    world.store.delete(&Manifest::path(&first.id)).await.unwrap();
+    world.store.delete(&part::path(&partial.id, 0, 0)).await.unwrap();
+    lose_catalog(&world).await;
+    let newest = world.backup(full()).await;
+    let repaired = repair(&world).await;
+    assert_eq!(Vec::from_iter(repaired.skipped.into_iter().map(|(id, _)| id)), [first.id, orphan.id]);
+    let catalog = world.catalog().await;
+    let damage = catalog.complete().map(|backup| (backup.job.id.clone(), catalog.damage(&backup.job.id).len()));
+    assert_eq!(damage.collect::<Vec<_>>(), [(newest.id, 0), (partial.id, 1)]);
+}

@@ -1,0 +1,72 @@
+use super::*;
+
+/// The range is `a=old b=old c=old d=old` at `to`, and `a=new d=old e=new` at `until`.
+fn mistake() -> (Model, Timestamp, Timestamp) {
+    let cluster = Model::default();
+    let [.., to] = ["a", "b", "c", "d"].map(|key| cluster.write(key, Some("old"), Some(LATER_MS)));
+    // The versions of one key span two pages.
+    for value in ["1", "2", "3", "new"] {
+        cluster.write("a", Some(value), None);
+    }
+    let [.., until] =
+        [("b", None), ("c", None), ("e", Some("new"))].map(|(key, value)| cluster.write(key, value, None));
+    (cluster, to, until)
+}
+
+fn revert(cluster: Arc<dyn Cluster>, to: Timestamp, until: Timestamp) -> Revert {
+    Revert { cluster, range: Interval::all(), to, until, existing: Existing::Overwrite, undo: false }
+}
+
+#[tokio::test]
+async fn a_revert_does_what_its_preview_shows_despite_lost_responses_and_can_be_undone() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    for (undo, from, expected, counts) in [(false, until, to, [2, 1, 1]), (true, to, until, [1, 1, 2])] {
+        let revert = revert(Arc::new(cluster.clone()), to, until).undo(undo);
+        let preview = revert.preview(until, &progress).await.unwrap();
+        assert_eq!([Outcome::Created, Outcome::Replaced, Outcome::Deleted].map(|one| preview.count(one)), counts);
+        assert_eq!(cluster.rows(), cluster.rows_at(from));
+        cluster.data().lost_responses = if undo { 0 } else { 2 };
+        assert_eq!(revert.run(until, &progress).await.unwrap(), preview);
+        assert_eq!(cluster.rows(), cluster.rows_at(expected));
+    }
+}
+
+#[tokio::test]
+async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
+    for (step, is_resumed) in (0..).flat_map(|step| [(step, false), (step, true)]) {
+        let ((cluster, to, until), progress) = (mistake(), Progress::default());
+        let work = async |runner: Runner| revert(runner.cluster, to, until).run(until, &progress).await;
+        let mut stopped = World::default().until(step, &cluster, work).await;
+        cluster.write("b", None, None);
+        cluster.write("e", Some("mine"), None);
+        cluster.write("f", Some("mine"), None);
+        let second = revert(Arc::new(cluster.clone()), to, until);
+        if is_resumed {
+            second.run(until, &progress).await.unwrap();
+        } else {
+            stopped.wake().await.unwrap();
+        }
+        assert_eq!(listed(&cluster), "a=old c=old d=old e=mine f=mine", "step {step}");
+        second.undo(true).run(until, &progress).await.unwrap();
+        if is_resumed {
+            stopped.wake().await.unwrap();
+        }
+        assert_eq!(listed(&cluster), "a=new d=old e=mine f=mine", "step {step}");
+        if stopped.has_ended {
+            assert!(step > 10);
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_revert_leaves_locks_alone_and_revives_nothing_that_has_expired() {
+    let cluster = Model::default();
+    cluster.write("released", Some("drover-lock/1 a"), None);
+    let to = cluster.write("expired", Some("old"), Some(5));
+    cluster.delete_all();
+    let until = cluster.write("held", Some("drover-lock/1 b"), None);
+    let tally = revert(Arc::new(cluster.clone()), to, until).run(until, &Progress::default()).await.unwrap();
+    assert_eq!((tally.written(), tally.count(Outcome::Lock)), (0, 2));
+    assert_eq!(listed(&cluster), "held=drover-lock/1 b");
+}
