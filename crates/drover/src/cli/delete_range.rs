@@ -10,7 +10,7 @@ use super::interrupt::unless_interrupted;
 use super::notation::{Notation, RangeArgs};
 use super::output::Output;
 use super::settle::Settle;
-use super::{Global, kv, notice};
+use super::{Global, kv, notice, revert};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -48,6 +48,8 @@ struct Progress {
     batches: u64,
     /// The last timestamp before the first batch that deleted a key.
     restore_at: Option<Timestamp>,
+    /// The timestamp of the last batch.
+    until: Option<Timestamp>,
 }
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
@@ -59,14 +61,14 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let (client, mut progress) = (global.connect().await?, Progress::default());
     let started = kv::learn_time(&client).await;
     let result = unless_interrupted(delete(&client, &interval, &mut progress)).await?;
-    let Progress { deleted, batches, restore_at } = progress;
+    let Progress { deleted, batches, restore_at, until } = progress;
     if let Err(mut error) = result {
         if batches > 0 {
             error.message += &format!("; {deleted} keys were deleted by {batches} earlier batches");
         }
         // A batch without a response may have deleted keys too.
         if let Some(at) = restore_at.or(started.filter(|_| error.is_unknown())) {
-            error.message += &format!("\n{}", undo(global, &interval, at));
+            error.message += &format!("\n{}", undo(global, &interval, at, None));
         }
         return Err(Settle::for_bulk(&client).add_to(error));
     }
@@ -76,7 +78,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         return Ok(Exit::Done);
     }
     notice(&match restore_at {
-        Some(at) => format!("deleted {range}\n{}", undo(global, &interval, at)),
+        Some(at) => format!("deleted {range}\n{}", undo(global, &interval, at, until)),
         None => format!("{range} is empty"),
     });
     output.line(&format!("{deleted} keys deleted in {batches} batches"))?;
@@ -106,6 +108,7 @@ async fn delete(client: &Client, interval: &Interval, progress: &mut Progress) -
         if progress.deleted == 0 && deleted > 0 {
             progress.restore_at = commit_ts.and_then(Timestamp::prev);
         }
+        progress.until = progress.until.max(commit_ts);
         progress.deleted += deleted;
         progress.batches += 1;
         spinner.set_message(format!("{} keys deleted", progress.deleted));
@@ -125,15 +128,8 @@ fn describe(range: &RangeArgs) -> String {
 }
 
 /// Advice whose last line is a command for a POSIX shell.
-fn undo(global: &Global, interval: &Interval, at: Timestamp) -> String {
-    let bound = |name: &str, key: &Bytes| format!(" --{name}='{}'", drover_keys::escape(key).replace('\'', r"\x27"));
-    let start = bound("start", interval.start());
-    let end = interval.end().as_key().map_or_else(String::new, |end| bound("end", end));
-    let keyspace = global.keyspace.as_ref().map_or_else(String::new, |name| format!(" --keyspace {name}"));
-    let flags =
-        format!("--format jsonl --endpoints {}{}{keyspace}", global.endpoints.join(","), global.credentials.flags());
-    format!(
-        "to restore the range as of {at}, without its expiry times, run this within storage.gc_retention_ms \
-         (10 minutes by default):\n  drover dump{start}{end} --at {at} {flags} | drover load - {flags}"
-    )
+fn undo(global: &Global, interval: &Interval, at: Timestamp, until: Option<Timestamp>) -> String {
+    let until = until.map_or_else(String::new, |until| format!(" --until {until}"));
+    let command = revert::command(global, interval, &format!("--to {at}{until} --missing-only"));
+    format!("to undo the delete, run this within storage.gc_retention_ms (10 minutes by default):\n  {command}")
 }

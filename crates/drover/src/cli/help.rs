@@ -7,6 +7,7 @@ use super::exit::EXIT_CODES;
 const TASKS: &[(&str, &[&str])] = &[
     ("Read and write", &["put", "get", "del", "scan", "increment", "touch", "kv", "txn", "shell"]),
     ("Coordinate", &["watch", "lock", "elect"]),
+    ("Undo", &["history", "revert"]),
     ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),

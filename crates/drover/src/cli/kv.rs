@@ -20,7 +20,7 @@ use super::key_names::KeyNames;
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
-use super::{Global, delete_range, notice, update, watch, wildcard};
+use super::{Global, delete_range, history, notice, update, watch, wildcard};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -87,6 +87,12 @@ pub enum Command {
     ///
     /// Keys are deleted in batches, and only each batch is atomic. The command prints how to restore them.
     DeleteRange(delete_range::Args),
+    /// List the retained versions of a key, newest first
+    History {
+        key: String,
+        #[command(flatten)]
+        args: history::Args,
+    },
     /// Print the changes to a key or a range as they commit
     Watch(watch::Args),
     /// Settle a write with an unknown outcome
@@ -280,6 +286,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_count(global, output, rows)
         }
         Command::DeleteRange(args) => delete_range::run(global, args, output).await,
+        Command::History { key, args } => history::run(global, notation.parse_key(&key)?, args, output).await,
         Command::Watch(args) => watch::run(global, args, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;

@@ -32,6 +32,7 @@ mod failure;
 mod group;
 mod health;
 pub mod help;
+mod history;
 mod hold;
 mod importing;
 mod init;
@@ -50,6 +51,7 @@ mod pace;
 mod records;
 mod recover;
 mod redis;
+mod revert;
 mod route;
 mod route_hot;
 mod route_keys;
@@ -60,6 +62,7 @@ mod shell;
 mod short;
 mod status;
 mod suggest;
+mod tally;
 mod terminal;
 mod txn;
 mod update;
@@ -189,8 +192,12 @@ pub enum Command {
     /// Take, check and prune backups in a directory or an S3 bucket
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Restore a backup, or a moment that it covers, into an empty range
+    /// Restore a backup, or a moment that it covers
     Restore(backup::RestoreArgs),
+    /// Put a range back as it was, from the cluster's own history
+    ///
+    /// It shows what would change and asks. It never overwrites a write made after it began, and prints how to undo it.
+    Revert(revert::Args),
     /// Move the data of an etcd cluster into Drover
     #[command(subcommand)]
     Etcd(etcd::Command),
@@ -278,6 +285,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Backup(command) => return backup::run(global, command, &mut output).await,
         Command::Restore(args) => backup::restore(global, args, &mut output).await,
+        Command::Revert(args) => revert::run(global, args, &mut output).await,
         Command::Redis(command) => return redis::run(global, command, &mut output).await,
         Command::Etcd(command) => return etcd::run(global, command, &mut output).await,
         Command::Status => status::run(global, &mut output).await,

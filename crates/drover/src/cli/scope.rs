@@ -13,6 +13,8 @@ const COMMANDS: &[&str] = &[
     "scan",
     "increment",
     "touch",
+    "history",
+    "revert",
     "kv",
     "txn run",
     "txn list",

@@ -10,7 +10,7 @@ use drover_client::Timestamp;
 
 use super::exit::UsageError;
 use super::notation::{RangeArgs, parse_duration};
-use super::{Global, delete_range, kv, update, watch};
+use super::{Global, delete_range, history, kv, update, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -63,6 +63,13 @@ pub enum Command {
         bounds: Bounds,
         #[command(flatten)]
         options: kv::ScanOptions,
+    },
+    /// List the retained versions of a key, newest first
+    History {
+        /// The key, taken literally
+        key: OsString,
+        #[command(flatten)]
+        args: history::Args,
     },
     /// Print the changes to a key or a range as they commit
     Watch {
@@ -231,6 +238,7 @@ impl Command {
                 Selection::Range(range) => kv::Command::DeleteRange(delete_range::Args { range, all: false, dry_run }),
             },
             Command::Increment { key, args } => kv::Command::Increment { key: quoting.text(key), args },
+            Command::History { key, args } => kv::Command::History { key: quoting.text(key), args },
             Command::Touch { key, args } => kv::Command::Touch { key: quoting.text(key), args },
             Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },
             Command::Watch { keys, options, command: _ } => kv::Command::Watch(match keys.select(quoting) {

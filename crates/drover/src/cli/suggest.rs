@@ -12,6 +12,8 @@ const SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["add", "new"], &["create", "join", "put"]),
     (&["incr", "incrby", "decr", "decrby"], &["increment"]),
     (&["expire", "persist"], &["touch"]),
+    (&["undo", "undelete", "flashback"], &["revert"]),
+    (&["versions"], &["history"]),
     (&["import"], &["load"]),
     (&["export"], &["dump"]),
     (&["snapshot"], &["backup"]),

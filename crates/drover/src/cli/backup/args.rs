@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, value_parser};
 use drover_backup::{Id, MAX_HOLD};
 use drover_client::Timestamp;
 
+use super::keys::{IdentityArgs, RecipientArgs};
 use crate::cli::notation::{RangeArgs, parse_period, parse_time};
 use crate::cli::scope;
 
@@ -19,7 +20,14 @@ pub enum Command {
     /// Show a backup, its chain and the times that it can restore
     Show(BackupArgs),
     /// Read a backup's whole chain; exit with 1 if it is damaged
-    Verify(BackupArgs),
+    Verify {
+        #[command(flatten)]
+        backup: BackupArgs,
+        #[command(flatten)]
+        identities: IdentityArgs,
+    },
+    /// Rebuild a lost catalog from the backups' manifests
+    Repair(RepositoryArgs),
     /// Delete old backups, or abandon an unfinished backup or restore
     Prune(PruneArgs),
     /// Take and prune backups periodically, until stopped
@@ -73,6 +81,8 @@ pub struct CreateArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["start", "end", "prefix", "incremental", "at"])]
     pub resume: Option<Id>,
     #[command(flatten)]
+    pub recipients: RecipientArgs,
+    #[command(flatten)]
     pub speed: SpeedArgs,
 }
 
@@ -114,6 +124,8 @@ pub struct ScheduleArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_period)]
     pub retry_for: Duration,
     #[command(flatten)]
+    pub recipients: RecipientArgs,
+    #[command(flatten)]
     pub speed: SpeedArgs,
 }
 
@@ -134,6 +146,17 @@ pub struct RestoreArgs {
     /// Restore the keys of --keyspace into this keyspace, which is created if necessary
     #[arg(long, value_name = "NAME", value_parser = scope::parse_name)]
     pub to_keyspace: Option<String>,
+    /// Restore into a range that is in use, and write only the keys that it lacks
+    #[arg(long)]
+    pub missing_only: bool,
+    /// Like --missing-only, but also replace the values that differ; deletes no key
+    #[arg(long, conflicts_with = "missing_only")]
+    pub overwrite: bool,
+    /// Show what would be restored, and write nothing
+    #[arg(long, conflicts_with = "resume")]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub identities: IdentityArgs,
     /// Also restore users, roles, and the balance and keyspace policies
     #[arg(long)]
     pub with_settings: bool,
@@ -147,7 +170,7 @@ pub struct RestoreArgs {
     pub speed: SpeedArgs,
 }
 
-fn parse_lease(text: &str) -> Result<Duration, String> {
+pub fn parse_lease(text: &str) -> Result<Duration, String> {
     let is_allowed = |lease: &Duration| (Duration::from_secs(1)..=MAX_HOLD).contains(lease);
     Some(parse_period(text)?).filter(is_allowed).ok_or_else(|| "it must be between 1s and 366d".to_owned())
 }

@@ -67,13 +67,18 @@ pub async fn run<T>(
 
 /// A command line for the same repository, cluster and speed.
 pub fn command(global: &Global, name: &str, repository: &RepositoryArgs, speed: &SpeedArgs, rest: &str) -> String {
-    let location = match repository.location.chars().all(|c| c.is_alphanumeric() || "/.:_-".contains(c)) {
-        true => repository.location.clone(),
-        false => format!("'{}'", repository.location.replace('\'', r"'\''")),
-    };
+    let location = quoted(&repository.location);
     let mut words = vec![format!("drover {name} {location} {rest}")];
     words.extend(repository.instance_credentials.then(|| "--instance-credentials".to_owned()));
     words.extend(speed.parallel.map(|parallel| format!("--parallel {parallel}")));
     words.extend((speed.max_rate.0 > 0).then(|| format!("--max-rate {}", speed.max_rate.0)));
     format!("{} --endpoints {}{}", words.join(" "), global.endpoints.join(","), global.credentials.flags())
+}
+
+/// One word for a POSIX shell.
+pub fn quoted(text: &str) -> String {
+    match text.chars().all(|c| c.is_alphanumeric() || "/.:_-".contains(c)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
 }

@@ -4,12 +4,13 @@
 //!
 //! # Invariants
 //!
-//! - `list`, `show` and `verify` need only the repository.
+//! - `list`, `show`, `verify` and `repair` need only the repository.
 //! - No repository is created unless the cluster responds.
 //! - A backup or restore that stops and can be resumed says how.
 
 mod args;
 mod job;
+mod keys;
 mod report;
 mod schedule;
 
@@ -18,13 +19,14 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use args::{BackupArgs, CreateArgs, PruneArgs, RepositoryArgs, SpeedArgs};
-pub use args::{Command, RestoreArgs};
+pub use args::{Command, RestoreArgs, parse_lease};
 use drover_backup::{
-    Access, Cluster, Connection, CreateOptions, Error, Id, Location, Progress, Repository, RestoreOptions, Retention,
-    Runner,
+    Access, Cluster, Connection, CreateOptions, Error, Existing, Id, Identities, Location, Progress, Repository,
+    RestoreOptions, Retention, Runner, Tally,
 };
 use drover_client::Reason;
 use job::{Unit, with_bar};
+pub use report::moment;
 
 use super::exit::{Exit, UsageError};
 use super::notation::RangeArgs;
@@ -41,9 +43,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Show(BackupArgs { repository, id }) => {
             let catalog = repository.open(Access::Read).await?.catalog().await.map_err(classify)?;
             let backup = id.map_or_else(|| catalog.usable(None), |id| catalog.backup(&id)).map_err(classify)?;
-            report::show(global, backup, &catalog.chain(&backup.job.id).map_err(classify)?, output)?;
+            report::show(global, &catalog, backup, &catalog.chain(&backup.job.id).map_err(classify)?, output)?;
         }
-        Command::Verify(args) => return verify(global, args, output).await,
+        Command::Verify { backup, identities } => return verify(global, backup, identities.load()?, output).await,
+        Command::Repair(repository) => return repair(global, repository, output).await,
         Command::Prune(args) => prune(global, args, output).await?,
         Command::Schedule(args) => schedule::run(global, args, output).await?,
     }
@@ -52,7 +55,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 /// Gives an error the type that selects its exit code.
-fn classify(error: Error) -> anyhow::Error {
+pub fn classify(error: Error) -> anyhow::Error {
     match error {
         Error::Invalid(why) => UsageError(why).into(),
         Error::Refused(_) | Error::KeyspacesChanged(_) => {
@@ -99,9 +102,11 @@ async fn close(repository: Repository) {
 async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
     let (keyspace, range) = (global.keyspace.clone(), args.range.interval(global.notation())?);
     let options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold: args.hold };
+    let recipients = args.recipients.load()?;
+    let keys: String = recipients.names().iter().map(|name| format!(" --recipient {name}")).collect();
     let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
     let (repository, cluster) = args.repository.connect(global, access).await?;
-    let runner = args.speed.runner(&repository, &cluster);
+    let runner = args.speed.runner(&repository, &cluster).encrypt_to(recipients);
     let work = async {
         match &args.resume {
             Some(id) => runner.resume(id, args.hold).await,
@@ -109,7 +114,7 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
         }
     };
     let advice = |id: &Id| {
-        let rest = format!("--resume {id} --hold {}s", args.hold.as_secs());
+        let rest = format!("--resume {id} --hold {}s{keys}", args.hold.as_secs());
         let command = job::command(global, "backup create", &args.repository, &args.speed, &rest);
         format!("backup {id} is unfinished; continue it with `{command}`")
     };
@@ -133,7 +138,8 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         settings: args.with_settings,
         resume: args.resume,
     };
-    let access = if args.read_only { Access::Read } else { Access::Write };
+    let identities = args.identities.load()?;
+    let access = if args.read_only || args.dry_run { Access::Read } else { Access::Write };
     let (repository, cluster) = args.repository.connect(global, access).await?;
     let catalog = repository.catalog().await.map_err(classify)?;
     if let Some(newest) = catalog.complete().next().filter(|_| options.id.is_none() && !options.resume)
@@ -144,15 +150,21 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
             newest.job.cluster, other.job.id, other.job.cluster
         ));
     }
-    let runner = args.speed.runner(&repository, &cluster);
+    let repository = repository.decrypt_with(identities);
+    let existing = args.missing_only.then_some(Existing::Keep).or(args.overwrite.then_some(Existing::Overwrite));
+    let runner = args.speed.runner(&repository, &cluster).existing(existing);
     let advice = |id: &Id| match args.read_only {
         true => "the restore is unfinished, and some rows may be written; repeat the command with --resume".to_owned(),
         false => {
-            let command = job::command(global, "restore", &args.repository, &args.speed, &format!("{id} --resume"));
+            let rest = format!("{id} --resume{}", args.identities.flags());
+            let command = job::command(global, "restore", &args.repository, &args.speed, &rest);
             format!("restore {id} is unfinished, and some rows may be written; continue it with `{command}`")
         }
     };
-    let restored = job::run(runner.progress(), Unit::Bytes, runner.restore(&options), advice).await?;
+    let restored = match args.dry_run {
+        true => with_bar(runner.progress(), Unit::Bytes, runner.preview_restore(&options)).await.map_err(classify)?,
+        false => job::run(runner.progress(), Unit::Bytes, runner.restore(&options), advice).await?,
+    };
     close(repository).await;
     if let Some(other) = catalog.complete().find(|other| !restored.job.range.covers(&other.job.range))
         && options.id.is_none()
@@ -172,17 +184,34 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         notice(&format!("warning: backup {} has keyspaces that were not restored", other.job.id));
     }
     restored.warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
-    if restored.rows + restored.expired == 0 && restored.warnings.is_empty() {
+    if restored.tally == Tally::default() && restored.warnings.is_empty() {
         notice("warning: the backup has no keys in this range at that time; check the range, the id and --at");
     }
-    report::restored(global, &restored, output)?;
+    report::restored(global, &restored, args.dry_run, output)?;
     Ok(Exit::Done)
 }
 
-async fn verify(global: &Global, args: BackupArgs, output: &mut Output) -> anyhow::Result<Exit> {
-    let (repository, progress) = (args.repository.open(Access::Read).await?, Progress::default());
+async fn verify(
+    global: &Global,
+    args: BackupArgs,
+    identities: Identities,
+    output: &mut Output,
+) -> anyhow::Result<Exit> {
+    let (repository, progress) =
+        (args.repository.open(Access::Read).await?.decrypt_with(identities), Progress::default());
     let work = repository.verify(args.id.as_ref(), &progress);
     let verified = with_bar(&progress, Unit::Bytes, work).await.map_err(classify)?;
+    if !verified.is_recorded {
+        let recorded = async {
+            let repository = args.repository.open(Access::Write).await?;
+            repository.record_verified(&verified).await?;
+            close(repository).await;
+            anyhow::Ok(())
+        };
+        if let Err(error) = recorded.await {
+            notice(&format!("warning: `drover backup list` will not show this result: {error}"));
+        }
+    }
     if args.id.is_none() {
         let catalog = repository.catalog().await.map_err(classify)?;
         let checked = &catalog.backup(&verified.id).map_err(classify)?.job;
@@ -199,6 +228,15 @@ async fn verify(global: &Global, args: BackupArgs, output: &mut Output) -> anyho
     let printed = report::verified(global, &verified, output).and_then(|()| output.flush());
     // A closed pipe must not turn damage into success.
     if verified.damage.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
+}
+
+async fn repair(global: &Global, args: RepositoryArgs, output: &mut Output) -> anyhow::Result<Exit> {
+    let repository = args.open(Access::Repair).await?;
+    let repaired = repository.repair().await.map_err(classify)?;
+    close(repository).await;
+    let printed = report::repaired(global, &repaired, output).and_then(|()| output.flush());
+    let is_whole = repaired.skipped.is_empty() && repaired.damage.is_empty();
+    if is_whole { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
 }
 
 async fn prune(global: &Global, args: PruneArgs, output: &mut Output) -> anyhow::Result<()> {

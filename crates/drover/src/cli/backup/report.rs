@@ -1,21 +1,24 @@
 //! The results of the backup commands, as text and as JSON.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytesize::ByteSize;
-use drover_backup::{Backup, Catalog, Created, Pruned, Restore, RestoreJob, Restored, State, Verified};
+use drover_backup::{
+    Backup, Catalog, Created, Damage, Pruned, Repaired, Restore, RestoreJob, Restored, State, Verified,
+};
 use drover_client::{Interval, Timestamp};
 use serde_json::{Map, Value, json};
 
 use crate::cli::compat::format_time;
 use crate::cli::output::Output;
-use crate::cli::{Global, notice};
+use crate::cli::{Global, notice, tally};
 
 fn time(at: Timestamp) -> String {
     format_time(at.physical().unix_ms())
 }
 
-fn moment(at: Timestamp) -> String {
+pub fn moment(at: Timestamp) -> String {
     format!("{at} ({})", time(at))
 }
 
@@ -45,7 +48,16 @@ fn range_json(global: &Global, range: &Interval) -> Map<String, Value> {
     object
 }
 
-fn backup_json(global: &Global, backup: &Backup) -> Value {
+fn damage_json<'a>(damage: impl IntoIterator<Item = &'a Damage>) -> Value {
+    damage.into_iter().map(|found| json!({ "file": found.file, "reason": found.reason })).collect()
+}
+
+fn state_text(catalog: &Catalog, backup: &Backup) -> &'static str {
+    let is_damaged = backup.state == State::Complete && !catalog.damage(&backup.job.id).is_empty();
+    if is_damaged { "damaged" } else { backup.state.name() }
+}
+
+fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
     let Backup { job, state, summary, .. } = backup;
     json!({
         "id": job.id,
@@ -62,6 +74,8 @@ fn backup_json(global: &Global, backup: &Backup) -> Value {
         "rows": summary.map(|summary| summary.rows),
         "bytes": summary.map(|summary| summary.bytes),
         "settings": summary.map(|summary| summary.settings),
+        "recipients": job.recipients,
+        "damage": damage_json(catalog.damage(&job.id)),
     })
 }
 
@@ -79,16 +93,17 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "time": time(job.at),
         "rows": rows,
         "settings": job.settings,
+        "existing": job.existing(),
     })
 }
 
-fn backup_table(global: &Global, backups: &[&Backup], output: &mut Output) -> io::Result<()> {
+fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output: &mut Output) -> io::Result<()> {
     let row = |backup: &&Backup| {
-        let Backup { job, state, summary, .. } = backup;
+        let Backup { job, summary, .. } = backup;
         vec![
             job.id.to_string(),
-            kind(backup).to_owned(),
-            state.name().to_owned(),
+            kind(backup).to_owned() + if job.recipients.is_empty() { "" } else { ",encrypted" },
+            state_text(catalog, backup).to_owned(),
             time(job.at),
             summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
             summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
@@ -97,7 +112,9 @@ fn backup_table(global: &Global, backups: &[&Backup], output: &mut Output) -> io
         ]
     };
     let head = ["backup", "kind", "state", "as of", "rows", "size", "cluster", "range"];
-    output.table(&head, backups.iter().map(row).collect())
+    output.table(&head, backups.iter().map(row).collect())?;
+    let damage = backups.iter().flat_map(|backup| catalog.damage(&backup.job.id)).map(Damage::to_string);
+    damage.collect::<BTreeSet<_>>().iter().try_for_each(|line| output.line(line))
 }
 
 /// Shows a retired backup only while another job needs its files.
@@ -105,12 +122,12 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     let needed = catalog.needed(&catalog.retired());
     let backups: Vec<_> = catalog.backups().filter(|backup| needed.contains_key(&backup.job.id)).collect();
     if global.json {
-        let backups: Vec<_> = backups.iter().map(|backup| backup_json(global, backup)).collect();
+        let backups: Vec<_> = backups.iter().map(|backup| backup_json(global, catalog, backup)).collect();
         let restore = |Restore { job, state, rows, .. }: &Restore| restore_json(global, job, *state, *rows);
         let restores: Vec<_> = catalog.open_restores().map(restore).collect();
         return output.json(&json!({ "backups": backups, "restores": restores }));
     }
-    backup_table(global, &backups, output)?;
+    backup_table(global, catalog, &backups, output)?;
     let row = |Restore { job, rows, .. }: &Restore| {
         let cluster = job.cluster.chars().take(8).collect();
         let target = keys_text(global, job.to_keyspace.as_deref(), &job.target);
@@ -124,27 +141,37 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     Ok(())
 }
 
-pub fn show(global: &Global, backup: &Backup, chain: &[&Backup], output: &mut Output) -> io::Result<()> {
+pub fn show(
+    global: &Global,
+    catalog: &Catalog,
+    backup: &Backup,
+    chain: &[&Backup],
+    output: &mut Output,
+) -> io::Result<()> {
     let (job, from) = (&backup.job, (backup.state == State::Complete).then(|| chain[0].job.at));
     if global.json {
-        let mut object = backup_json(global, backup);
+        let mut object = backup_json(global, catalog, backup);
         object["restorable_from"] = from.map(|at| at.to_string()).into();
-        object["chain"] = chain.iter().map(|link| backup_json(global, link)).collect();
+        object["chain"] = chain.iter().map(|link| backup_json(global, catalog, link)).collect();
         return output.json(&object);
     }
     let has_settings = backup.summary.is_some_and(|summary| summary.settings);
     let fields = [
-        ("backup", format!("{} ({}, {})", job.id, kind(backup), backup.state.name())),
+        ("backup", format!("{} ({}, {})", job.id, kind(backup), state_text(catalog, backup))),
         ("cluster", job.cluster.clone()),
         ("keyspaces", job.keyspace_names().collect::<Vec<_>>().join(", ")),
         ("range", range_text(global, &job.range)),
         ("as of", moment(job.at)),
         ("restorable from", from.map_or_else(|| "not restorable".to_owned(), moment)),
+        (
+            "encrypted to",
+            if job.recipients.is_empty() { "not encrypted".to_owned() } else { job.recipients.join(", ") },
+        ),
         ("settings", if has_settings { "users, roles and balance policy" } else { "none" }.to_owned()),
     ];
     fields.iter().try_for_each(|(name, value)| output.line(&format!("{name:16} {value}")))?;
     output.line("")?;
-    backup_table(global, chain, output)
+    backup_table(global, catalog, chain, output)
 }
 
 pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, output: &mut Output) -> io::Result<()> {
@@ -152,11 +179,14 @@ pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, ou
         notice(&format!("warning: the backup is complete, but the next may have to be a full one: {error}"));
     }
     if global.json {
-        return output.json(&backup_json(global, backup));
+        return output.json(&backup_json(global, &Catalog::default(), backup));
     }
     let summary = backup.summary.expect("a complete backup has one");
     let (id, rows, size) = (&backup.job.id, summary.rows, ByteSize(summary.bytes));
     output.line(&format!("{} backup {id}: {rows} rows, {size}, as of {}", kind(backup), moment(backup.job.at)))?;
+    if !backup.job.recipients.is_empty() {
+        output.line(&format!("encrypted to {}", backup.job.recipients.join(", ")))?;
+    }
     if backup.job.keyspace.is_some() || !backup.job.keyspaces.is_empty() {
         output.line(&format!("keyspaces: {}", backup.job.keyspace_names().collect::<Vec<_>>().join(", ")))?;
     }
@@ -165,16 +195,23 @@ pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, ou
 
 pub fn restored(
     global: &Global,
-    Restored { job, rows, expired, keyspaces, .. }: &Restored,
+    Restored { job, rows, expired, keyspaces, tally, .. }: &Restored,
+    dry_run: bool,
     output: &mut Output,
 ) -> io::Result<()> {
     if global.json {
         let mut object = restore_json(global, job, State::Complete, *rows);
         object["keyspaces"] = json!(keyspaces);
         object["expired"] = (*expired).into();
+        object["dry_run"] = dry_run.into();
+        tally::fields(tally).into_iter().for_each(|(name, count)| object[name] = count);
         return output.json(&object);
     }
-    output.line(&format!("{rows} rows restored from backup {}, as of {}", job.backup, moment(job.at)))?;
+    let restored = if dry_run { "would be restored" } else { "restored" };
+    output.line(&format!("{rows} rows {restored} from backup {}, as of {}", job.backup, moment(job.at)))?;
+    if job.existing().is_some() {
+        tally::lines(tally, global.notation()).try_for_each(|line| output.line(&line))?;
+    }
     if job.all_keyspaces || job.to_keyspace.is_some() {
         output.line(&format!("keyspaces: {}", Vec::from_iter(keyspaces.clone()).join(", ")))?;
     }
@@ -182,15 +219,14 @@ pub fn restored(
         output.line(&format!("{expired} more rows have expired since then"))?;
     }
     if job.settings {
-        output.line("users, roles and balance policy restored; tokens are not backed up")?;
+        output.line(&format!("users, roles and balance policy {restored}; tokens are not backed up"))?;
     }
     Ok(())
 }
 
 pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io::Result<()> {
-    let Verified { id, chain, parts, rows, bytes, damage, .. } = verified;
+    let Verified { id, chain, parts, rows, bytes, damage, checksums_only, .. } = verified;
     if global.json {
-        let damage: Vec<_> = damage.iter().map(|found| json!({ "file": found.file, "reason": found.reason })).collect();
         return output.json(&json!({
             "id": id,
             "intact": damage.is_empty(),
@@ -198,14 +234,35 @@ pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io
             "parts": parts,
             "rows": rows,
             "bytes": bytes,
-            "damage": damage,
+            "damage": damage_json(damage),
+            "checksums_only": checksums_only,
         }));
     }
     damage.iter().try_for_each(|found| output.line(&found.to_string()))?;
+    if *checksums_only {
+        output.line("checked the checksums of the encrypted files; pass --identity to decrypt them too")?;
+    }
     output.line(&match damage.len() {
         0 => format!("backup {id} is intact: {rows} rows, {}, in a chain of {}", ByteSize(*bytes), chain.len()),
         files => format!("backup {id} has {files} damaged file(s); replace them from a copy, or take a full backup"),
     })
+}
+
+pub fn repaired(global: &Global, repaired: &Repaired, output: &mut Output) -> io::Result<()> {
+    let Repaired { added, skipped, damage, .. } = repaired;
+    if global.json {
+        let skipped: Vec<_> = skipped.iter().map(|(id, reason)| json!({ "id": id, "reason": reason })).collect();
+        return output.json(&json!({ "added": added, "skipped": skipped, "damage": damage_json(damage) }));
+    }
+    added.iter().try_for_each(|id| output.line(&format!("added {id}")))?;
+    damage.iter().try_for_each(|found| output.line(&found.to_string()))?;
+    skipped.iter().try_for_each(|(id, reason)| output.line(&format!("skipped {id}: {reason}")))?;
+    if !skipped.is_empty() {
+        output.line(
+            "a skipped backup was unfinished or has lost files; replace them and repeat, or delete its data/ID",
+        )?;
+    }
+    output.line(&format!("{} backup(s) added to the catalog", added.len()))
 }
 
 pub fn pruned(global: &Global, pruned: &Pruned, dry_run: bool, output: &mut Output) -> io::Result<()> {
@@ -219,7 +276,7 @@ pub fn pruned(global: &Global, pruned: &Pruned, dry_run: bool, output: &mut Outp
     let (retire, delete) = if dry_run { ("would retire", "would delete") } else { ("retired", "deleted") };
     retired.iter().try_for_each(|id| output.line(&format!("{retire} {id}")))?;
     if !kept.is_empty() {
-        let users: std::collections::BTreeSet<_> = kept.iter().map(|(_, user)| user.to_string()).collect();
+        let users: BTreeSet<_> = kept.iter().map(|(_, user)| user.to_string()).collect();
         let users = Vec::from_iter(users).join(", ");
         output.line(&format!("the files of {} retired backup(s) stay, for {users}", kept.len()))?;
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_backup::{Access, Cluster, Due, Error, Failures, Repository, Runner, Schedule};
+use drover_backup::{Access, Cluster, Due, Error, Failures, Recipients, Repository, Runner, Schedule};
 
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
@@ -20,6 +20,7 @@ struct Scheduler<'a> {
     global: &'a Global,
     args: ScheduleArgs,
     schedule: Schedule,
+    recipients: Recipients,
     repository: Repository,
     cluster: Arc<dyn Cluster>,
 }
@@ -30,8 +31,9 @@ pub async fn run(global: &Global, args: ScheduleArgs, output: &mut Output) -> an
     }
     let schedule = Schedule::new(args.range.interval(global.notation())?, args.every, args.full_every);
     let schedule = schedule.keyspace(global.keyspace.clone());
+    let recipients = args.recipients.load()?;
     let (repository, cluster) = args.repository.connect(global, Access::Create).await?;
-    let scheduler = Scheduler { global, args, schedule, repository, cluster };
+    let scheduler = Scheduler { global, args, schedule, recipients, repository, cluster };
     let (in_flight, mut signals) = Signals::listen()?;
     in_flight.set();
     let ended = signals.run_cancellable(scheduler.repeat(output)).await;
@@ -46,7 +48,8 @@ impl Scheduler<'_> {
     async fn repeat(&self, output: &mut Output) -> anyhow::Result<()> {
         let (mut failures, pause) = (Failures::default(), (self.args.every / 2).min(MAX_WAIT));
         loop {
-            let (runner, started) = (self.args.speed.runner(&self.repository, &self.cluster), Instant::now());
+            let runner = self.args.speed.runner(&self.repository, &self.cluster).encrypt_to(self.recipients.clone());
+            let started = Instant::now();
             let wait = match self.step(&runner, &mut failures, output).await.map_err(anyhow::Error::downcast::<Error>) {
                 Ok(wait) => wait,
                 Err(Ok(error)) => {

@@ -12,7 +12,7 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 23] = [
+pub const COMMANDS: [&str; 25] = [
     "health",
     "audit",
     "node",
@@ -28,6 +28,8 @@ pub const COMMANDS: [&str; 23] = [
     "dump",
     "backup",
     "restore",
+    "history",
+    "revert",
     "hold",
     "init",
     "cert",
@@ -69,7 +71,9 @@ pub fn is_external(words: &[String]) -> bool {
 /// Replaces a command that takes its key literally with its `kv` form, which decodes the shell's escapes.
 pub fn with_escapes(words: &[String]) -> Vec<String> {
     match words {
-        [name, ..] if name == "increment" || name == "touch" => [&["kv".to_owned()], words].concat(),
+        [name, ..] if ["increment", "touch", "history"].contains(&name.as_str()) => {
+            [&["kv".to_owned()], words].concat()
+        }
         _ => words.to_vec(),
     }
 }

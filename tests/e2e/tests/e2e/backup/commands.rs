@@ -41,6 +41,7 @@ async fn a_mistaken_range_delete_is_undone_by_a_restore_to_just_before_it() {
     std::fs::write(format!("{}/data/{id}/0-0", site.repository), "").unwrap();
     let damaged = format!("data/{id}/0-0 is damaged");
     site.expect("backup verify REPO", 1, &damaged).await;
+    site.expect("backup list REPO", 0, &damaged).await;
     site.expect("restore REPO --prefix user/ --to-prefix x/", 5, &damaged).await;
 
     let newest = site.json("backup create REPO").await;

@@ -5,6 +5,7 @@ mod keyspaces;
 mod pairs;
 mod schedule;
 mod stores;
+mod undo;
 mod workload;
 
 use std::process::Stdio;

@@ -120,6 +120,10 @@ async fn the_data_directory_of_release_0_3_opens_whole_and_its_jobs_finish() {
 async fn the_full_and_the_incremental_backup_of_release_0_3_restore() {
     for kind in ["full", "incremental"] {
         let site = Site::start("backups.tar.gz").await;
+        if kind == "incremental" {
+            std::fs::remove_dir_all(site.cluster.dir().join("backups/catalog")).unwrap();
+            site.run("backup repair backups", 0).await;
+        }
         site.assert_outputs("repository").await;
         site.run(&format!("restore backups {} --with-settings", site.expected.notes[kind]), 0).await;
         site.assert_outputs(kind).await;

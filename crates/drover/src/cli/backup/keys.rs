@@ -1,0 +1,69 @@
+//! The age keys on the command line. clap does not parse them, because its errors would repeat a misplaced secret.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use drover_backup::{Identities, Recipients};
+
+use super::job::quoted;
+use crate::cli::exit::UsageError;
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, clap::Args)]
+pub struct RecipientArgs {
+    /// Encrypt to this age public key; may be repeated
+    #[arg(long, value_name = "AGE_KEY")]
+    recipient: Vec<String>,
+    /// Encrypt to the age public keys in this file, one per line
+    #[arg(long, value_name = "PATH")]
+    recipients_file: Vec<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct IdentityArgs {
+    /// Decrypt with the secret keys in this file from age-keygen; may be repeated
+    #[arg(long, value_name = "PATH")]
+    identity: Vec<PathBuf>,
+}
+
+impl RecipientArgs {
+    pub fn load(&self) -> anyhow::Result<Recipients> {
+        let mut recipients = Recipients::default();
+        for text in &self.recipient {
+            recipients.add(text).map_err(|why| UsageError(format!("--recipient: {why}")))?;
+        }
+        for path in &self.recipients_file {
+            recipients.add(&read(path)?).with_context(|| format!("cannot use the recipients in {}", path.display()))?;
+        }
+        Ok(recipients)
+    }
+}
+
+impl IdentityArgs {
+    pub fn load(&self) -> anyhow::Result<Identities> {
+        let mut identities = Identities::default();
+        for path in &self.identity {
+            identities.add(&read(path)?).with_context(|| format!("cannot use the identity in {}", path.display()))?;
+        }
+        Ok(identities)
+    }
+
+    /// The same arguments for a shell, each after a space.
+    pub fn flags(&self) -> String {
+        self.identity.iter().map(|path| format!(" --identity {}", quoted(&path.to_string_lossy()))).collect()
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    if path.to_string_lossy().contains("AGE-SECRET-KEY-") {
+        return Err(UsageError("pass the path of a key file, not the secret key itself".to_owned()).into());
+    }
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
+    read.with_context(|| format!("cannot read the key file {}", path.display()))?;
+    anyhow::ensure!((bytes.len() as u64) < MAX_FILE_BYTES, "{} is too large for a key file", path.display());
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

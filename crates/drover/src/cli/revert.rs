@@ -1,0 +1,303 @@
+//! `drover revert`: holds the history, shows what would change, asks, and runs a [`Revert`].
+//!
+//! A revert's whole state is its arguments and the time at which it began, so the printed commands resume and undo it.
+
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_backup::{Existing, Progress, Revert, Tally};
+use drover_client::{Client, Error, HoldKeeper, Interval, Reason, Timestamp};
+use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::Value;
+
+use super::backup::{classify, moment, parse_lease};
+use super::exit::{Exit, UsageError};
+use super::interrupt::{Signals, interrupted_error};
+use super::notation::{RangeArgs, parse_period, parse_time};
+use super::output::Output;
+use super::{Global, notice, tally};
+
+/// The lease until the first write, which is all that a killed preview leaves behind.
+const PREVIEW_LEASE: Duration = Duration::from_secs(300);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Revert one key
+    #[arg(long, conflicts_with_all = ["start", "end", "prefix"])]
+    key: Option<String>,
+    /// Revert all keys
+    #[arg(long, conflicts_with_all = ["start", "end", "prefix", "key"])]
+    all: bool,
+    /// The moment to return to: a timestamp, an RFC 3339 time, or an age such as 5m
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    to: Moment,
+    /// Skip the keys that have changed after this moment [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    until: Option<Moment>,
+    /// Only put deleted keys back
+    #[arg(long)]
+    missing_only: bool,
+    /// Show what would change, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask; required without a terminal
+    #[arg(long, short)]
+    yes: bool,
+    /// How long the cluster keeps the history for a resume or an undo
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lease)]
+    hold: Duration,
+    /// Finish an interrupted revert; its error has the whole command
+    #[arg(long, value_name = "ID", requires = "until")]
+    resume: Option<Timestamp>,
+    /// Take back the writes of a revert; its output has the whole command
+    #[arg(long, value_name = "ID", requires = "until", conflicts_with = "resume")]
+    undo: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Moment {
+    At(Timestamp),
+    Ago(Duration),
+}
+
+fn parse_moment(text: &str) -> Result<Moment, String> {
+    let at = || parse_time(text).map(Moment::At).map_err(|why| format!("{why}, or an age, such as 5m"));
+    parse_period(text).map(Moment::Ago).or_else(|_| at())
+}
+
+impl Moment {
+    fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Moment::At(at) => at,
+            Moment::Ago(age) => Timestamp::new(now.physical().saturating_sub_ms(age.as_millis() as u64), 0),
+        }
+    }
+}
+
+impl Args {
+    fn interval(&self, global: &Global) -> Result<Interval, UsageError> {
+        if let Some(key) = &self.key {
+            return global.notation().parse_key(key).map(Interval::point);
+        }
+        let interval = self.range.interval(global.notation())?;
+        // An empty bound may come from an unset variable in a script.
+        if !self.all && (interval == Interval::all() || self.range.start.as_deref() == Some("")) {
+            return Err(UsageError(
+                "pass a key to --prefix, --key, --start or --end, or revert everything with --all".into(),
+            ));
+        }
+        Ok(interval)
+    }
+}
+
+/// A revert of `interval` in the same cluster and keyspace, for a POSIX shell. It asks only where this process could.
+pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
+    let quoted = |name: &str, key: &Bytes| {
+        format!(" --{name}='{}'", drover_keys::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
+    };
+    let start = interval.start();
+    let range = if *interval == Interval::all() {
+        " --all".to_owned()
+    } else if *interval == Interval::prefix(start.clone()) {
+        quoted("prefix", start)
+    } else {
+        let start = (!start.is_empty()).then(|| quoted("start", start));
+        start.into_iter().chain(interval.end().as_key().map(|end| quoted("end", end))).collect()
+    };
+    let yes = if can_ask() { "" } else { " --yes" };
+    let keyspace = global.keyspace.as_ref().map_or_else(String::new, |name| format!(" --keyspace {name}"));
+    let (endpoints, credentials) = (global.endpoints.join(","), global.credentials.flags());
+    format!("drover revert{range} {rest}{yes}{keyspace} --endpoints {endpoints}{credentials}")
+}
+
+fn can_ask() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+struct Job<'a> {
+    global: &'a Global,
+    args: Args,
+    client: Client,
+    interval: Interval,
+    to: Timestamp,
+    until: Timestamp,
+    /// Also the revert's id.
+    began: Timestamp,
+    revert: Revert,
+}
+
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let interval = args.interval(global)?;
+    if !(args.yes || args.dry_run || can_ask()) {
+        return Err(
+            UsageError("there is no terminal to ask on; nothing was sent; pass --dry-run or --yes".into()).into()
+        );
+    }
+    let client = global.connect().await?;
+    let now = client.now().await?;
+    let (to, until) = (args.to.resolve(now), args.until.map_or(now, |until| until.resolve(now)));
+    let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };
+    let revert = Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(classify)?;
+    let (revert, earlier) = (revert.undo(args.undo.is_some()), args.resume.or(args.undo));
+    let job = Job { global, args, client, interval, to, until, began: earlier.unwrap_or(now), revert };
+
+    let keeper = job.take_hold().await?;
+    match job.confirm(output).await {
+        Ok(None) => job.write(keeper, output).await,
+        Ok(Some(exit)) => job.stop(keeper, Ok(exit)).await,
+        Err(error) => job.stop(keeper, Err(error)).await,
+    }
+}
+
+impl Job<'_> {
+    fn hold(&self) -> String {
+        format!("revert/{}", self.began)
+    }
+
+    /// Whether no earlier run has written under this id.
+    fn is_new(&self) -> bool {
+        self.args.resume.or(self.args.undo).is_none()
+    }
+
+    /// Returns `None` if the user may not take holds.
+    async fn take_hold(&self) -> anyhow::Result<Option<HoldKeeper>> {
+        let lease = if self.is_new() { PREVIEW_LEASE } else { self.args.hold };
+        match self.client.set_hold(&self.hold(), Some(self.to), lease, &self.global.actor()).await {
+            Ok(_) => Ok(Some(self.client.keep_hold(&self.hold(), lease))),
+            Err(error) if error.is_permission_denied() => {
+                notice("warning: holds need the backup grant, so --to must stay within storage.gc_retention_ms");
+                Ok(None)
+            }
+            Err(error) => Err(self.explain(error.for_read().into())),
+        }
+    }
+
+    fn explain(&self, error: drover_backup::Error) -> anyhow::Error {
+        match error {
+            drover_backup::Error::Cluster(error) if error.reason == Reason::SnapshotTooOld => {
+                let (to, why) = (self.to, &error.message);
+                let message = format!(
+                    "{why}\nthe cluster has no history of this range from {}; choose a later --to, or use a backup: \
+                     `drover restore REPO --at {to}` with the range, and --missing-only or --overwrite",
+                    moment(to)
+                );
+                Error { message, ..error }.into()
+            }
+            other => classify(other),
+        }
+    }
+
+    /// Returns an exit code if nothing is to be written.
+    async fn confirm(&self, output: &mut Output) -> anyhow::Result<Option<Exit>> {
+        // Even with --yes, this finds missing history or access before the first write.
+        let progress = Progress::default();
+        let preview = with_spinner(&progress, "compared", self.revert.preview(self.began, &progress)).await;
+        let preview = preview.map_err(|error| self.explain(error))?;
+        if self.args.dry_run || preview.written() == 0 {
+            self.report(&preview, None, output)?;
+            return Ok(Some(Exit::Done));
+        }
+        if self.args.yes {
+            return Ok(None);
+        }
+        self.lines(&preview, true).iter().for_each(|line| notice(line));
+        write!(std::io::stderr(), "Continue? [y/N] ")?;
+        let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
+        if answer.is_some_and(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
+            return Ok(None);
+        }
+        notice("nothing was changed");
+        Ok(Some(Exit::No))
+    }
+
+    /// Ends a run that wrote nothing. An earlier run still needs its hold.
+    async fn stop(&self, keeper: Option<HoldKeeper>, result: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
+        if keeper.is_some() && self.is_new() {
+            self.release_hold().await;
+        }
+        result
+    }
+
+    async fn release_hold(&self) {
+        if let Err(error) = self.client.release_hold(&self.hold(), &self.global.actor()).await {
+            notice(&format!("warning: the hold {} may remain until its lease ends: {error}", self.hold()));
+        }
+    }
+
+    async fn write(&self, keeper: Option<HoldKeeper>, output: &mut Output) -> anyhow::Result<Exit> {
+        let keeper = keeper.map(|_| self.client.keep_hold(&self.hold(), self.args.hold));
+        let again = self.command(if self.args.undo.is_some() { "undo" } else { "resume" });
+        if !self.global.json {
+            // A killed process prints no error.
+            notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
+        }
+        let (progress, (in_flight, mut signals)) = (Progress::default(), Signals::listen()?);
+        in_flight.set();
+        let done =
+            signals.run_cancellable(with_spinner(&progress, "done", self.revert.run(self.began, &progress))).await;
+        in_flight.clear();
+        let tally = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
+            let advice = format!("the revert is unfinished, and some keys may be written; continue it with `{again}`");
+            self.explain(error).context(advice)
+        })?;
+        let undo = self.args.undo.is_none().then(|| self.command("undo"));
+        let is_held = keeper.is_some();
+        drop(keeper);
+        let kept = match &undo {
+            Some(_) if is_held => self.client.raise_hold(&self.hold(), self.to, self.args.hold).await.ok().flatten(),
+            _ => None,
+        };
+        if is_held && undo.is_none() {
+            self.release_hold().await;
+        }
+        let printed = self.report(&tally, undo.as_deref(), output).and_then(|()| output.flush());
+        if let Some(undo) = undo.filter(|_| !self.global.json) {
+            let period = match kept {
+                Some(_) => humantime::format_duration(self.args.hold).to_string(),
+                None => "storage.gc_retention_ms of --to".to_owned(),
+            };
+            notice(&format!("to undo the revert, run this within {period}:\n  {undo}"));
+        }
+        Ok(printed.map(|()| Exit::Done)?)
+    }
+
+    fn command(&self, flag: &str) -> String {
+        let Self { to, until, began, .. } = self;
+        let missing_only = if self.args.missing_only { " --missing-only" } else { "" };
+        command(self.global, &self.interval, &format!("--to {to} --until {until}{missing_only} --{flag} {began}"))
+    }
+
+    fn lines(&self, tally: &Tally, is_preview: bool) -> Vec<String> {
+        let verb = if is_preview { "would be reverted" } else { "reverted" };
+        let target = if self.args.undo.is_some() { self.until } else { self.to };
+        let head = format!("{} keys {verb} to {}", tally.written(), moment(target));
+        [head].into_iter().chain(tally::lines(tally, self.global.notation())).collect()
+    }
+
+    fn report(&self, tally: &Tally, undo: Option<&str>, output: &mut Output) -> std::io::Result<()> {
+        if !self.global.json {
+            return self.lines(tally, self.args.dry_run).iter().try_for_each(|line| output.line(line));
+        }
+        let mut object = Value::Object(tally::fields(tally));
+        for (name, at) in [("id", self.began), ("to", self.to), ("until", self.until)] {
+            object[name] = at.to_string().into();
+        }
+        object["dry_run"] = self.args.dry_run.into();
+        object["undo"] = undo.into();
+        output.json(&object)
+    }
+}
+
+async fn with_spinner<T>(progress: &Progress, verb: &str, work: impl Future<Output = T>) -> T {
+    let (spinner, mut work) = (ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear), Box::pin(work));
+    loop {
+        match tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
+            Ok(done) => return done,
+            Err(_) => spinner.set_message(format!("{} keys {verb}", progress.status().rows)),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Getting keys back while the range is in use: `history`, `revert`, and restores in place.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use drover_client::{Grant, ServedOptions};
+use drover_testkit::terminal::Terminal;
+
+use super::*;
+
+const IDENTITY: &str = include_str!("../../../../../crates/backup/src/format/golden/identity");
+const KEYS: usize = 1_500;
+
+/// The arguments of the last revert that `output` suggests.
+fn suggested(output: &str) -> String {
+    output.rsplit_once("drover revert").unwrap().1.split(['`', '\n']).next().unwrap().replace('\'', "")
+}
+
+/// Deletes the keys of two groups. Runs the command that `undo` makes of the delete's output, while a client writes.
+async fn undo_a_range_delete(undo: impl FnOnce(&str) -> String, client_deletes: bool) {
+    let site = Site::start(one_node().data_groups(2)).await;
+    let key = |number: usize| Bytes::from(format!("{}/{number}", ["b", "y"][number % 2]));
+    let load = site.client.begin();
+    (0..KEYS).for_each(|number| load.put_ttl(key(number), "old", HOUR));
+    load.commit().await.unwrap();
+    let mut expected: BTreeMap<_, _> = site.rows(None).await.into_iter().map(|row| (row.0.clone(), row)).collect();
+    site.json("backup create REPO").await;
+    let (line, is_done) = (undo(&site.expect("del a z", 0, "1500 keys deleted").await), Cell::new(false));
+    let writing = async {
+        for turn in (0..).take_while(|_| !is_done.get()) {
+            // A third of the old keys, and some new ones.
+            let (key, value) = (key(turn * 111 % (KEYS + 300)), Bytes::from(turn.to_string()));
+            site.client.put(key.clone(), value.clone()).await.unwrap();
+            expected.insert(key.clone(), (key.clone(), value, None));
+            if client_deletes && turn % 3 == 0 {
+                expected.remove(&key);
+                site.client.delete(key).await.unwrap();
+            }
+        }
+    };
+    let undoing = async {
+        site.expect(&line, 0, "put back").await;
+        is_done.set(true);
+    };
+    tokio::join!(writing, undoing);
+    assert_eq!(site.rows(None).await, Vec::from_iter(expected.into_values()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_delete_is_undone_from_history_while_a_client_writes() {
+    undo_a_range_delete(|output| format!("revert {}", suggested(output)), true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_delete_is_undone_from_a_backup_while_a_client_writes() {
+    undo_a_range_delete(|_| "restore REPO --missing-only".to_owned(), false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_asks_keeps_writes_made_meanwhile_and_says_how_to_undo_it() {
+    let site = Site::start(one_node()).await;
+    site.run(&["put k/a old", "put k/b old", "put k/c old"]).await;
+    let line = format!("revert --prefix k/ --to {}", site.client.now().await.unwrap());
+    site.run(&["put k/a bad", "del k/b", "del k/c", "put k/d bad", "put z outside"]).await;
+    let lock = site.client.lock("k/lock").await.unwrap();
+    site.expect(&line, 2, "--yes").await;
+    site.expect(&format!("{line} --dry-run"), 0, "1 skipped (lock): k/lock").await;
+    lock.release().await.unwrap();
+    let mut screen = String::new();
+    for (answer, code, holds) in [("\n", 1, 0), ("y\n", 0, 1)] {
+        let mut terminal = Terminal::start(site.command(&line).into_std()).unwrap();
+        assert!(terminal.wait_for("[y/N]", TIMEOUT).unwrap().contains("4 keys would be reverted"));
+        site.client.put("k/c", "mine").await.unwrap();
+        terminal.press(answer).unwrap();
+        let status;
+        (status, screen) = terminal.end().unwrap();
+        assert_eq!((status.code(), site.client.holds().await.unwrap().holds.len()), (Some(code), holds), "{screen}");
+    }
+    assert_eq!(site.expect("scan", 0, "").await, "k/a\told\nk/b\told\nk/c\tmine\nz\toutside\n");
+    site.expect(&format!("revert {} --yes", suggested(&screen)), 0, "3 keys reverted").await;
+    assert_eq!(site.expect("scan", 0, "").await, "k/a\tbad\nk/c\tmine\nk/d\tbad\nz\toutside\n");
+    assert_eq!(site.client.holds().await.unwrap().holds, []);
+
+    site.client.create_served_keyspace("cache", ServedOptions::new("redis"), "test").await.unwrap();
+    for (line, code, part) in [
+        ("--all --to 1ms --keyspace cache", 4, "serves redis"),
+        ("--prefix= --to 1ms", 2, "--all"),
+        ("--all --to yesterday", 2, "such as 5m"),
+        ("--all --to 30d", 4, "use a backup"),
+        ("--all --to 2999-01-01T00:00:00Z", 4, "in the future"),
+        ("--all --to 1s --until 2s", 4, "is before --to"),
+    ] {
+        site.expect(&format!("revert --yes {line}"), code, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_user_reads_history_and_resumes_a_revert_that_was_refused() {
+    let mut site = Site::start(one_node().with_tls()).await;
+    let root = site.client.clone();
+    let to = root.put_ttl("app/k", "one", HOUR).await.unwrap();
+    site.run(&["put app/k two", "del app/k"]).await;
+    root.create_role("reader", &[Grant::Read("app/".into())]).await.unwrap();
+    root.create_role("writer", &[Grant::Read("app/".into()), Grant::Write("app/".into())]).await.unwrap();
+    let login = async |name: &str| {
+        root.create_user(name, &[name]).await.unwrap();
+        vec![("DROVER_TOKEN", root.create_token(name, HOUR).await.unwrap().token)]
+    };
+    site.env = login("reader").await;
+    let history = site.expect("history app/k", 0, "put\tone\texpires ").await;
+    assert_eq!(Vec::from_iter(history.lines().map(|line| line.split('\t').nth(3))), [None, Some("two"), Some("one")]);
+    assert_eq!(site.json("history app/k --limit 1").await["deleted"], true);
+    site.expect("history app/none", 1, "no retained version").await;
+    site.expect("history other", 4, "PERMISSION_DENIED").await;
+    let refusal = site.expect(&format!("revert --key app/k --to {to} --yes"), 4, "PERMISSION_DENIED").await;
+    site.env = login("writer").await;
+    site.expect(&format!("revert {}", suggested(&refusal)), 0, "holds need the backup grant").await;
+    assert_eq!(site.rows(None).await, site.rows(Some(to)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn history_ends_with_the_version_that_was_live_at_the_oldest_snapshot() {
+    let site = Site::start(one_node().set("storage.gc_retention_ms", 1_000)).await;
+    site.client.put("k", "collected").await.unwrap();
+    let live = site.client.put("k", "live").await.unwrap();
+    site.run(&["hold set test --lease 1h", "put k new"]).await;
+    let is_collected = async || site.client.get_at("k", live).await.err().ok_or("readable");
+    wait_until("garbage collection", TIMEOUT, is_collected).await.unwrap();
+    let history = site.expect("history k", 0, "").await;
+    assert_eq!(Vec::from_iter(history.lines().filter_map(|line| line.split('\t').nth(3))), ["new", "live"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_encrypted_backup_restores_after_its_catalog_was_deleted() {
+    let site = Site::start(one_node()).await;
+    std::fs::write(format!("{}.key", site.repository), IDENTITY).unwrap();
+    let recipient = IDENTITY.split_whitespace().find(|word| word.starts_with("age1")).unwrap();
+    let create = format!("backup create REPO --recipient {recipient}");
+    site.run(&["put a 1", &create, "put b 2 --ttl 1h", &format!("{create} --incremental")]).await;
+    let (before, listed) = (site.rows(None).await, site.json("backup list REPO").await);
+    site.run(&["put a wrong", "del b"]).await;
+
+    std::fs::remove_dir_all(format!("{}/catalog", site.repository)).unwrap();
+    site.expect("restore REPO", 5, "drover backup repair").await;
+    site.expect("backup repair REPO", 0, "2 backup(s) added").await;
+    assert_eq!(site.json("backup list REPO").await, listed);
+    site.expect("backup verify REPO", 0, "pass --identity").await;
+    site.expect("restore REPO", 4, "no identity was given").await;
+    let secret = IDENTITY.lines().last().unwrap();
+    for line in ["restore REPO --identity", "backup create REPO --recipient"] {
+        assert!(!site.expect(&format!("{line} {secret}"), 2, "secret key").await.contains(secret));
+    }
+    let restore = "restore REPO --identity REPO.key --overwrite";
+    site.expect(&format!("{restore} --dry-run"), 0, "2 rows would be restored").await;
+    site.expect(restore, 0, "1 overwritten: a").await;
+    assert_eq!(site.rows(None).await, before);
+}
