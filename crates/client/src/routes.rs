@@ -96,6 +96,8 @@ fn merge_details(routes: &mut [Route], details: &[Route]) {
         for other in details[first..].iter().take_while(|other| !ends(other)) {
             let bytes = other.approximate_bytes.map(|bytes| bytes.saturating_add(route.approximate_bytes.unwrap_or(0)));
             route.approximate_bytes = bytes.or(route.approximate_bytes);
+            let bytes = other.row_bytes.map(|bytes| bytes.saturating_add(route.row_bytes.unwrap_or(0)));
+            route.row_bytes = bytes.or(route.row_bytes);
             route.acquired_version = route.acquired_version.max(other.acquired_version);
             route.leader = if other.leader == 0 { route.leader } else { other.leader };
         }
@@ -205,6 +207,7 @@ mod tests {
             start: start.into(),
             end: end.map(Bytes::from),
             approximate_bytes,
+            row_bytes: approximate_bytes,
             acquired_version: approximate_bytes,
             leader: approximate_bytes.map_or(0, |_| 2),
             ..Route::default()
@@ -218,6 +221,7 @@ mod tests {
             route("x", None, Some(16)),
         ];
         merge_details(&mut map, &sized);
+        assert!(map.iter().all(|route| route.row_bytes == route.approximate_bytes));
         let facts = map.map(|route| (route.approximate_bytes, route.acquired_version, route.leader));
         assert_eq!(facts, [(Some(3), Some(2), 2), (None, None, 0), (Some(24), Some(16), 2)]);
     }

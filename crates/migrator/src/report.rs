@@ -17,7 +17,7 @@ pub(crate) struct Report<'a> {
     pub(crate) job: &'a SplitJob,
     pub(crate) options: &'a MigratorOptions,
     pub(crate) measures: &'a Measurements,
-    /// The range's size in the source's store, in bytes. Zero if unknown, or if all rows are still in write buffers.
+    /// The range's size in the source's store, in bytes. Zero if unknown.
     pub(crate) size: u64,
     /// The write limit in bytes per second, if writers are throttled.
     pub(crate) limit: Option<u64>,

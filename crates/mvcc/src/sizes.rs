@@ -40,6 +40,16 @@ impl GroupStore {
         let expansion = if file_bytes == 0 || row_bytes == 0 { 1.0 } else { row_bytes as f64 / file_bytes as f64 };
         Ok(SizeEstimator { db, marks, expansion })
     }
+
+    /// The size of an interval's rows in the memtables. Scans them, so it may block.
+    ///
+    /// # Errors
+    /// If the memtables cannot be read.
+    pub fn unflushed_bytes(&self, shard: ShardId, interval: &Interval) -> Result<u64, StoreError> {
+        let mut total = 0;
+        scan_memtables(self.db(), &PhysicalRange::new(shard, interval), |_, bytes| total += bytes)?;
+        Ok(total)
+    }
 }
 
 impl SizeEstimator<'_> {
@@ -55,15 +65,10 @@ impl SizeEstimator<'_> {
 
 /// The spacing adapts during the scan, because the memtable size that RocksDB reports is not deterministic.
 fn memtable_marks(db: &Db) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
-    let mut options = ReadOptions::default();
-    options.set_total_order_seek(true);
-    options.set_read_tier(ReadTier::Memtable);
-    let mut rows = db.raw_iterator_cf_opt(handle(db, Family::Data), options);
     let mut marks: Vec<(Vec<u8>, u64)> = Vec::new();
     let (mut total, mut spacing) = (0, 1);
-    rows.seek_to_first();
-    while let Some((key, value)) = rows.item() {
-        total += (key.len() + KEY_TRAILER_BYTES + value.len()) as u64;
+    scan_memtables(db, &PhysicalRange::ALL, |key, bytes| {
+        total += bytes;
         if marks.last().is_none_or(|(_, marked)| total - marked >= spacing) {
             marks.push((key.to_vec(), total));
         }
@@ -71,8 +76,23 @@ fn memtable_marks(db: &Db) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
             spacing = total.div_ceil(MAX_MARKS as u64 / 2);
             marks.dedup_by(|(_, next), (_, kept)| *next - *kept < spacing);
         }
+    })?;
+    Ok(marks)
+}
+
+/// Visits the key and the size of each unflushed row in `range`.
+fn scan_memtables(db: &Db, range: &PhysicalRange, mut visit: impl FnMut(&[u8], u64)) -> Result<(), StoreError> {
+    let mut options = ReadOptions::default();
+    options.set_total_order_seek(true);
+    options.set_read_tier(ReadTier::Memtable);
+    if let Some(upper) = &range.upper {
+        options.set_iterate_upper_bound(upper.clone());
+    }
+    let mut rows = db.raw_iterator_cf_opt(handle(db, Family::Data), options);
+    rows.seek(&range.lower);
+    while let Some((key, value)) = rows.item() {
+        visit(key, (key.len() + KEY_TRAILER_BYTES + value.len()) as u64);
         rows.next();
     }
-    rows.status()?;
-    Ok(marks)
+    Ok(rows.status()?)
 }

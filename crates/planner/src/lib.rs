@@ -24,6 +24,7 @@ mod checks;
 mod cluster;
 mod explain;
 mod figures;
+mod forecast;
 mod observations;
 mod round;
 mod rules;
@@ -36,6 +37,7 @@ use drover_catalog::{BalanceMode, Catalog, GroupState, PLANNER_ACTOR, Policy};
 pub use action::{Action, Blocked, Plan, Rule, Step, Subject};
 pub use checks::{check_decommission, check_retire, place_group};
 pub use explain::explain;
+pub use forecast::forecast;
 pub use observations::Observations;
 
 /// Plans one round under `policy`, which may differ from the catalog's for a dry run. Ignores `paused`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_fsm::{Command, MoveCrash, catalog_rows, decode_catalog_command, encode_catalog_reply};
+use drover_fsm::{Command, MoveCrash, ReadError, catalog_rows, decode_catalog_command, encode_catalog_reply};
 use drover_guards::Moment;
 use drover_keys::Interval;
 use drover_kv::{Error, Reason};
@@ -12,6 +12,7 @@ use drover_rafttypes::ControlReply;
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
 use crate::group::Group;
+use crate::read::read_store;
 use crate::step::reached;
 
 impl Group {
@@ -83,7 +84,7 @@ impl Group {
                 if let Some(part) = owned.interval.intersection(interval) {
                     let size = store.approximate_size(owned.shard, &part);
                     facts.approximate_bytes += size.file_bytes;
-                    facts.row_bytes += size.row_bytes;
+                    facts.row_bytes += size.row_bytes + store.unflushed_bytes(owned.shard, &part)?;
                 }
                 facts.owned.push(OwnershipFacts {
                     interval: owned.interval.clone(),
@@ -94,9 +95,10 @@ impl Group {
                     safe_point: owned.safe_point,
                 });
             }
-            facts
+            Ok(facts)
         });
-        Ok(facts.collect())
+        let facts: Result<_, ReadError> = read_store(0, intervals.len(), || facts.collect());
+        facts.map_err(|error| self.read_error(error))
     }
 }
 

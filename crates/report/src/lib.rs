@@ -1,4 +1,4 @@
-//! What both the CLI and the HTTP API report about a cluster: its [`health`], and the [`json`] shapes that they share.
+//! What both the CLI and the HTTP API report about a cluster: its [`health`], its [`audit`] log, and shared [`json`] shapes.
 //!
 //! # Model
 //!
@@ -10,5 +10,6 @@
 //! - Every function is pure. The crate knows nothing of the server or the client.
 //! - Serialized names, types and nulls are a released interface.
 
+pub mod audit;
 pub mod health;
 pub mod json;

@@ -13,7 +13,7 @@ use drover_fsm::encode_catalog_command;
 use drover_hlc::PhysicalMs;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
-use drover_planner::{Action, Observations, Step, is_idle, plan};
+use drover_planner::{Action, Observations, Step, forecast, is_idle, plan};
 use drover_raftgroup::Group;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -66,6 +66,7 @@ impl PlannerDriver {
                 () = self.lead(&group, leadership.term) => {}
             }
             self.nodes.view().front.metrics().planner.blocked.reset();
+            self.nodes.repairs.publish(None);
         }
     }
 
@@ -120,9 +121,11 @@ impl PlannerDriver {
         let catalog = Arc::clone(&inputs.catalog);
         metrics.blocked.reset();
         if is_idle(&catalog) || catalog.policy().is_paused() {
+            self.nodes.repairs.publish(None);
             return catalog;
         }
         let plan = plan(&catalog, catalog.policy(), &inputs.observations, inputs.now);
+        self.nodes.repairs.publish(Some(forecast(&catalog, &inputs.observations, &plan)));
         drop(inputs);
         plan.blocked.iter().for_each(|blocked| metrics.blocked.with_label_values(&[blocked.rule.name()]).inc());
         let began = Instant::now();

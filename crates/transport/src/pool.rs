@@ -23,7 +23,7 @@ use crate::options::PeerOptions;
 use crate::peer::{FallbackAddresses, Peer};
 use crate::pending::LinkBody;
 use crate::rate::RateLimit;
-use crate::snapshot::TransferLocks;
+use crate::snapshot::{Outgoing, TransferLocks};
 use crate::stats::{PeerStats, PeerStatsSnapshot};
 
 /// Maximum number of fallback addresses per peer. The oldest are dropped.
@@ -45,6 +45,7 @@ pub struct PeerPool {
     pub(crate) leaving: Leaving,
     pub(crate) snapshot_rate: RateLimit,
     pub(crate) transfers: TransferLocks,
+    pub(crate) outgoing: Outgoing,
 }
 
 impl PeerPool {
@@ -59,6 +60,7 @@ impl PeerPool {
             dialer,
             snapshot_rate: RateLimit::new(options.tuning.snapshot_bytes_per_second),
             transfers: TransferLocks::default(),
+            outgoing: Outgoing::default(),
             leaving: Leaving::default(),
             replaced: watch::Sender::new(None),
             other_cluster: CancellationToken::new(),
@@ -275,6 +277,11 @@ impl PeerPool {
     /// Returns the openraft network for a group.
     pub fn raft_network(self: &Arc<Self>, group: GroupId) -> GroupNetworkFactory {
         GroupNetworkFactory::new(Arc::clone(self), group)
+    }
+
+    /// The snapshots that this node is sending, or waits to have installed.
+    pub fn outgoing_snapshots(&self) -> Vec<drover_wire::proto::v1::SnapshotProgress> {
+        self.outgoing.list()
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Result<Arc<Peer>, CallError> {

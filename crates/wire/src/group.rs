@@ -102,7 +102,7 @@ pub enum CatalogPart {
 pub struct RangeFacts {
     /// The estimated compressed size in the store, including all versions.
     pub approximate_bytes: u64,
-    /// The estimated uncompressed size of the rows flushed to files. Zero if the node does not report it.
+    /// The estimated uncompressed size, including unflushed rows. Zero if the node does not report it.
     pub row_bytes: u64,
     /// The owned intervals that overlap the range, in key order.
     pub owned: Vec<OwnershipFacts>,

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use drover_client::{
     Client, ClusterStatus, DigestComparison, Error, GroupId, GroupInfo, GroupReplica, NodeId, Reason, ReplicaState,
 };
+use drover_report::health::Healing;
 use drover_report::json::group_state;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -97,7 +98,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(Exit::Done)
         }
         Command::List => {
-            print_groups(global.json, output, &client.groups().await?, true)?;
+            let groups = client.groups().await?;
+            print_groups(global.json, output, &groups, true, super::health::healing(&client).await.as_ref())?;
             Ok(Exit::Done)
         }
         Command::Create { nodes, no_wait } => {
@@ -139,7 +141,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                     end = Exit::No;
                 }
             }
-            print_groups(global.json, output, &[info], !no_wait)?;
+            print_groups(global.json, output, &[info], !no_wait, None)?;
             Ok(end)
         }
         Command::RemoveReplica { group, nodes, no_wait } => {
@@ -152,7 +154,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 let gone = |info: &GroupInfo| leaving.iter().all(|id| replica(info, *id).is_none());
                 info = wait_for_change(&client, group, &what, gone).await?;
             }
-            print_groups(global.json, output, &[info], !no_wait)?;
+            print_groups(global.json, output, &[info], !no_wait, None)?;
             Ok(Exit::Done)
         }
         Command::Digests { group } => {
@@ -228,7 +230,15 @@ fn max_lag(status: &ClusterStatus, group: GroupId) -> Option<u64> {
 }
 
 /// `listed` says that the groups come from a listing. The reply to a change has no state or pin.
-fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo], listed: bool) -> std::io::Result<()> {
+fn print_groups(
+    as_json: bool,
+    output: &mut Output,
+    groups: &[GroupInfo],
+    listed: bool,
+    healing: Option<&Healing>,
+) -> std::io::Result<()> {
+    let lacks_voter =
+        |group: &GroupInfo| Some(healing?.under_replicated.iter().any(|one| one.group_id == group.group_id));
     let state = |replica: &GroupReplica| match replica.state() {
         ReplicaState::Joining => "joining",
         ReplicaState::Active => "active",
@@ -251,6 +261,7 @@ fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo], listed
                 "leader": group.leader,
                 "replicas": replicas,
                 "state": listed.then_some(group_state(group)),
+                "under_replicated": lacks_voter(group),
                 "pinned": listed.then_some(group.pinned),
             })
         };
@@ -265,7 +276,12 @@ fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo], listed
         let replicas: Vec<String> = group.replicas.iter().map(shown).collect();
         let leader =
             if group.leader == 0 { if listed { "none" } else { "-" }.to_owned() } else { group.leader.to_string() };
-        let flags = [(group.creating, " [creating]"), (group.retiring, " [retiring]"), (group.pinned, " [pinned]")];
+        let flags = [
+            (group.creating, " [creating]"),
+            (group.retiring, " [retiring]"),
+            (group.pinned, " [pinned]"),
+            (lacks_voter(group) == Some(true), " [under-replicated]"),
+        ];
         let flags: String = flags.into_iter().filter_map(|(set, flag)| set.then_some(flag)).collect();
         vec![group.group_id.to_string(), leader, replicas.join(", ") + &flags]
     });

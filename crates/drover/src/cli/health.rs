@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobPhase, Reason};
-use drover_report::health::{Health, Observation, Verdict, assess};
+use drover_report::health::{Healing, Health, Observation, Verdict, assess};
 use futures::future::join_all;
 
 use super::exit::Exit;
 use super::output::Output;
-use super::{ENDPOINTS_ADVICE, Global};
+use super::{ENDPOINTS_ADVICE, Global, notice};
 
 /// How long to wait for everything but the nodes' status, which needs no catalog and matters most when that is down.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,6 +67,12 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     Ok(Report { status, health: assess(&observed), policy: observed.policy })
 }
 
+/// What a listing of the catalog adds about lost replicas. The listing is useful without it, so a failure is a notice.
+pub async fn healing(client: &Client) -> Option<Healing> {
+    let report = fetch(client).await.inspect_err(|error| notice(&format!("cannot tell which nodes are down: {error}")));
+    Some(report.ok()?.health.healing)
+}
+
 /// The verdict for a failed observation, unless the fault is in the command's arguments.
 pub fn unreachable(error: &anyhow::Error) -> Option<Health> {
     let error = error
@@ -76,12 +82,13 @@ pub fn unreachable(error: &anyhow::Error) -> Option<Health> {
     Some(Health::unreachable(error.message.trim_end_matches(ENDPOINTS_ADVICE)))
 }
 
-/// Prints the verdict, each problem with its fix, and the warnings.
+/// Prints the verdict, the problems with each fix once, the repairs and the warnings.
 pub fn print(output: &mut Output, health: &Health) -> std::io::Result<()> {
     output.line(&health.verdict.to_string())?;
-    for problem in &health.problems {
-        output.line(&format!("problem: {}", problem.message))?;
-        output.line(&format!("    fix: {}", problem.fix))?;
+    for (fix, problems) in health.fixes() {
+        problems.iter().try_for_each(|problem| output.line(&format!("problem: {}", problem.message)))?;
+        output.line(&format!("    fix: {fix}"))?;
     }
+    health.healing.lines().iter().try_for_each(|line| output.line(&format!("under-replicated: {line}")))?;
     health.warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))
 }

@@ -4,7 +4,8 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use clap::{Args, Subcommand};
 use drover_client::{AuditEvent, Client, Error, NodeId, RegisteredNode};
-use drover_report::json;
+use drover_report::health::Healing;
+use drover_report::{audit, json};
 use serde_json::json;
 
 use super::Global;
@@ -57,7 +58,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let client = global.connect().await?;
     match command {
         Command::Join(_) => unreachable!("handled above"),
-        Command::List => list(global.json, output, &client.nodes().await?)?,
+        Command::List => {
+            let nodes = client.nodes().await?;
+            list(global.json, output, &nodes, super::health::healing(&client).await.as_ref())?;
+        }
         Command::Drain { node, undo } => {
             let changed = change(check_advice(), client.drain_node(node, !undo, &global.actor())).await?;
             match global.json {
@@ -110,7 +114,13 @@ pub fn check_advice() -> Settle {
     Settle::Check("node list".to_owned())
 }
 
-fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io::Result<()> {
+fn list(
+    as_json: bool,
+    output: &mut Output,
+    nodes: &[RegisteredNode],
+    healing: Option<&Healing>,
+) -> std::io::Result<()> {
+    let down = |node: &RegisteredNode| healing?.down_nodes.iter().find(|down| down.node_id == node.node_id);
     if as_json {
         let node = |node: &RegisteredNode| {
             json!({
@@ -118,6 +128,8 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
                 "grpc": node.grpc_address,
                 "admin": node.admin_address,
                 "live": node.live,
+                "down": healing.map(|_| down(node).is_some()),
+                "replace_in_ms": down(node).and_then(|down| down.replace_in_ms),
                 "draining": node.draining,
                 "decommissioning": node.decommissioning,
                 "version": node.version.map(json::version),
@@ -130,19 +142,17 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
         return output.json(&json!({ "nodes": nodes }));
     }
     let rows = nodes.iter().map(|node| {
-        let state = match (node.version.is_some(), node.live, node.draining) {
-            (_, true, _) if node.decommissioning => "decommissioning",
-            _ if node.decommissioning => "silent, decommissioning",
-            (false, _, _) => "never registered",
-            (true, false, _) => "silent",
-            (true, true, true) => "draining",
-            (true, true, false) => "live",
+        // A heartbeat outlasts its node, so a poll overrules it.
+        let state = match down(node) {
+            Some(_) if node.decommissioning => "down, decommissioning".to_owned(),
+            Some(down) if node.version.is_some() => down.state(),
+            _ => registered_state(node).to_owned(),
         };
         let groups: Vec<String> = node.groups.iter().map(u64::to_string).collect();
         vec![
             node.node_id.to_string(),
             node.grpc_address.clone(),
-            state.to_owned(),
+            state,
             format_version(node.version.as_ref()),
             groups.join(" "),
             node.capabilities.join(" "),
@@ -151,12 +161,26 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
     output.table(&["node", "address", "state", "version", "groups", "capabilities"], rows.collect())
 }
 
+fn registered_state(node: &RegisteredNode) -> &'static str {
+    match (node.version.is_some(), node.live, node.draining) {
+        (_, true, _) if node.decommissioning => "decommissioning",
+        _ if node.decommissioning => "silent, decommissioning",
+        (false, _, _) => "never registered",
+        (true, false, _) => "silent",
+        (true, true, true) => "draining",
+        (true, true, false) => "live",
+    }
+}
+
 /// `drover audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
     /// Number of most recent events to show
     #[arg(long, default_value_t = 100)]
     limit: u32,
+    /// List the steps of each move too; --json always prints all events as stored
+    #[arg(long)]
+    steps: bool,
 }
 
 pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> anyhow::Result<Exit> {
@@ -167,11 +191,17 @@ pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> any
         }
         return Ok(Exit::Done);
     }
-    let row = |event: &AuditEvent| {
+    let row = |event: AuditEvent| {
         let at = format_time(event.at_unix_ms);
-        let AuditEvent { seq, actor, action, subject, details, .. } = event.clone();
+        let AuditEvent { seq, actor, action, subject, details, .. } = event;
         vec![seq.to_string(), at, actor, action, subject, details]
     };
-    output.table(&["seq", "time", "who", "what", "subject", "details"], events.iter().map(row).collect())?;
+    let mut rows = Vec::new();
+    for entry in audit::fold(events) {
+        rows.push(row(entry.event));
+        let steps = entry.steps.into_iter().filter(|_| args.steps);
+        rows.extend(steps.map(|step| row(AuditEvent { action: "  step".to_owned(), ..step })));
+    }
+    output.table(&["seq", "time", "who", "what", "subject", "details"], rows)?;
     Ok(Exit::Done)
 }

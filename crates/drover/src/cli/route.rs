@@ -356,6 +356,9 @@ impl Printer {
         if let Some(version) = route.acquired_version {
             object.insert("acquired_version".to_owned(), version.into());
         }
+        if let Some(bytes) = route.row_bytes {
+            object.insert("row_bytes".to_owned(), bytes.into());
+        }
         if let Some(bytes) = route.approximate_bytes {
             object.insert("approximate_bytes".to_owned(), bytes.into());
         }
@@ -378,7 +381,10 @@ impl Printer {
                 state(route),
                 route.acquired_version.map_or_else(|| "-".to_owned(), |version| version.to_string()),
                 if route.leader == 0 { "?".to_owned() } else { route.leader.to_string() },
-                route.approximate_bytes.map_or_else(|| "-".to_owned(), |bytes| ByteSize(bytes).to_string()),
+                route
+                    .row_bytes
+                    .or(route.approximate_bytes)
+                    .map_or_else(|| "-".to_owned(), |bytes| ByteSize(bytes).to_string()),
             ]
         });
         output.table(&["route", "start", "end", "group", "shard", "state", "version", "leader", "size"], rows.collect())
@@ -472,6 +478,7 @@ mod tests {
             state: RouteState::Active.into(),
             job_id: 0,
             approximate_bytes: Some(2_048),
+            row_bytes: None,
             acquired_version: Some(3),
         };
         let last = Route {

@@ -110,6 +110,7 @@ fn print_plan(global: &Global, args: &Args, plan: &MergePlan, output: &mut Outpu
                 "source_group": hop.source_group,
                 "target_group": hop.target_group,
                 "approximate_bytes": hop.approximate_bytes,
+                "row_bytes": hop.row_bytes,
             })
         };
         let moves: Vec<Value> = plan.moves.iter().map(hop).collect();
@@ -118,8 +119,8 @@ fn print_plan(global: &Global, args: &Args, plan: &MergePlan, output: &mut Outpu
     if let Some(job) = job {
         output.line(&format!("would wait for job {job}, then move a route if their shards differ"))?;
     }
-    for MergeMove { route_id, source_group, target_group, approximate_bytes } in &plan.moves {
-        let size = ByteSize(*approximate_bytes);
+    for MergeMove { route_id, source_group, target_group, approximate_bytes, row_bytes } in &plan.moves {
+        let size = ByteSize(row_bytes.unwrap_or(*approximate_bytes));
         output.line(&format!(
             "would move route {route_id} (about {size}) from group {source_group} to group {target_group}"
         ))?;

@@ -151,6 +151,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "uptime_ms": node.uptime_ms,
         "disk_used_bytes": node.disk_used_bytes,
         "disk_free_bytes": node.disk_free_bytes,
+        "resources": node.resources.map(json::Resources::from),
         "disk_full": node.disk_full,
         "disk_stalled": node.disk_stalled,
         "clock_unix_ms": (node.clock_unix_ms != 0).then_some(node.clock_unix_ms),

@@ -46,6 +46,11 @@ impl NodeRecord {
         self.last_status.as_ref().filter(|_| self.missed_polls == 0)
     }
 
+    /// The time until the node is dead, if it stays silent.
+    pub fn dead_in(&self, dead_after: Duration, interval: Duration) -> Duration {
+        dead_after.saturating_sub(self.silence).max(interval * MIN_MISSED_POLLS.saturating_sub(self.missed_polls))
+    }
+
     pub fn is_dead(&self, dead_after: Duration) -> bool {
         self.missed_polls >= MIN_MISSED_POLLS && self.silence >= dead_after
     }

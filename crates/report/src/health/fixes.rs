@@ -84,7 +84,7 @@ pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
     }
     let replace = match planner(cluster).filter(|policy| policy.mode != "off") {
         Some(policy) if policy.paused => "run `drover balance resume`, and the planner replaces it".to_owned(),
-        Some(_) => format!("the planner replaces it; `drover balance why group {id}` shows what it waits for"),
+        Some(_) => "the planner replaces it; `drover balance plan` shows what it waits for".to_owned(),
         None => format!("run `drover group remove-replica {id} {node}`, then `drover group add-replica {id} {node}`"),
     };
     format!("if the disk is full or has failed, fix it and restart the node; otherwise {replace}")

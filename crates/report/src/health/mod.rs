@@ -5,6 +5,7 @@
 
 mod cluster;
 mod fixes;
+mod healing;
 mod problems;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use std::fmt;
 use cluster::Cluster;
 pub use cluster::leader_of;
 use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob};
+pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -126,6 +128,8 @@ pub struct Health {
     pub problems: Vec<Problem>,
     /// Risks that do not affect the verdict.
     pub warnings: Vec<String>,
+    /// Lost replicas and their repair.
+    pub healing: Healing,
 }
 
 impl Health {
@@ -137,16 +141,39 @@ impl Health {
         Self::new(vec![Problem { kind: ProblemKind::Unreachable, message, fix: fix.to_owned() }], Vec::new())
     }
 
+    /// Each distinct fix with the problems that it solves, worst first.
+    pub fn fixes(&self) -> Vec<(&str, Vec<&Problem>)> {
+        grouped(&self.problems, |problem| problem.fix.as_str())
+    }
+
     fn new(mut problems: Vec<Problem>, warnings: Vec<String>) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.kind.verdict()));
-        Self { verdict: problems.first().map_or(Verdict::Healthy, |worst| worst.kind.verdict()), problems, warnings }
+        Self {
+            verdict: problems.first().map_or(Verdict::Healthy, |worst| worst.kind.verdict()),
+            problems,
+            warnings,
+            healing: Healing::default(),
+        }
     }
 }
 
 /// Evaluates an observation.
 pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
-    Health::new(problems::find(&cluster), problems::warnings(&cluster))
+    Health { healing: Healing::of(&cluster), ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
+}
+
+/// Groups items by a key, in the order in which the keys first appear.
+fn grouped<T, K: PartialEq>(items: impl IntoIterator<Item = T>, key_of: impl Fn(&T) -> K) -> Vec<(K, Vec<T>)> {
+    let mut groups: Vec<(K, Vec<T>)> = Vec::new();
+    for item in items {
+        let key = key_of(&item);
+        match groups.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, members)) => members.push(item),
+            None => groups.push((key, vec![item])),
+        }
+    }
+    groups
 }
 
 /// What the planner does under `policy`, and how to make it do more.

@@ -203,7 +203,7 @@ fn not_attached(keyspace: &Keyspace) -> Option<String> {
 }
 
 /// "node 1" or "nodes 1, 2".
-fn list<'a>(noun: &str, ids: impl IntoIterator<Item = &'a u64>) -> String {
+pub fn list<'a>(noun: &str, ids: impl IntoIterator<Item = &'a u64>) -> String {
     let ids: Vec<String> = ids.into_iter().map(u64::to_string).collect();
     format!("{noun}{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
 }

@@ -1,6 +1,8 @@
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::Role;
-use drover_wire::proto::v1::{BalanceSetting, GroupReplica, ReplicaStatus};
+use drover_wire::proto::v1::{
+    BalanceSetting, GroupReplica, RepairForecast, ReplicaStatus, SnapshotProgress, group_replica,
+};
 
 use super::ProblemKind::*;
 use super::Verdict::*;
@@ -94,6 +96,19 @@ impl Observation {
         self.policy(|policy| policy.paused = true)
     }
 
+    /// The planner on node 1 replaces node 3 in `ms`.
+    fn forecast(self, ms: u64, obstacle: Option<&str>) -> Self {
+        let blocked = obstacle.iter().flat_map(|why| [1, 2].map(|group| (group, why.to_string()))).collect();
+        self.node(1, |node| node.repairs = Some(RepairForecast { replace_in_ms: [(3, ms)].into(), blocked }))
+    }
+
+    /// Adds a replica to group 2 in the catalog.
+    fn changing(mut self, node_id: u64, state: group_replica::State) -> Self {
+        let replica = GroupReplica { node_id, state: state.into(), ..Default::default() };
+        self.groups.as_mut().unwrap()[1].replicas.push(replica);
+        self
+    }
+
     fn without_catalog(self) -> Self {
         Self { groups: None, policy: None, failed_jobs: None, ..self }
     }
@@ -185,4 +200,57 @@ fn a_group_that_cannot_serve_makes_the_cluster_unavailable() {
         ],
     );
     assert_eq!(Health::unreachable("refused").verdict, Unavailable);
+}
+
+#[test]
+fn a_repair_says_what_it_waits_for_and_how_far_it_is() {
+    use RepairState::*;
+    use group_replica::State::{Joining, Leaving};
+    let lost = || nodes(4).down(3);
+    let sent = |sent_bytes| {
+        let snapshot = SnapshotProgress { group_id: 2, to_node: 4, sent_bytes, total_bytes: 8 };
+        lost().changing(4, Joining).node(1, |node| node.snapshots = vec![snapshot])
+    };
+    let three = |policy: &mut BalancePolicy| {
+        policy.settings.push(BalanceSetting { name: "replicas".into(), number: 3, ..Default::default() });
+    };
+    for (observed, state, end) in [
+        (lost().forecast(61_500, None), Waiting, "groups 1, 2: 2 of 3 voters run; node 3 is replaced in 1m 2s"),
+        (nodes(3).down(3).forecast(1, None), Waiting, "in 1s, if a spare node has joined by then"),
+        (nodes(3).down(3).forecast(0, Some("too few")), Blocked, "needs a spare node"),
+        (lost().forecast(0, Some("node 4 shares a zone")), Blocked, "node 4 shares a zone"),
+        (lost(), Waiting, "shows its next steps"),
+        (nodes(3).stopped(3).forecast(9_000, None), Waiting, "shows its next steps"),
+        (lost().off(), Blocked, "repair is off"),
+        (lost().forecast(9_000, None).paused(), Blocked, "is paused"),
+        (lost().down(2).forecast(9_000, None), Blocked, "and of group 1"),
+        (sent(2).off(), Copying, "group 2: 2 of 3 voters run; copying to node 4, 25% done"),
+        (sent(8), Copying, "node 4 is installing its copy"),
+        (
+            lost().changing(4, Joining).replica(1, |one| one.follower_lag = [(4, 7)].into()),
+            Copying,
+            "7 log entries left",
+        ),
+        (
+            cluster(3, &[&[1, 2, 3], &[1, 2]]).policy(three).changing(3, Joining),
+            Copying,
+            "2 of 3 voters run; preparing a copy for node 3",
+        ),
+        (lost().changing(3, Leaving), Removing, "the replica on node 3"),
+    ] {
+        let healing = assess(&observed).healing;
+        assert_eq!(healing.under_replicated.last().unwrap().state, state, "{end}");
+        assert!(healing.lines().last().unwrap().ends_with(end), "{healing:?}");
+    }
+    for whole in [nodes(4).policy(three).changing(4, Joining), nodes(3).cut_off(3), cluster(1, &[&[1]]).policy(three)] {
+        assert_eq!(assess(&whole).healing, Healing::default());
+    }
+}
+
+#[test]
+fn groups_that_need_the_same_fix_share_it() {
+    let health = assess(&nodes(3).down(2).down(3));
+    let fixes = health.fixes();
+    let kinds = fixes.iter().map(|(_, problems)| problems.iter().map(|one| one.kind).collect::<Vec<_>>());
+    assert_eq!(kinds.collect::<Vec<_>>(), [[NoMajority; 2], [NodeDown; 2]]);
 }

@@ -1,4 +1,4 @@
-//! Audit events, replicas and groups.
+//! Audit events, nodes, replicas and groups.
 
 use drover_wire::proto::v1;
 use serde::Serialize;
@@ -49,6 +49,30 @@ impl From<&v1::ReplicaStatus> for ReplicaStatus {
             applied_index: replica.applied_index,
             state_bytes: replica.state_bytes,
             error: present(replica.error.clone()),
+        }
+    }
+}
+
+/// The CPU and memory of a node's process.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Resources {
+    /// The average of the last seconds, in thousandths of a core. Null just after the start.
+    cpu_used_millicores: Option<u64>,
+    cpu_limit_millicores: Option<u64>,
+    /// Resident memory.
+    memory_used_bytes: Option<u64>,
+    /// The limit of the cgroup, or the machine's memory.
+    memory_limit_bytes: Option<u64>,
+}
+
+impl From<v1::NodeResources> for Resources {
+    fn from(resources: v1::NodeResources) -> Self {
+        Self {
+            cpu_used_millicores: resources.cpu_used_millicores,
+            cpu_limit_millicores: present(resources.cpu_limit_millicores),
+            memory_used_bytes: present(resources.memory_used_bytes),
+            memory_limit_bytes: present(resources.memory_limit_bytes),
         }
     }
 }

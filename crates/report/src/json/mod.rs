@@ -12,7 +12,7 @@ mod job;
 mod keyspace;
 
 pub use balance::{Explanation, Plan};
-pub use cluster::{AuditEvent, ReplicaStatus, group_state};
+pub use cluster::{AuditEvent, ReplicaStatus, Resources, group_state};
 use drover_wire::proto::v1;
 pub use job::{Progress, Refusal};
 pub use keyspace::{Bootstrap, Legacy, Served, ServedState, Tries};

@@ -258,6 +258,7 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
+    nodes.repairs.follow(&peers);
     if let Some(server) = &etcd {
         etcd::open(server, &config, &ingress, &nodes);
     }

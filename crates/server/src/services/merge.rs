@@ -135,6 +135,7 @@ impl MergeService {
             source_group: source.0,
             target_group: target.0,
             approximate_bytes: size.files,
+            row_bytes: Some(size.rows),
         };
         if route.group == neighbour.group {
             let start = self.detour(map, route, &voters, options, deadline).await?;

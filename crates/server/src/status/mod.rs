@@ -14,6 +14,7 @@
 pub mod clock;
 mod nodes;
 mod readiness;
+mod repairs;
 mod statistics;
 pub mod topology;
 mod view;

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::NodeView;
+use super::repairs::RepairReporter;
 use super::statistics::StatisticsReporter;
 use crate::dial::peer_endpoint;
 
@@ -26,6 +27,7 @@ const MAX_RELAYS: usize = 3;
 pub struct Nodes {
     cluster: ClusterId,
     view: NodeView,
+    pub(crate) repairs: RepairReporter,
     /// The configured node addresses, used until the catalog is known.
     configured: BTreeMap<NodeId, String>,
     /// Cached channels, by address.
@@ -45,6 +47,7 @@ impl Nodes {
         Arc::new(Self {
             cluster,
             view,
+            repairs: RepairReporter::default(),
             configured,
             channels: Mutex::default(),
             statistics: StatisticsReporter::default(),
@@ -138,7 +141,7 @@ impl Nodes {
     /// The status of this node.
     pub(crate) async fn local(&self, statistics: bool) -> v1::NodeStatus {
         let status = if statistics { self.statistics.status(&self.view).await } else { self.view.status() };
-        v1::NodeStatus { served_urls: self.served_urls.lock().clone(), ..status }
+        v1::NodeStatus { served_urls: self.served_urls.lock().clone(), ..self.repairs.add_to(status) }
     }
 
     pub(crate) async fn fetch_all(&self, statistics: bool) -> Vec<v1::NodeStatus> {

@@ -86,6 +86,8 @@ impl NodeView {
             tls_warnings: self.tls.warnings(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
+            snapshots: Vec::new(),
+            repairs: None,
             error: String::new(),
             last_timestamp: self.clock.reading().map_or(0, |(last, _)| last.raw()),
         }

@@ -11,10 +11,12 @@
 //! RocksDB's immutable files are. The receiver removes staged files that the current offer does not list.
 
 mod manifest;
+mod progress;
 mod receive;
 mod send;
 mod staging;
 
+pub(crate) use progress::Outgoing;
 pub(crate) use receive::Receiver;
 pub(crate) use send::{TransferLocks, send};
 

@@ -108,7 +108,12 @@ pub(crate) async fn send(
     };
     let mut transfer = transfer().await?;
     let have = transfer.offer(vote, &snapshot, &files).await?;
-    transfer.chunks(dir, missing(&files, &have)).await?;
+    let parts = missing(&files, &have);
+    let total_bytes: u64 = files.iter().map(|file| file.content.bytes).sum();
+    let sent_bytes = total_bytes - parts.iter().map(|part| part.bytes - part.from).sum::<u64>();
+    let progress =
+        pool.outgoing.track(v1::SnapshotProgress { group_id: group.0, to_node: node.0, sent_bytes, total_bytes });
+    transfer.chunks(dir, parts, &progress).await?;
     let response = transfer.install(vote).await?;
     PeerStats::inc(&peer.stats.snapshots_sent);
     Ok(response)
@@ -180,7 +185,12 @@ impl Transfer<'_> {
         Ok(have)
     }
 
-    async fn chunks(&self, dir: PathBuf, parts: Vec<MissingPart>) -> Result<(), CallError> {
+    async fn chunks(
+        &self,
+        dir: PathBuf,
+        parts: Vec<MissingPart>,
+        progress: &Mutex<v1::SnapshotProgress>,
+    ) -> Result<(), CallError> {
         if parts.is_empty() {
             return Ok(());
         }
@@ -207,6 +217,7 @@ impl Transfer<'_> {
                     Ok(Err(_)) => return Ok(()),
                     Err(error) => return Err(self.error("send", error)),
                 }
+                progress.lock().sent_bytes += bytes;
             }
             Ok(())
         };

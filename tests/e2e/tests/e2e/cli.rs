@@ -568,7 +568,10 @@ async fn move_jobs_are_started_watched_and_controlled() {
     assert_eq!(numbers(&cli.json(phases).await["jobs"], "job"), [id]);
     assert_eq!(numbers(&cli.json("job list --source 3").await["jobs"], "job"), [0u64; 0]);
     let audit = cli.text("audit").await;
-    assert!(audit.contains("start-job") && audit.contains(&format!("job {id}")), "{audit}");
+    assert!(audit.contains("from group 2 to group 3: abandoned") && !audit.contains("epoch"), "{audit}");
+    let steps = cli.text("audit --steps").await;
+    assert_eq!([&audit, &steps].map(|text| text.contains("deleted the abandoned copy")), [false, true], "{steps}");
+    assert!(cli.objects("audit").await.iter().any(|event| event["action"] == "start-job"));
 
     // The range can move again. With `--wait` the command follows the job; otherwise it prints how to watch it.
     let text = cli.text(&format!("route move {route} --from c --to-group 3 --wait")).await;

@@ -105,7 +105,8 @@ async fn a_dry_run_estimates_the_move_and_creates_nothing() {
     let plan = this.plan(good.clone()).await;
     assert_eq!((plan.refusal, plan.start, plan.end), (None, "c".into(), Some("n".into())));
     assert_eq!((plan.source_group, plan.target_group, plan.keys), (LEFT, RIGHT, Some(3)));
-    let bytes = plan.approximate_bytes.unwrap();
+    let bytes = plan.row_bytes.unwrap();
+    assert!(bytes > 0, "unflushed rows count");
     assert_eq!(plan.copy_ms, Some(bytes * 1_000 / (50 << 20)));
     let rooms: Vec<(u64, &str)> = plan.rooms.iter().map(|room| (room.node_id, room.error.as_str())).collect();
     assert_eq!(rooms, [(1, "")]);

@@ -411,7 +411,7 @@ impl Printer {
         let (start, end) = (self.keys.format(&plan.start), self.end(plan.end.as_ref()));
         let source = if plan.source_group == 0 { "?".to_owned() } else { plan.source_group.to_string() };
         output.line(&format!("would move [{start}, {end}) from group {source} to group {}", plan.target_group))?;
-        if let Some(bytes) = plan.approximate_bytes {
+        if let Some(bytes) = plan.row_bytes.or(plan.approximate_bytes) {
             let keys = plan.keys.map_or_else(|| "too many keys to count".to_owned(), |keys| format!("{keys} keys"));
             let time = match (plan.likely_copy_ms, plan.copy_ms) {
                 // Equal estimates mean that the rate limit, rather than the last move's speed, bounds the copy.
@@ -421,7 +421,7 @@ impl Printer {
                 (_, Some(least)) => format!(", at least {} to copy", seconds(least)),
                 (_, None) => ", copy time unknown: no rate limit and no earlier move to estimate from".to_owned(),
             };
-            output.line(&format!("about {} on disk, {keys}{time}", ByteSize(bytes)))?;
+            output.line(&format!("about {}, {keys}{time}", ByteSize(bytes)))?;
         }
         for space in &plan.rooms {
             let (node, free, reserve) = (space.node_id, ByteSize(space.free_bytes), ByteSize(space.reserve_bytes));
@@ -456,6 +456,7 @@ impl Printer {
             ("source_group", (plan.source_group != 0).then_some(plan.source_group).into()),
             ("target_group", plan.target_group.into()),
             ("approximate_bytes", plan.approximate_bytes.into()),
+            ("row_bytes", plan.row_bytes.into()),
             ("keys", plan.keys.into()),
             ("copy_ms", plan.copy_ms.into()),
             ("likely_copy_ms", plan.likely_copy_ms.into()),
@@ -622,7 +623,7 @@ mod tests {
         let text = printed(|output| TEXT.plan(output, &plan));
         assert_eq!(
             text,
-            "would move [a, -) from group 2 to group 9\nabout 1.0 MiB on disk, too many keys to count, at least 1s to copy\n\
+            "would move [a, -) from group 2 to group 9\nabout 1.0 MiB, too many keys to count, at least 1s to copy\n\
              node 1: not known, no answer\nwould be refused: UNKNOWN_GROUP: there is no group 9\n"
         );
         let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();
@@ -640,10 +641,11 @@ mod tests {
             (None, None, ", copy time unknown: no rate limit and no earlier move to estimate from"),
         ];
         for (likely_copy_ms, copy_ms, expect) in table {
-            let sized = MovePlan { approximate_bytes: Some(1 << 30), keys: Some(5), ..MovePlan::default() };
+            let sized =
+                MovePlan { approximate_bytes: Some(1), row_bytes: Some(1 << 30), keys: Some(5), ..MovePlan::default() };
             let plan = MovePlan { likely_copy_ms, copy_ms, ..sized };
             let text = printed(|output| TEXT.plan(output, &plan));
-            assert_eq!(text.lines().nth(1), Some(&*format!("about 1.0 GiB on disk, 5 keys{expect}")));
+            assert_eq!(text.lines().nth(1), Some(&*format!("about 1.0 GiB, 5 keys{expect}")));
             let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();
             assert_eq!((&json["likely_copy_ms"], &json["copy_ms"]), (&likely_copy_ms.into(), &copy_ms.into()));
         }

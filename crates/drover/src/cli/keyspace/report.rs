@@ -33,10 +33,13 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
             state(keyspace),
             if keyspace.prefix.is_empty() { "-".to_owned() } else { notation.format(&keyspace.prefix) },
             Legacy::of(keyspace).map_or("-", Legacy::name).to_owned(),
-            keyspace.approximate_bytes.map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
+            keyspace
+                .row_bytes
+                .or(keyspace.approximate_bytes)
+                .map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
         ]
     };
-    output.table(&["name", "id", "state", "prefix", "legacy", "flushed size"], keyspaces.iter().map(row).collect())
+    output.table(&["name", "id", "state", "prefix", "legacy", "size"], keyspaces.iter().map(row).collect())
 }
 
 pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) -> io::Result<()> {
@@ -77,7 +80,7 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let served = keyspace.served.clone().unwrap_or_default();
     let history = humantime::format_duration(Duration::from_millis(served.history_ms));
     parts.extend((served.history_ms > 0).then(|| format!("history of up to {history}")));
-    parts.extend(keyspace.approximate_bytes.map(|bytes| format!("{} flushed", ByteSize(bytes))));
+    parts.extend(keyspace.row_bytes.or(keyspace.approximate_bytes).map(|bytes| format!("about {}", ByteSize(bytes))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
         KeyspaceState::Switching => parts.push(format!("pausing for up to {} ms", keyspace.max_pause_ms)),
@@ -125,6 +128,7 @@ fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
         "holds_gc": keyspace.holds_gc,
         "stalled": keyspace.stalled,
         "approximate_bytes": keyspace.approximate_bytes,
+        "row_bytes": keyspace.row_bytes,
     });
     for (field, key) in [("prefix", &keyspace.prefix), ("cursor", &keyspace.cursor)] {
         if !key.is_empty() {

@@ -102,6 +102,7 @@ impl DistributionService {
         // Encode after fetching the facts, which refreshes the leader hints.
         let mut routes: Vec<v1::Route> = page.iter().map(|route| route_message(&self.front, route)).collect();
         for (route, facts) in routes.iter_mut().zip(facts) {
+            route.row_bytes = facts.as_ref().map(|facts| facts.row_bytes.max(facts.approximate_bytes));
             route.approximate_bytes = facts.as_ref().map(|facts| facts.approximate_bytes);
             route.acquired_version =
                 facts.and_then(|facts| facts.owned.iter().map(|owned| owned.acquired_version.0).max());

@@ -108,7 +108,7 @@ impl Jobs {
             Err(_) => self.size(route.group, &interval, soon).await.ok(),
         };
         let bytes = size.map(|size| size.files);
-        plan.approximate_bytes = bytes;
+        (plan.approximate_bytes, plan.row_bytes) = (bytes, size.map(|size| size.rows));
         if let Some(size) = size {
             let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
             let earlier = rows.iter().filter_map(job_of).filter_map(|job| Some((job.changed, job.copied?)));

@@ -17,7 +17,7 @@ pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instan
     let map = front.coordinator().current_routes(deadline).await?;
     let (mut owners, mut parts) = (Vec::new(), Vec::new());
     for (index, keyspace) in keyspaces.iter_mut().enumerate() {
-        keyspace.approximate_bytes = Some(0);
+        (keyspace.approximate_bytes, keyspace.row_bytes) = (Some(0), Some(0));
         for stored in intervals(map.keyspaces(), keyspace.id) {
             let part = |route: &Route| Some(Route { interval: route.interval.intersection(&stored)?, ..route.clone() });
             parts.extend(map.intersecting(&stored).filter_map(part));
@@ -25,8 +25,11 @@ pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instan
         owners.resize(parts.len(), index);
     }
     for (index, facts) in owners.into_iter().zip(facts(front, &parts, deadline).await) {
-        let size = &mut keyspaces[index].approximate_bytes;
-        *size = size.zip(facts).map(|(sum, facts)| sum.saturating_add(facts.approximate_bytes));
+        let v1::Keyspace { approximate_bytes: files, row_bytes: rows, .. } = &mut keyspaces[index];
+        *rows = rows
+            .zip(facts.as_ref())
+            .map(|(sum, facts)| sum.saturating_add(facts.row_bytes.max(facts.approximate_bytes)));
+        *files = files.zip(facts).map(|(sum, facts)| sum.saturating_add(facts.approximate_bytes));
     }
     Ok(())
 }

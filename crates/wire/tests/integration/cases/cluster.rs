@@ -111,6 +111,11 @@ fn status() -> Vec<Case> {
             NodeStatus { tls_stage: "a".into(), tls_warnings: vec!["b".into()], ..NodeStatus::default() },
         ),
         case("NodeStatus/resources", NodeStatus { resources: Some(resources()), ..NodeStatus::default() }),
+        case("NodeStatus/healing", {
+            let snapshots = vec![SnapshotProgress { group_id: 1, to_node: 2, sent_bytes: 3, total_bytes: 4 }];
+            let repairs = Some(RepairForecast { replace_in_ms: [(1, 2)].into(), blocked: [(3, "a".into())].into() });
+            NodeStatus { snapshots, repairs, ..NodeStatus::default() }
+        }),
         case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
         case(
             "NodeStatus/served",

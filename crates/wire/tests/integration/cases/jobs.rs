@@ -72,6 +72,7 @@ fn plan() -> MovePlan {
         copy_ms: Some(301),
         rooms: vec![room],
         likely_copy_ms: None,
+        row_bytes: None,
     }
 }
 
@@ -112,6 +113,10 @@ pub fn cases() -> Vec<Case> {
             let plan = MovePlan { likely_copy_ms: Some(302), ..plan() };
             StartSplitMigrationResponse { job: None, plan: Some(plan) }
         }),
+        case("MovePlan/rows", MovePlan { row_bytes: Some(5), ..Default::default() }),
+        case("MergeMove/rows", MergeMove { row_bytes: Some(5), ..Default::default() }),
+        case("Route/rows", Route { row_bytes: Some(5), ..Default::default() }),
+        case("Keyspace/rows", Keyspace { row_bytes: Some(5), ..Default::default() }),
         case("SplitJob/planned", planned()),
         case("SplitJob/failed", failed()),
         case("SplitJob/backfill", in_phase(Phase::Backfill)),

@@ -19,6 +19,7 @@ pub fn cases() -> Vec<Case> {
         tries: tries(),
         route_prefix: "r".into(),
         approximate_bytes: Some(4),
+        row_bytes: None,
         stalled: true,
         holds_gc: true,
         max_pause_ms: 5,

@@ -7,7 +7,8 @@ use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
     let options = || [("a".to_owned(), "1".to_owned())].into();
-    let moves = vec![MergeMove { route_id: 1, source_group: 2, target_group: 3, approximate_bytes: 4 }];
+    let moves =
+        vec![MergeMove { route_id: 1, source_group: 2, target_group: 3, approximate_bytes: 4, row_bytes: None }];
     let response = |state| AdvanceMergeResponse { version: 7, state: Some(state) };
     vec![
         case(

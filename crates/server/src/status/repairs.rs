@@ -1,0 +1,37 @@
+//! What a node adds to its status about repairs: its planner's forecast, and the snapshots that it sends.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
+
+use drover_transport::PeerPool;
+use drover_wire::proto::v1;
+use parking_lot::Mutex;
+
+#[derive(Default)]
+pub(crate) struct RepairReporter {
+    peers: OnceLock<Weak<PeerPool>>,
+    forecast: Mutex<Option<(Instant, v1::RepairForecast)>>,
+}
+
+impl RepairReporter {
+    pub fn follow(&self, peers: &Arc<PeerPool>) {
+        self.peers.get_or_init(|| Arc::downgrade(peers));
+    }
+
+    /// Sets the result of the planner's round, or `None` if the planner does not run here.
+    pub fn publish(&self, forecast: Option<v1::RepairForecast>) {
+        *self.forecast.lock() = forecast.map(|forecast| (Instant::now(), forecast));
+    }
+
+    pub fn add_to(&self, mut status: v1::NodeStatus) -> v1::NodeStatus {
+        if let Some(peers) = self.peers.get().and_then(Weak::upgrade) {
+            status.snapshots = peers.outgoing_snapshots();
+        }
+        if let Some((at, mut forecast)) = self.forecast.lock().clone() {
+            let age_ms = at.elapsed().as_millis() as u64;
+            forecast.replace_in_ms.values_mut().for_each(|ms| *ms = ms.saturating_sub(age_ms));
+            status.repairs = Some(forecast);
+        }
+        status
+    }
+}
