@@ -452,7 +452,7 @@ group = 3
     /// Access to the HTTP API and the console. Health probes and metrics ignore these settings.
     admin: Admin with extensions: Extensions {
         /// Whether a node that does not authenticate callers serves more than loopback. Anyone who reaches the admin
-        /// port can then operate the cluster.
+        /// port can then operate the cluster. Keys stay on loopback.
         "allow_remote" => allow_remote: bool, default "false";
         /// Names to accept in the `Host` header, such as a load balancer's. IP addresses, `localhost`, the advertised
         /// names and those in the node's certificate are always accepted.

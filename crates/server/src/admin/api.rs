@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use drover_config::Config;
 use drover_front::Ingress;
 use drover_kv::{Error, Reason};
+use drover_socket::HttpSettings;
 use drover_transport::PeerPool;
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +23,7 @@ use crate::tls::NodeTls;
 pub(crate) struct Api {
     pub(super) origins: OriginPolicy,
     pub(super) tls: Arc<NodeTls>,
+    pub(super) http: HttpSettings,
     pub(super) attempts: Attempts,
     pub(super) ingress: Arc<Ingress>,
     services: OnceLock<Arc<Services>>,
@@ -43,6 +45,8 @@ impl Api {
         Arc::new(Self {
             origins: OriginPolicy::new(config),
             tls,
+            // HTTP/1 has no stream window.
+            http: HttpSettings::new(&config.server, 0),
             attempts: Attempts::default(),
             ingress,
             services: OnceLock::new(),

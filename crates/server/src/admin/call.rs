@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use drover_coordinator::Coordinator;
 use drover_front::Session;
 use ring::digest::{SHA256, digest};
 
@@ -30,6 +31,11 @@ impl Call {
             None => rand::random::<[u8; 16]>().to_vec(),
         };
         Self { services, session, actor, request_id: request_id.into() }
+    }
+
+    /// For routes, keyspaces and timestamps. Keys go through the session.
+    pub fn coordinator(&self) -> &Coordinator {
+        self.services.nodes.view().front.coordinator()
     }
 
     /// The deadline after `timeout_ms`, or after the node's default if that is 0.

@@ -8,14 +8,14 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use drover_front::Connection;
+use drover_front::{Connection, Operation, Session};
 use drover_kv::{Error, Reason};
 
 use super::Api;
 use super::attempts::Attempt;
 use super::call::Call;
 use super::error::{ApiError, Failed};
-use super::origin::check_same_origin;
+use super::origin::{check_may_reach_keys, check_same_origin};
 use crate::access::{credentials, operation_of};
 use crate::tls::ConnectionInfo;
 
@@ -37,6 +37,8 @@ pub(super) enum Rule {
     Rpc(&'static str),
     /// Like `Rpc`, and the audit log records a failure under the second name.
     Audited(&'static str, &'static str),
+    /// Users who pass the origin checks; without authentication, only those on this machine. The session checks grants.
+    Keys,
 }
 
 pub(super) async fn guard(
@@ -58,7 +60,7 @@ pub(super) async fn guard(
         Ok::<_, ApiError>(next.run(request).await)
     };
     let result = tokio::time::timeout(REQUEST_TIMEOUT, handled).await;
-    let response = result.unwrap_or_else(|_| Err(timed_out(is_read).into())).into_response();
+    let response = result.unwrap_or_else(|_| Err(timed_out(rule, is_read).into())).into_response();
     if let Some(attempt) = &mut attempt {
         attempt.failure = response.extensions().get::<Failed>().map(|failed| failed.0);
     }
@@ -88,25 +90,41 @@ async fn admit(
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
             let session = connection.authenticate(credentials(info, headers)).await?;
-            let actor = session.caller().name().unwrap_or("http").to_owned();
+            let actor = actor_of(&session);
             if let Some(attempt) = attempt {
                 attempt.actor = Some(actor.clone());
             }
             session.caller().require(operation_of(method)?).await?;
             return Ok(Some(Call::new(api.services()?, session, actor, headers)));
         }
+        Rule::Keys => {
+            check_may_reach_keys(info, headers).map_err(forbidden)?;
+            api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
+            check_same_origin(info, headers).map_err(forbidden)?;
+            let session =
+                connection.authenticate_for(credentials(info, headers), Some(Operation::AUTHENTICATED)).await?;
+            let actor = actor_of(&session);
+            return Ok(Some(Call::new(api.services()?, session, actor, headers)));
+        }
     }
     Ok(None)
+}
+
+fn actor_of(session: &Session) -> String {
+    session.caller().name().unwrap_or("http").to_owned()
 }
 
 fn forbidden(why: &str) -> ApiError {
     ApiError::refused(StatusCode::FORBIDDEN, "ORIGIN_REFUSED", why)
 }
 
-fn timed_out(is_read: bool) -> Error {
+fn timed_out(rule: Rule, is_read: bool) -> Error {
     let late = format!("the request did not finish within {} s", REQUEST_TIMEOUT.as_secs());
     match is_read {
         true => Error::definite(Reason::Timeout, late + "; nothing was changed, try again"),
+        false if matches!(rule, Rule::Keys) => {
+            Error::unknown(Reason::TimeoutIndefinite, late + "; read the key to check")
+        }
         false => Error::unknown(Reason::TimeoutIndefinite, late + "; repeat it with the same Idempotency-Key"),
     }
 }

@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! - A handler reaches the services only through a `Call`, which only the gate creates.
-//! - No route reads or writes values.
+//! - Only the routes of `v1/kv/` read or write values, and only through the caller's session.
 //! - Every error of the API has the one shape of `error.rs`, and says whether anything may have changed.
 
 mod api;
@@ -30,6 +30,7 @@ mod probes;
 mod router;
 mod v1;
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -41,8 +42,9 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use drover_front::{Authority, Connection, Ingress};
 use drover_metrics::Metrics;
-use drover_socket::accept;
+use drover_socket::{Chunk, Flow, accept};
 use drover_tls::Protocol;
+use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -118,9 +120,11 @@ impl AdminServer {
             loop {
                 let stream = accept(&self.listener).await;
                 if let Some(slot) = port.connect().await {
+                    let flow = self.api.as_ref().map(|api| Flow::new(&slot, &api.http));
                     tasks.spawn(serve_connection(
                         stream,
                         Arc::new(slot),
+                        flow,
                         Arc::clone(&self.tls),
                         router.clone(),
                         stopping.clone(),
@@ -140,10 +144,11 @@ impl AdminServer {
     }
 }
 
-/// Serves one connection.
+/// Serves one connection. It has no `flow` if the port has only probes.
 async fn serve_connection(
     stream: TcpStream,
     slot: Arc<Connection>,
+    flow: Option<Arc<Flow>>,
     tls: Arc<NodeTls>,
     router: Router,
     stopping: CancellationToken,
@@ -159,19 +164,33 @@ async fn serve_connection(
         request.extensions_mut().insert(Arc::clone(&info));
         request.extensions_mut().insert(Arc::clone(&slot));
         let (checked, router) = (tls.check_transport(&info, request.uri().path()), router.clone());
+        let flow = flow.clone();
         async move {
-            match checked {
-                Ok(()) => router.oneshot(request).await,
-                Err(error) => Ok(ApiError::from(error).with_status(StatusCode::BAD_REQUEST).into_response()),
-            }
+            let response = match checked {
+                Ok(()) => router.oneshot(request).await?,
+                Err(error) => ApiError::from(error).with_status(StatusCode::BAD_REQUEST).into_response(),
+            };
+            // A body with keys owns its charge. The flow only has to see how fast the client reads it.
+            let chunk = move |bytes| match &flow {
+                Some(flow) => flow.chunk(bytes, Vec::new()),
+                None => Chunk::uncharged(bytes),
+            };
+            Ok::<_, Infallible>(response.map(|body| body.map_frame(move |frame| frame.map_data(&chunk))))
         }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    // Without vectored writes, hyper would copy a body and drop its charge.
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).writev(true);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let evicted = async {
+        match &flow {
+            Some(flow) => flow.supervise(&slot, std::future::pending()).await,
+            None => slot.replaced().await,
+        }
+    };
     let ended = tokio::select! {
         ended = &mut connection => ended,
-        () = slot.replaced() => Ok(()),
+        () = evicted => Ok(()),
         () = stopping.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

@@ -17,7 +17,7 @@ use super::router::table;
 const ERRORS: [(&str, &str); 7] = [
     ("400", "The request is malformed."),
     ("401", "The credentials are missing, expired or revoked."),
-    ("403", "The caller's role, address, origin or Host header is not allowed."),
+    ("403", "The caller's role, grants, address, origin or Host header is not allowed."),
     ("404", "The request names something that does not exist."),
     ("409", "The cluster's current state does not allow the request."),
     ("500", "A bug in Drover."),
@@ -29,7 +29,8 @@ const BODY_ERRORS: [(&str, &str); 2] = [("413", "The body is too large."), ("415
 #[openapi(
     info(
         title = "Drover",
-        description = "The admin port. Reading needs the role `monitor`, and POST needs `operator` unless it says so."
+        description = "The admin port. Reading needs the role `monitor`, and POST needs `operator` unless it says so. \
+                       The routes under `/v1/kv` need grants instead."
     ),
     components(schemas(ApiError))
 )]
@@ -47,7 +48,8 @@ fn generate() -> openapi::OpenApi {
     for ((schemas, mut paths, handler), rule) in table() {
         for item in paths.paths.values_mut() {
             item.post.iter_mut().for_each(add_idempotency_key);
-            item.get.iter_mut().chain(&mut item.post).for_each(|operation| add_rule(operation, rule));
+            let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
+            operations.into_iter().flatten().for_each(|operation| add_rule(operation, rule));
         }
         router = router.routes((schemas, paths, handler));
     }
@@ -75,7 +77,7 @@ fn add_rule(operation: &mut Operation, rule: Rule) {
     match rule {
         Rule::Probe => return,
         Rule::Static => {}
-        Rule::Metrics | Rule::Rpc(_) | Rule::Audited(..) => {
+        Rule::Metrics | Rule::Rpc(_) | Rule::Audited(..) | Rule::Keys => {
             operation.security =
                 Some(["token", "certificate"].map(|name| SecurityRequirement::new(name, [""; 0])).into());
         }

@@ -56,6 +56,21 @@ pub(crate) fn check_same_origin(info: &ConnectionInfo, headers: &HeaderMap) -> R
     if is_same { Ok(()) } else { Err("cross-origin requests are refused") }
 }
 
+/// Without authentication, keys are only for callers on this machine, whatever `admin.allow_remote` says. A local proxy
+/// that publishes the console must not publish the data, so the request must also be addressed to loopback.
+pub(crate) fn check_may_reach_keys(info: &ConnectionInfo, headers: &HeaderMap) -> Result<(), &'static str> {
+    let names_loopback = authority(headers).is_some_and(|authority| {
+        let host = authority.host().trim_matches(['[', ']']);
+        host.parse::<IpAddr>().map_or_else(|_| covers(host, "localhost"), |address| address.is_loopback())
+    });
+    let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name));
+    match info.enforces || (info.is_loopback() && names_loopback && !is_forwarded) {
+        true => Ok(()),
+        false => Err("this node does not authenticate callers, so it serves keys only at 127.0.0.1 or localhost, and \
+                      not through a proxy: require TLS, or use an SSH tunnel"),
+    }
+}
+
 fn authority(headers: &HeaderMap) -> Option<Authority> {
     let mut hosts = headers.get_all(header::HOST).iter();
     let host = hosts.next().filter(|_| hosts.next().is_none())?.as_bytes();
@@ -98,6 +113,21 @@ mod tests {
         ] {
             let policy = OriginPolicy { allow_remote, hosts: Vec::new() };
             assert_eq!(policy.check(&info, &claims, &[]).is_ok(), passes, "{info:?} {allow_remote}");
+        }
+    }
+
+    #[test]
+    fn keys_need_authentication_or_a_direct_request_to_loopback() {
+        for (remote, sent, passes) in [
+            ("127.0.0.1:1", &[("host", "localhost:7401")][..], true),
+            ("[::1]:1", &[("host", "[::1]:7401")], true),
+            ("192.0.2.1:1", &[("host", "localhost")], false),
+            ("127.0.0.1:1", &[("host", "192.0.2.1")], false),
+            ("127.0.0.1:1", &[("host", "db.example")], false),
+            ("127.0.0.1:1", &[("host", "localhost"), ("x-forwarded-for", "192.0.2.1")], false),
+        ] {
+            let check = |enforces| check_may_reach_keys(&from(remote, true, enforces), &headers(sent)).is_ok();
+            assert_eq!([check(false), check(true)], [passes, true], "{remote} {sent:?}");
         }
     }
 

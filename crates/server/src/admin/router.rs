@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use super::error::ApiError;
 use super::gate::{self, GET_STATUS, Rule};
 use super::probes::{self, Probes};
-use super::v1::{balance, cluster, jobs, keyspaces, moves, ranges, status, traffic};
+use super::v1::{balance, cluster, jobs, keyspaces, kv, moves, ranges, status, traffic};
 use super::{Api, compat, console, openapi};
 
 /// Fits a move between two keys of the largest size, fully escaped.
@@ -23,7 +23,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
-    use Rule::{Audited, Metrics, Probe, Rpc, Static};
+    use Rule::{Audited, Keys, Metrics, Probe, Rpc, Static};
     vec![
         (routes!(probes::alive), Probe),
         (routes!(probes::ready), Probe),
@@ -35,7 +35,14 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(compat::get_compat), Audited("/drover.v1.Compat/GetCompat", "read-compat")),
         (routes!(compat::freeze), Audited("/drover.v1.Compat/Freeze", "freeze")),
         (routes!(compat::unfreeze), Audited("/drover.v1.Compat/Unfreeze", "unfreeze")),
-        (routes!(status::get_session), Rpc(GET_STATUS)),
+        (routes!(status::get_session), Rpc("/drover.v1.Auth/WhoAmI")),
+        (routes!(kv::read::get_key), Keys),
+        (routes!(kv::write::put_key), Keys),
+        (routes!(kv::write::delete_key), Keys),
+        (routes!(kv::read::scan_keys), Keys),
+        (routes!(kv::list::list_keys), Keys),
+        (routes!(kv::history::get_history), Keys),
+        (routes!(kv::grants::get_grants), Keys),
         (routes!(status::get_status), Rpc(GET_STATUS)),
         (routes!(traffic::get_traffic), Rpc(GET_STATUS)),
         (routes!(ranges::list_routes), Rpc(GET_STATUS)),

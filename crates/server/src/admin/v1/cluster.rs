@@ -1,6 +1,7 @@
 //! The catalog's nodes, groups and audit log.
 
 use axum::{Extension, Json};
+use drover_report::audit::fold;
 use drover_report::json::{AuditEvent, group_state, present, variant, version};
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ struct Node {
     admin_address: String,
     /// Null if the node has never started.
     version: Option<String>,
-    /// Whether the node has sent a recent heartbeat.
+    /// Whether the node has sent a recent heartbeat. `/v1/status` shows sooner that it is down.
     live: bool,
     /// Whether the node gets no new replicas.
     draining: bool,
@@ -57,7 +58,7 @@ pub struct Groups {
 struct Group {
     group_id: u64,
     leader: Option<u64>,
-    /// `creating`, `active` or `retiring`. Only an active group accepts moves.
+    /// `creating`, `active` or `retiring`. Only an active group accepts moves. `/v1/status` has its health.
     state: &'static str,
     /// Whether the planner only repairs the group.
     pinned: bool,
@@ -97,18 +98,37 @@ pub async fn list_groups(Extension(call): Extension<Call>) -> Reply<Groups> {
 pub struct AuditQuery {
     #[param(minimum = 1, maximum = 10000, default = 100)]
     limit: Option<u32>,
+    /// Folds the events of each move into one with the action `move`. `limit` still counts stored events.
+    fold: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
 pub struct AuditEvents {
-    events: Vec<AuditEvent>,
+    events: Vec<AuditEntry>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct AuditEntry {
+    #[serde(flatten)]
+    event: AuditEvent,
+    /// The steps of a folded move, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<AuditEvent>,
 }
 
 /// List audit events, newest first
 #[utoipa::path(get, path = "/v1/audit", params(AuditQuery), responses((status = OK, body = AuditEvents)))]
 pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
-    let request = v1::ListAuditEventsRequest { limit: limit(query?.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
+    let query = query?.0;
+    let request = v1::ListAuditEventsRequest { limit: limit(query.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
     let listed = call.services.cluster.audit_events(request).await?;
-    let events = listed.events.into_iter().rev().map(AuditEvent::from);
-    Ok(Json(AuditEvents { events: events.collect() }))
+    let entry = |event: v1::AuditEvent, steps: Vec<v1::AuditEvent>| AuditEntry {
+        event: event.into(),
+        steps: steps.into_iter().map(AuditEvent::from).collect(),
+    };
+    let events = match query.fold {
+        Some(true) => fold(listed.events).into_iter().rev().map(|one| entry(one.event, one.steps)).collect(),
+        _ => listed.events.into_iter().rev().map(|event| entry(event, Vec::new())).collect(),
+    };
+    Ok(Json(AuditEvents { events }))
 }

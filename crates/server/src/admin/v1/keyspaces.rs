@@ -38,6 +38,8 @@ pub struct Keyspace {
     route_prefix: Option<Key>,
     /// The estimated size of what has been flushed to disk. Only GET reports it.
     approximate_bytes: Option<u64>,
+    /// The estimated uncompressed size, including unflushed writes.
+    row_bytes: Option<u64>,
     /// The timestamp from which writes go to the keyspace.
     switch_ts: Option<String>,
     /// The key that the copy has reached.
@@ -69,6 +71,7 @@ impl From<v1::Keyspace> for Keyspace {
             prefix: present(Key(keyspace.prefix)),
             route_prefix: present(Key(keyspace.route_prefix)),
             approximate_bytes: keyspace.approximate_bytes,
+            row_bytes: keyspace.row_bytes,
             switch_ts: present(keyspace.switch_ts).map(|raw| Timestamp::from_raw(raw).to_string()),
             cursor: present(Key(keyspace.cursor)),
             rows: keyspace.rows,
@@ -100,7 +103,7 @@ pub async fn get_keyspace(call: Extension<Call>, path: InPath<KeyspacePath>) -> 
     found.map(Json).ok_or_else(|| unknown(&name))
 }
 
-fn unknown(name: &str) -> ApiError {
+pub(super) fn unknown(name: &str) -> ApiError {
     ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"))
 }
 

@@ -10,6 +10,7 @@ pub(super) mod cluster;
 pub(super) mod fields;
 pub(super) mod jobs;
 pub(super) mod keyspaces;
+pub(super) mod kv;
 pub(super) mod moves;
 pub(super) mod ranges;
 pub(super) mod status;

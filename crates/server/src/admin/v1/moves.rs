@@ -100,6 +100,8 @@ pub struct MovePlan {
     source_group: Option<u64>,
     /// The size of the range's compressed files, without write buffers.
     approximate_bytes: Option<u64>,
+    /// The estimated uncompressed size, including unflushed writes.
+    row_bytes: Option<u64>,
     keys: Option<u64>,
     /// The time of the copy at the rate limit, which is a lower bound.
     copy_ms: Option<u64>,
@@ -129,6 +131,7 @@ pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) 
         refusal: plan.refusal.map(Refusal::from),
         source_group: present(plan.source_group),
         approximate_bytes: plan.approximate_bytes,
+        row_bytes: plan.row_bytes,
         keys: plan.keys,
         copy_ms: plan.copy_ms,
         likely_copy_ms: plan.likely_copy_ms,

@@ -2,7 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
-use drover_report::json::{ReplicaStatus, present};
+use drover_report::json::{ReplicaStatus, Resources, present};
 use drover_wire::encode_topology;
 use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
@@ -18,19 +18,22 @@ const CATALOG_TIMEOUT_MS: u32 = 2_000;
 pub struct Session {
     /// Null if the node does not authenticate callers.
     user: Option<String>,
+    /// Whether the caller may see the state of the cluster.
+    may_monitor: bool,
     /// Whether the caller may change the cluster.
     may_operate: bool,
     /// Whether the caller may also drop keyspaces and change their forwarding.
     may_administer: bool,
 }
 
-/// Get the caller's name and rights
+/// Get the caller's name and rights; needs no role
 #[utoipa::path(get, path = "/v1/session", responses((status = OK, body = Session)))]
 pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
     let who = call.session.caller().identity().await?;
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
-    Ok(Json(Session { user: who.enforced.then_some(who.user), may_operate, may_administer }))
+    let may_monitor = call.session.caller().permissions()?.is_monitor();
+    Ok(Json(Session { user: who.enforced.then_some(who.user), may_monitor, may_operate, may_administer }))
 }
 
 #[derive(Serialize, ToSchema)]
@@ -60,9 +63,13 @@ struct NodeReport {
     uptime_ms: u64,
     disk_used_bytes: u64,
     disk_free_bytes: u64,
+    /// The free space that the node needs in order to accept writes.
+    disk_reserve_bytes: u64,
     disk_full: bool,
     disk_stalled: bool,
     stopping: bool,
+    /// Null before release 0.4.
+    resources: Option<Resources>,
     replicas: Vec<ReplicaStatus>,
 }
 
@@ -99,9 +106,11 @@ fn node(node: v1::NodeStatus) -> NodeStatus {
         uptime_ms: node.uptime_ms,
         disk_used_bytes: node.disk_used_bytes,
         disk_free_bytes: node.disk_free_bytes,
+        disk_reserve_bytes: node.disk_reserve_bytes,
         disk_full: node.disk_full,
         disk_stalled: node.disk_stalled,
         stopping: node.draining,
+        resources: node.resources.map(Resources::from),
         replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
     });
     NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }

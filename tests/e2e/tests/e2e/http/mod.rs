@@ -4,6 +4,7 @@ mod api;
 mod compat;
 mod console;
 mod keyspaces;
+mod kv;
 mod schema;
 mod walk;
 

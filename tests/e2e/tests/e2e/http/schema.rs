@@ -13,12 +13,13 @@ generation = { max-examples = 20, database = "none" }
 # A busy node may answer 503.
 checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 
-# The schema does not define valid page tokens, key ranges, keyspace names and policy values.
+# The schema does not define valid page tokens, timestamps, key ranges, keyspace names and policy values.
 [[operations]]
 include-operation-id = [
     "list_jobs", "start_move", "set_policy",
     "create_keyspace", "adopt_keyspace", "set_keyspace_legacy", "drop_keyspace",
     "detach_keyspace", "attach_keyspace", "set_keyspace_history",
+    "get_key", "put_key", "delete_key", "scan_keys", "list_keys", "get_history",
 ]
 checks.positive_data_acceptance.enabled = false
 "#;

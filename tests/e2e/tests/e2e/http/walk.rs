@@ -30,7 +30,14 @@ const RULES: &[(&str, Level, u16)] = &[
     ("GET /_cluster_compat_version", Monitor, 200),
     ("POST /_cluster_compat_version/freeze", Operator, 200),
     ("POST /_cluster_compat_version/unfreeze", Operator, 200),
-    ("GET /v1/session", Monitor, 200),
+    ("GET /v1/session", User, 200),
+    ("GET /v1/kv", User, 400),
+    ("PUT /v1/kv", User, 400),
+    ("DELETE /v1/kv", User, 400),
+    ("GET /v1/kv/history", User, 400),
+    ("GET /v1/kv/scan", User, 400),
+    ("GET /v1/kv/list", User, 400),
+    ("GET /v1/kv/grants", User, 200),
     ("GET /v1/status", Monitor, 200),
     ("GET /v1/traffic", Monitor, 200),
     ("GET /v1/nodes", Monitor, 200),
@@ -68,6 +75,9 @@ fn example(route: &str) -> String {
         .replace("{job_id}", "1")
         .replace("{subject}/{id}", "node/1")
         .replace("{name}", "app")
+        // Grants do not follow the levels, so `kv.rs` tests them.
+        .replace("/kv/scan", "/kv/scan?limit=0")
+        .replace("/kv/list", "/kv/list?limit=0")
 }
 
 fn is_probe(route: &str) -> bool {

@@ -1,0 +1,95 @@
+//! Keys and values under `/v1/kv`.
+//!
+//! # Model
+//!
+//! A key is a query parameter, because clients and proxies normalize paths. A value arrives as the raw body. Every read
+//! and write runs on the caller's session, which checks the grants and admits it.
+//!
+//! # Invariants
+//!
+//! - A body is charged before it is read, and a response until the socket has taken it.
+//! - A handler that makes several requests charges its partial result as a request, because it must not wait for the
+//!   response pool while it holds part of that.
+
+mod fields;
+pub(crate) mod grants;
+pub(crate) mod history;
+pub(crate) mod list;
+pub(crate) mod read;
+pub(crate) mod write;
+
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use drover_catalog::RouteMap;
+use drover_front::budget::Charge;
+use drover_front::{Answer, Request};
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, KeyspaceId};
+use drover_kv::{Error, Reason, ScanLimits};
+use drover_wire::{ReadOptions, ScanPageRequest};
+use serde::Serialize;
+
+use super::keyspaces::unknown;
+use crate::admin::call::Call;
+use crate::admin::error::ApiError;
+
+const DEFAULT_KEYSPACE: &str = "default";
+/// The keys and values of one page, unless its first row alone is larger.
+const PAGE_BYTES: u64 = 1 << 20;
+
+/// A caller's access to one keyspace.
+struct Store {
+    call: Call,
+    keyspace: KeyspaceId,
+}
+
+impl Store {
+    async fn open(call: Call, name: Option<&str>) -> Result<Self, ApiError> {
+        let Some(name) = name.filter(|name| *name != DEFAULT_KEYSPACE) else {
+            return Ok(Self { call, keyspace: KeyspaceId::DEFAULT });
+        };
+        let find = |map: &RouteMap| map.keyspaces().named(name).map(|keyspace| KeyspaceId(keyspace.id));
+        let keyspace = match find(&call.coordinator().routes().current()) {
+            Some(keyspace) => keyspace,
+            None => find(&*call.coordinator().current_routes(call.deadline(0)).await?).ok_or_else(|| unknown(name))?,
+        };
+        Ok(Self { call, keyspace })
+    }
+
+    async fn read(&self, request: Request) -> Result<(Answer, Option<Charge>), Error> {
+        let reply = Box::pin(self.call.session.execute(request.in_keyspace(self.keyspace), None)).await?;
+        Ok((reply.answer, reply.charge))
+    }
+
+    fn json(&self, body: &impl Serialize) -> Response {
+        self.respond("application/json", serde_json::to_vec(body).expect("the shapes have only text keys").into())
+    }
+
+    fn respond(&self, content_type: &'static str, bytes: Bytes) -> Response {
+        let charged = Charged { _charge: self.call.session.memory().charge_computed_response(bytes.len()), bytes };
+        ([(CONTENT_TYPE, content_type)], Bytes::from_owner(charged)).into_response()
+    }
+}
+
+struct Charged {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// A scan of the first `rows` keys, without their values.
+fn first_keys(interval: Interval, rows: u32, read_ts: Option<Timestamp>) -> ScanPageRequest {
+    let (limits, options) =
+        (ScanLimits { rows: rows.into(), bytes: PAGE_BYTES }, ReadOptions { read_ts, timeout_ms: None });
+    ScanPageRequest { interval, reverse: false, keys_only: true, count_only: false, limits, cursor: None, options }
+}
+
+fn wrong_answer() -> Error {
+    Error::unknown(Reason::Internal, "the session answered another kind of request")
+}
