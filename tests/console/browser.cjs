@@ -8,10 +8,11 @@ const { chromium } = require("playwright-core");
 
 const TIMEOUT_MS = 120_000;
 
-/** Chromium logs every failed request. A 401 asks for the login, and a busy machine causes the others. */
+/** Chromium logs every failed request. A 401 asks for the login, a 409 is a lost edit, and load causes the rest. */
 function isExpected(message) {
   const asksForLogin = message.location().url.endsWith("/v1/session") && message.text().includes("status of 401");
-  return asksForLogin || /status of 503|ERR_NETWORK_CHANGED/.test(message.text());
+  const isConflict = message.location().url.includes("/v1/kv?") && message.text().includes("status of 409");
+  return asksForLogin || isConflict || /status of 503|ERR_NETWORK_CHANGED/.test(message.text());
 }
 
 /** The browser resolves no names, and trusts the node's `certificate` file, if there is one. */

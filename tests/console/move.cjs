@@ -49,6 +49,7 @@ async function run(page) {
   await logIn(MONITOR_TOKEN);
   for (const [link, title, text] of [
     ["Nodes", "Groups", "Node 1 · leader"],
+    ["Keys", "Keys", "You may read no keys"],
     ["Planner", "Policy", "mode"],
     ["Audit log", "Audit log", KEY],
     ["Keyspaces", "Keyspaces", KEY],

@@ -16,14 +16,15 @@ const EXPECTED = {
     Nodes: `3 Up ${THIRD_NODE} east`,
   },
   Nodes: {
-    Nodes: `3 Up ${THIRD_NODE} east \\d\\S+ .* 3 \\d ${SIZE} ${SIZE}`,
+    Nodes: `3 Up ${THIRD_NODE} east \\d\\S+ .* 3 \\d [\\d.]+ ${SIZE} ${SIZE} ${SIZE}`,
     Groups: `2 Active Node 1.* Node 2.* Node 3( · leader)? 1 [\\d.]+/s ${SIZE}`,
   },
+  Keys: { Keys: String.raw`Expires key \d{4}-` },
   Keyspaces: { Keyspaces: "shop Alias shop/.* kube Attached · etcd .*Detach", Adoption: "create an alias" },
   Routes: { Routes: `middle 2 ${SIZE} [\\d.]*[1-9].* middle \\[kube\\]/pods 3 .*${REDIS_ROW} 3 ` },
   Moves: { "Ended moves": "1 Done .*middle.* 2 → 3 olga" },
   Planner: { Plan: "The planner", "Recent actions": "drover-planner add-replica group 2", Policy: "interval 300ms" },
-  "Audit log": { "Audit log": "olga .*shop" },
+  "Audit log": { "Audit log": String.raw`olga .*shop.* olga move job 1 .* to group 3: done in .*\d+ steps` },
 };
 
 async function shows(element, pattern) {
@@ -46,4 +47,12 @@ withPage(async (page) => {
     assert.doesNotMatch(await page.locator("body").innerText(), /undefined|NaN|\[object/);
   }
   assert.deepEqual(await links.allInnerTexts(), Object.keys(EXPECTED));
+  await links.getByText("Nodes").press("Enter");
+  await page.getByRole("link", { name: "Node 3" }).press("Enter");
+  await shows(
+    page.getByRole("main"),
+    new RegExp(
+      `${THIRD_NODE}.* CPU .*[\\d.]+ of [\\d.]+ Memory .*${SIZE} of ${SIZE} Disk .* 1 catalog (Leader|Follower)`,
+    ),
+  );
 });

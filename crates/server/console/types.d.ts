@@ -4,28 +4,51 @@ type Child = View | string | number | false | null | undefined | Child[];
 type Attributes = Record<string, string | number | boolean | undefined | Styles | ((event: any) => unknown)>;
 type Styles = Record<string, string | number>;
 type View = { tag: string; attributes: Attributes; children: (View | string)[] };
+type Figure = number | null | undefined;
 type Column<T> = [title: string, cell: (row: T) => Child, className?: string];
 
-type Session = { user: string | null; may_operate: boolean; may_administer: boolean };
+type Session = { user: string | null; may_monitor: boolean; may_operate: boolean; may_administer: boolean };
 type Status = {
   cluster_id: string;
   node_id: number;
   verdict: string;
   problems: { message: string; fix: string }[];
   warnings: string[];
+  healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
+};
+type Repair = {
+  group_id: number;
+  live_voters: number;
+  voters: number;
+  state: string;
+  detail: string;
+  copied_bytes: number | null;
+  total_bytes: number | null;
 };
 type NodeStatus = { node_id: number; grpc_address: string; error: string | null; report: NodeReport | null };
 type NodeReport = {
+  admin_address: string;
   zone: string | null;
   version: string;
   uptime_ms: number;
   disk_used_bytes: number;
   disk_free_bytes: number;
+  disk_reserve_bytes: number;
   disk_full: boolean;
   disk_stalled: boolean;
   stopping: boolean;
-  replicas: { group_id: number; role: string; error: string | null }[];
+  resources: Record<`cpu_${"used" | "limit"}_millicores` | `memory_${"used" | "limit"}_bytes`, number | null> | null;
+  replicas: {
+    group_id: number;
+    role: string;
+    term: number;
+    leader: number | null;
+    committed_index: number;
+    applied_index: number;
+    state_bytes: number;
+    error: string | null;
+  }[];
 };
 type RegisteredNode = { node_id: number; draining: boolean; decommissioning: boolean };
 type Group = {
@@ -45,7 +68,7 @@ type Keyspace = {
   legacy: string | null;
   served: Served | null;
   route_prefix: string | null;
-  approximate_bytes: number | null;
+  row_bytes: number | null;
   cursor: string | null;
   rows: number;
   holds_gc: boolean;
@@ -93,7 +116,7 @@ type Job = KeyRange & {
 type Jobs = { jobs: Job[]; next_page_token: string | null };
 type MovePlan = {
   refusal: { message: string } | null;
-  approximate_bytes: number | null;
+  row_bytes: number | null;
   keys: number | null;
   copy_ms: number | null;
   likely_copy_ms: number | null;
@@ -104,4 +127,29 @@ type Plan = {
   actions: { rule: string; action: string; reason: string }[];
   blocked: { rule: string; subject: string; reason: string }[];
 };
-type AuditEvent = { seq: number; at_unix_ms: number; actor: string; action: string; subject: string; details: string };
+type AuditEvent = {
+  seq: number;
+  at_unix_ms: number;
+  actor: string;
+  action: string;
+  subject: string;
+  details: string;
+  steps?: AuditEvent[];
+};
+type Grants = { name: string; protocol: string | null; readable: KeyRange[]; writable: KeyRange[] };
+type Version = {
+  key: string;
+  value?: string;
+  value_hex?: string;
+  commit_ts: string;
+  expire_at: string | null;
+  deleted?: boolean;
+};
+type Listing = { folders: string[]; keys: Version[]; next: string | null };
+type KeyHistory = { versions: Version[]; next: string | null };
+/** The keyspace that the key browser shows. */
+type Place = { grants: Grants; separator: string };
+/** A key's value, if it has one, at a time on the cluster's clock. */
+type Reading = { version?: Version; now: number };
+/** Without a reading, the user chooses the key. */
+type EditTarget = { place: Place; key: string; reading?: Reading; done: (key: string) => void };

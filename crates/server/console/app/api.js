@@ -6,9 +6,10 @@ const TIMEOUT_MS = 20_000;
 
 export class ApiError extends Error {
   /** @param {string} message @param {number} status Zero without a response. @param {boolean} uncertain */
-  constructor(message, status, uncertain) {
+  constructor(message, status, uncertain, reason = "") {
     super(message);
     this.status = status;
+    this.reason = reason;
     /** Whether the request may have taken effect. */
     this.uncertain = uncertain;
   }
@@ -36,11 +37,21 @@ export function post(path, body, key = idempotencyKey()) {
   return call("POST", path, { "Content-Type": "application/json", "Idempotency-Key": key }, JSON.stringify(body));
 }
 
+/** @param {string} path @param {BodyInit} value */
+export function put(path, value) {
+  return call("PUT", path, { "Content-Type": "application/octet-stream" }, value);
+}
+
+/** @param {string} path */
+export function remove(path) {
+  return call("DELETE", path, {});
+}
+
 export function idempotencyKey() {
   return crypto.getRandomValues(new Uint32Array(4)).join("-");
 }
 
-/** @param {string} method @param {string} path @param {Record<string, string>} headers @param {string} [body] */
+/** @param {string} method @param {string} path @param {Record<string, string>} headers @param {BodyInit} [body] */
 async function call(method, path, headers, body) {
   if (token.get()) headers.Authorization = `Bearer ${token.get()}`;
   let response, json;
@@ -52,5 +63,6 @@ async function call(method, path, headers, body) {
     throw new ApiError(`the node at ${location.host} ${what}`, 0, method !== "GET");
   }
   if (response.ok) return json;
-  throw new ApiError(json.error?.message ?? response.statusText, response.status, json.error?.certainty !== "definite");
+  const { message = response.statusText, certainty, reason } = json.error ?? {};
+  throw new ApiError(message, response.status, certainty !== "definite", reason);
 }

@@ -99,7 +99,9 @@ export const policy = new Source("/v1/balance", 5000);
 /** @type {Source<Plan>} */
 export const plan = new Source("/v1/balance/plan", 5000);
 /** @type {Source<{events: AuditEvent[]}>} */
-export const audit = new Source("/v1/audit?limit=1000", 5000);
+export const audit = new Source("/v1/audit?limit=1000&fold=true", 5000);
+/** @type {Source<{keyspaces: Grants[]}>} */
+export const grants = new Source("/v1/kv/grants", 10_000);
 
 /** Every route in key order, with the statistics that were measured for its current bounds. @returns {HotRange[]} */
 export function measuredRoutes() {

@@ -1,7 +1,5 @@
 // Figures as text. An unknown figure is a dash, never zero.
 
-/** @typedef {number | null | undefined} Figure */
-
 const UNKNOWN = "–";
 const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
@@ -30,6 +28,11 @@ export function bytes(value) {
   return `${number(value / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power]}`;
 }
 
+/** @param {Figure} millicores */
+export function cores(millicores) {
+  return millicores == null ? UNKNOWN : (millicores / 1000).toFixed(2);
+}
+
 /** @param {Figure} ms */
 export function duration(ms) {
   if (ms == null) return UNKNOWN;
@@ -38,6 +41,11 @@ export function duration(ms) {
   const [seconds, minutes, hours, days] = [1e3, 6e4, 3.6e6, 8.64e7].map((unit) => Math.floor(ms / unit));
   if (days > 0) return `${days} d ${hours % 24} h`;
   return hours > 0 ? `${hours} h ${minutes % 60} min` : `${minutes} min ${seconds % 60} s`;
+}
+
+/** A time that counts down, in whole seconds. @param {number} ms */
+export function countdown(ms) {
+  return duration(1000 * Math.max(Math.ceil(ms / 1000), 1));
 }
 
 /** @param {number} unixMs */

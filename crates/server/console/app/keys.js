@@ -14,6 +14,25 @@ function raw(key) {
   });
 }
 
+/** Escapes a key as the API does, whichever way it was typed. @param {string} key */
+export function canonical(key) {
+  const hex = (/** @type {string} */ byte) => byte.charCodeAt(0).toString(16).padStart(2, "0");
+  return raw(key).replace(/\\|[^ -~]/g, (byte) => (byte === "\\" ? "\\\\" : `\\x${hex(byte)}`));
+}
+
+/** Shows escaped letters and digits of other scripts as themselves. @param {string} key */
+export function readable(key) {
+  return key.replace(/\\\\|\\x[c-f][\da-f](?:\\x[89ab][\da-f])+/g, (escaped) => {
+    const text = new TextDecoder().decode(Uint8Array.from(raw(escaped), (byte) => byte.charCodeAt(0)));
+    return /^(?!\p{DI})[\p{L}\p{N}]$/u.test(text) ? text : escaped;
+  });
+}
+
+/** Whether any key of the range starts with `prefix`. @param {KeyRange} range @param {string} prefix */
+export function meetsPrefix(range, prefix) {
+  return contains(range, prefix) || raw(range.start).startsWith(raw(prefix));
+}
+
 /** @param {string} key @param {KeyRange} range */
 function isBelowEnd(key, range) {
   return range.end === null || raw(key) < raw(range.end);

@@ -5,9 +5,11 @@ import { inUse, session, status } from "./data.js";
 import { h, patch, redraw } from "./dom.js";
 import { capitalize } from "./format.js";
 import { auditPage } from "../pages/audit.js";
+import { keysPage } from "../pages/keys.js";
 import { keyspacesPage } from "../pages/keyspaces.js";
 import { loginPage, logOut } from "../pages/login.js";
 import { movesPage } from "../pages/moves.js";
+import { nodePage } from "../pages/node.js";
 import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { plannerPage } from "../pages/planner.js";
@@ -15,9 +17,18 @@ import { routesPage } from "../pages/routes.js";
 import { closeDialog, drawDialog } from "../parts/dialog.js";
 import { badge, card, verdictTone } from "../parts/widgets.js";
 
+/** @typedef {{hash: string, title: string, draw: (address: URLSearchParams) => Child}} Page */
+
+const KEYS = { hash: "#/keys", title: "Keys", draw: keysPage };
+/** @type {Page[]} */
 const PAGES = [
   { hash: "#/", title: "Overview", draw: overviewPage },
-  { hash: "#/nodes", title: "Nodes", draw: nodesPage },
+  {
+    hash: "#/nodes",
+    title: "Nodes",
+    draw: (address) => (address.has("id") ? nodePage(Number(address.get("id"))) : nodesPage()),
+  },
+  KEYS,
   { hash: "#/keyspaces", title: "Keyspaces", draw: keyspacesPage },
   { hash: "#/routes", title: "Routes", draw: routesPage },
   { hash: "#/moves", title: "Moves", draw: movesPage },
@@ -40,10 +51,10 @@ function themeButton() {
   return h("button.quiet", { onclick }, `${capitalize(other)} theme`);
 }
 
-/** @param {Session} who @param {string} current */
-function header(who, current) {
-  const verdict = status.value && !status.problem ? status.value.verdict : "unknown";
-  const links = PAGES.map(({ hash, title }) =>
+/** @param {Session} who @param {Page[]} pages @param {string} current */
+function header(who, pages, current) {
+  const verdict = who.may_monitor && status.value && !status.problem ? status.value.verdict : "unknown";
+  const links = pages.map(({ hash, title }) =>
     h("a", { href: hash, "aria-current": hash === current && "page" }, title),
   );
   return h(
@@ -54,8 +65,8 @@ function header(who, current) {
     h(
       "div.row",
       {},
-      h("span", { role: "status" }, badge(capitalize(verdict), verdictTone(verdict))),
-      h("span.muted", {}, who.user ?? "No authentication", !who.may_operate && " (read-only)"),
+      who.may_monitor && h("span", { role: "status" }, badge(capitalize(verdict), verdictTone(verdict))),
+      h("span.muted", {}, who.user ?? "No authentication", who.may_monitor && !who.may_operate && " (monitor)"),
       themeButton(),
       token.get() && h("button.quiet", { onclick: logOut }, "Log out"),
     ),
@@ -73,16 +84,21 @@ function frame() {
       {},
       card("Connecting", session, () => null),
     );
-  const page = PAGES.find(({ hash }) => hash === location.hash) ?? PAGES[0];
+  const pages = session.value.may_monitor ? PAGES : [KEYS];
+  const [path] = location.hash.split("?");
+  const page = pages.find(({ hash }) => hash === path) ?? pages[0];
+  const address = new URLSearchParams(location.hash.slice(path.length));
   document.title = `${page.title} · Drover`;
   return [
     h("button.skip", { onclick: () => document.querySelector("main")?.focus() }, "Skip to content"),
-    header(session.value, page.hash),
-    h("main", { key: page.hash, tabindex: -1 }, h("h1.unseen", {}, page.title), page.draw()),
+    header(session.value, pages, page.hash),
+    h("main", { key: location.hash, tabindex: -1 }, h("h1.unseen", {}, page.title), page.draw(address)),
     h(
       "footer",
       {},
-      status.value && `Cluster ${status.value.cluster_id}, as node ${status.value.node_id} sees it · `,
+      session.value.may_monitor &&
+        status.value &&
+        `Cluster ${status.value.cluster_id}, as node ${status.value.node_id} sees it · `,
       h("a", { href: "/openapi.json" }, "OpenAPI"),
     ),
   ];

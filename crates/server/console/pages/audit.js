@@ -1,7 +1,8 @@
-// The audit log, newest first.
+// The audit log, newest first. A move is one row, with its steps on request.
 
 import { audit } from "../app/data.js";
-import { count, dateTime } from "../app/format.js";
+import { h } from "../app/dom.js";
+import { capitalize, count, dateTime, duration } from "../app/format.js";
 import { badge, card, empty, pagedTable, search } from "../parts/widgets.js";
 
 const state = { query: "", page: 0 };
@@ -27,6 +28,16 @@ export function eventTable(paging, events) {
     ["Actor", (event) => event.actor],
     ["Action", ({ action }) => badge(action, action.includes("fail") ? "bad" : "")],
     ["Subject", (event) => event.subject],
-    ["Details", (event) => event.details, "text"],
+    ["Details", (event) => [event.details, stepList(event)], "text"],
   ]);
+}
+
+/** @param {AuditEvent} move */
+function stepList({ seq, at_unix_ms, steps }) {
+  const line = (/** @type {AuditEvent} */ step) =>
+    h("li", {}, capitalize(step.details), h("span.muted", {}, ` after ${duration(step.at_unix_ms - at_unix_ms)}`));
+  return (
+    steps &&
+    h("details.steps", { key: seq }, h("summary", {}, count(steps.length, "step")), h("ol", {}, steps.map(line)))
+  );
 }

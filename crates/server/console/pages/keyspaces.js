@@ -31,7 +31,7 @@ function list(value) {
     ["State", stateBadge],
     ["Prefix", ({ prefix }) => (prefix ? key(prefix) : "–")],
     ["Old clients", ({ legacy }) => capitalize(legacy ?? "–")],
-    ["Flushed size", (keyspace) => bytes(keyspace.approximate_bytes), "figure"],
+    ["Size", (keyspace) => bytes(keyspace.row_bytes), "figure"],
     ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace))],
   ]);
 }

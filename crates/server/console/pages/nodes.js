@@ -2,20 +2,21 @@
 
 import { groups, hotRanges, nodes, routes, status } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { bytes, capitalize, duration, number, rate } from "../app/format.js";
+import { bytes, capitalize, cores, countdown, duration, number, rate } from "../app/format.js";
 import { explainButton } from "../parts/explain.js";
+import { repairCard, underReplicatedBadge } from "../parts/healing.js";
 import { badge, card, pagedTable } from "../parts/widgets.js";
 
 const [nodePage, groupPage] = [{ page: 0 }, { page: 0 }];
 
 export function nodesPage() {
-  return [nodeTable(), card("Groups", groups, groupTable, { also: [status, hotRanges, routes] })];
+  return [repairCard(), nodeTable(), card("Groups", groups, groupTable, { also: [status, hotRanges, routes] })];
 }
 
 export function nodeTable() {
   const draw = (/** @type {Status} */ value) =>
     pagedTable(nodePage, value.nodes, [
-      ["Node", (node) => h("b", {}, node.node_id)],
+      ["Node", (node) => nodeLink(node.node_id)],
       ["State", nodeState],
       ["Address", (node) => h("code", {}, node.grpc_address)],
       ["Zone", ({ report }) => report?.zone ?? "–"],
@@ -23,6 +24,8 @@ export function nodeTable() {
       ["Uptime", ({ report }) => duration(report?.uptime_ms), "figure"],
       ["Replicas", ({ report }) => number(report?.replicas.length), "figure"],
       ["Leaders", ({ report }) => number(report?.replicas.filter(({ role }) => role === "leader").length), "figure"],
+      ["CPU cores", ({ report }) => cores(report?.resources?.cpu_used_millicores), "figure"],
+      ["Memory", ({ report }) => bytes(report?.resources?.memory_used_bytes), "figure"],
       ["Disk used", ({ report }) => bytes(report?.disk_used_bytes), "figure"],
       ["Disk free", ({ report }) => bytes(report?.disk_free_bytes), "figure"],
       ["Planner", (node) => explainButton("node", node.node_id), "figure"],
@@ -30,10 +33,24 @@ export function nodeTable() {
   return card("Nodes", status, draw, { also: [nodes] });
 }
 
+/** @param {number} id */
+export function nodeLink(id) {
+  return h("a.name", { href: `#/nodes?id=${id}` }, `Node ${id}`);
+}
+
+/** @param {number} id */
+export function groupName(id) {
+  return [h("b", {}, id), id === 1 && h("span.muted", {}, " catalog")];
+}
+
 /** @param {NodeStatus} node */
-function nodeState({ node_id, report, error }) {
+export function nodeState({ node_id, report, error }) {
   const registered = nodes.value?.nodes.find((node) => node.node_id === node_id);
-  if (!report) return h("span", { title: error ?? "" }, badge("No response", "bad"));
+  if (!report) {
+    const left = status.value?.healing.down_nodes.find((node) => node.node_id === node_id)?.replace_in_ms;
+    const due = left == null ? "" : ` · replacement due${left > 0 ? ` in ${countdown(left)}` : ""}`;
+    return h("span", { title: error ?? "" }, badge(`Down${due}`, "bad"));
+  }
   if (report.disk_stalled) return badge("Disk stalled", "bad");
   if (report.disk_full) return badge("Disk full", "bad");
   if (report.stopping) return badge("Stopping", "warn");
@@ -46,8 +63,12 @@ function groupTable(value) {
   const measured = new Map(hotRanges.value?.groups.map((group) => [group.group_id, group]));
   const owned = routes.value && Map.groupBy(routes.value.routes, (route) => route.group_id);
   return pagedTable(groupPage, value.groups, [
-    ["Group", ({ group_id }) => [h("b", {}, group_id), group_id === 1 && h("span.muted", {}, " catalog")]],
-    ["State", (group) => h("div.row", {}, groupState(group), group.pinned && badge("Pinned"))],
+    ["Group", ({ group_id }) => groupName(group_id)],
+    [
+      "State",
+      (group) =>
+        h("div.row", {}, groupState(group), underReplicatedBadge(group.group_id), group.pinned && badge("Pinned")),
+    ],
     [
       "Replicas",
       (group) =>
@@ -65,16 +86,16 @@ function groupTable(value) {
 }
 
 /** @param {Group} group */
-function groupState({ state, leader }) {
+function groupState({ group_id, state, leader }) {
   if (state !== "active") return badge(capitalize(state), "warn");
-  return leader === null ? badge("No leader", "bad") : badge("Active", "good");
+  return leader === null ? badge("No leader", "bad") : !underReplicatedBadge(group_id) && badge("Active", "good");
 }
 
 /** @param {Group} group @param {Group["replicas"][number]} replica */
 function replicaBadge(group, { node_id, state }) {
   const node = status.value?.nodes.find((one) => one.node_id === node_id);
   const role = node?.report?.replicas.find((one) => one.group_id === group.group_id)?.role;
-  if (node?.error || role === "stopped") return badge(`Node ${node_id} · ${role ?? "no response"}`, "bad");
+  if (node?.error || role === "stopped") return badge(`Node ${node_id} · ${role ?? "down"}`, "bad");
   if (state !== "active") return badge(`Node ${node_id} · ${state}`, "warn");
   return group.leader === node_id ? badge(`Node ${node_id} · leader`, "info") : badge(`Node ${node_id}`);
 }

@@ -4,6 +4,7 @@ import { groups, hotRanges, liveJobs, routes, status, traffic } from "../app/dat
 import { h } from "../app/dom.js";
 import { bytes, capitalize, duration, number, rate, total } from "../app/format.js";
 import { chart } from "../parts/chart.js";
+import { repairCard } from "../parts/healing.js";
 import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
 import { badge, card, facts, notice, prose, staleness, verdictTone } from "../parts/widgets.js";
@@ -32,12 +33,14 @@ const LATENCY = [
   { name: "p50", style: "writes dashed", of: (point) => point.writes.p50_ms },
 ];
 const MOVES_SHOWN = 3;
+const PROBLEMS_SHOWN = 3;
 
 export function overviewPage() {
   const moves = liveJobs.value?.jobs.length ?? 0;
   const aside = h("a", { href: "#/moves" }, moves > MOVES_SHOWN ? `All ${moves} moves` : "All moves");
   return [
     health(),
+    repairCard(),
     h("div.pair", {}, trafficCard("Throughput", THROUGHPUT, rate), trafficCard("Latency", LATENCY, duration)),
     keyMap(),
     moves > 0 && card("Live moves", liveJobs, ({ jobs }) => jobs.slice(-MOVES_SHOWN).map(liveJob), { aside }),
@@ -48,8 +51,7 @@ export function overviewPage() {
 function health() {
   const report = status.value;
   const verdict = report && !status.problem ? report.verdict : "unknown";
-  const finding = (/** @type {View} */ label, /** @type {string} */ text, fix = "") =>
-    h("li", {}, label, h("div", {}, prose(capitalize(text)), fix && h("div.muted", {}, "Fix: ", prose(fix))));
+  const fixes = Map.groupBy(report?.problems ?? [], (problem) => problem.fix);
   return h(
     "section.card.health",
     { class: verdictTone(verdict), "aria-label": "Health" },
@@ -63,10 +65,24 @@ function health() {
     h(
       "ul.findings",
       { class: status.problem && "stale" },
-      report?.problems.map(({ message, fix }) => finding(badge("Problem", "bad"), message, fix)),
-      report?.warnings.map((warning) => finding(badge("Warning", "warn"), warning)),
+      [...fixes].map(([fix, problems]) =>
+        finding(
+          badge("Problem", "bad"),
+          problems.map((one) => one.message),
+          fix,
+        ),
+      ),
+      report?.warnings.map((warning) => finding(badge("Warning", "warn"), [warning])),
     ),
   );
+}
+
+/** @param {View} label @param {string[]} messages Problems that share the fix. */
+function finding(label, messages, fix = "") {
+  const lines = messages.map((message) => h("div", {}, prose(capitalize(message))));
+  const more = lines.splice(PROBLEMS_SHOWN);
+  const folded = more.length > 0 && h("details", {}, h("summary", {}, `${more.length} more`), more);
+  return h("li", {}, label, h("div", {}, lines, folded, fix && h("div.muted", {}, "Fix: ", prose(fix))));
 }
 
 /** @template T @param {import("../app/data.js").Source<T>} source */

@@ -38,7 +38,7 @@ export function pauses(job, kind) {
 export function liveJob(job) {
   const { progress } = job;
   const at = PHASES.findIndex(([phase]) => phase === job.phase);
-  // A copy can outgrow its estimate, which leaves out unflushed rows.
+  // A copy can outgrow its estimate.
   const hasTotal = progress && progress.bytes_copied < progress.bytes_total;
   const copied = hasTotal ? bar(progress.bytes_copied / progress.bytes_total) : h("span.bar.indefinite");
   const steps = PHASES.map(([phase, name, effect], index) =>

@@ -144,7 +144,7 @@ function planSummary(plan) {
     notice("good", "The dry run passed. Nothing has changed yet."),
     facts({
       Keys: plan.keys === null ? "not counted" : number(plan.keys),
-      "Flushed to disk": bytes(plan.approximate_bytes),
+      Size: bytes(plan.row_bytes),
       "Copy time": plan.likely_copy_ms ? `about ${duration(plan.likely_copy_ms)}` : least,
       "Space on the target": plan.target_nodes
         .map((node) => `${bytes(node.available_bytes)} on node ${node.node_id}`)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{AttachOptions, ServedOptions};
+use drover_client::{AttachOptions, Grant, NodeId, ServedOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
@@ -66,4 +66,41 @@ async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
         () = assert_passes(browser.env("THIRD_NODE", cluster.nodes()[2].grpc_address())) => {}
         () = traffic => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_user_browses_and_edits_their_keys_and_sees_no_others() {
+    let (cluster, root) = secure_node().await;
+    let grants = [Grant::Read("team/a/".into()), Grant::Write("team/a/".into()), Grant::Read("shared/".into())];
+    root.create_role("team-a", &grants).await.unwrap();
+    for key in ["secret", "shared/motd", "team/a/host", "team/b/host", "team/budget"] {
+        root.put(key, KEY).await.unwrap();
+    }
+    root.put(&b"team/a/\xff"[..], &b"\0\xfe"[..]).await.unwrap();
+    let mut browser = Command::new("node");
+    browser
+        .arg("../console/keys.cjs")
+        .env("URL", format!("https://{}/", cluster.nodes()[0].admin_address()))
+        .env("CERTIFICATE", cluster.certs().dir().join("node.crt"))
+        .env("TOKEN", token(&root, "uma", "team-a").await)
+        .env("MARKUP", KEY);
+    assert_passes(&mut browser).await;
+    let written: [(&[u8], &[u8]); 3] =
+        [(b"team/a/\xff", b"\0\xfe\r"), (b"team/a/host", b"theirs"), ("team/a/é +&?#".as_bytes(), b"two\nlines")];
+    for (key, value) in written {
+        assert_eq!(root.get(key).await.unwrap().unwrap().value, value);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_follows_the_replacement_of_a_dead_node() {
+    let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    cluster.add_node(None).await.unwrap();
+    let cli = Cli::of(&cluster);
+    for setting in ["interval 300ms", "dead_after 59m", "mode repair"] {
+        cli.text(&format!("balance set {setting} --timeout 1m")).await;
+    }
+    cluster.node(NodeId(3)).kill().unwrap();
+    let url = format!("http://{}/", cluster.nodes()[0].admin_address());
+    assert_passes(Command::new("node").arg("../console/repair.cjs").env("URL", url)).await;
 }
