@@ -20,6 +20,8 @@ pub fn http_input(bytes: &[u8]) -> bool {
     (info.is_tls, info.enforces) = (true, true);
     let known = OriginPolicy::default().check(&info, &headers, &["*.example".to_owned()]);
     let actor = String::from_utf8_lossy(bytes).into_owned();
+    let step = AuditEvent { action: "job".to_owned(), details: actor.clone(), ..Default::default() };
+    assert_eq!(drover_report::audit::fold(vec![step]).len(), 1, "folding must not lose an event");
     let event = failed_attempt::decode(AuditEvent { actor, action: "read-compat".to_owned(), ..Default::default() });
     known.and(check_same_origin(&info, &headers)).is_ok()
         || failed_attempt::is_failure(&event)
