@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Request, Session};
+use drover_front::Session;
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, TxnStatus};
 use drover_wire::CommitRequest;
@@ -19,11 +19,12 @@ pub(crate) async fn commit(
     session: &Session,
     id: TxnId,
     start_ts: Timestamp,
+    not_after: Option<Timestamp>,
     (mutations, reads): (Vec<Mutation>, ReadSet),
 ) -> Result<()> {
     let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
     let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
-    match store.execute(session, Request::Commit(request), None).await {
+    match Box::pin(session.commit_by(store.attachment().id(), request, not_after, None)).await {
         Err(error) if error.is_unknown() => match Box::pin(settle(store, session, id, start_ts, primary)).await {
             Some(TxnStatus::Committed { .. }) => Ok(()),
             Some(TxnStatus::RolledBack { .. }) => {

@@ -134,7 +134,7 @@ impl Store {
                 }
             };
             let changes = (vec![mutation.clone()], ReadSet::default());
-            match commit::commit(self, &session, TxnId(rand::random()), start_ts, changes).await {
+            match commit::commit(self, &session, TxnId(rand::random()), start_ts, None, changes).await {
                 Err(error) if !error.is_unknown() && is_conflict(error.reason) && Instant::now() < deadline => {}
                 result => return result,
             }

@@ -198,6 +198,21 @@ impl Coordinator {
         deadline: Instant,
         hold: Hold<'a>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
+        self.handle_by(sender, request, None, deadline, hold)
+    }
+
+    /// Like [`Coordinator::handle_from`], but a commit takes no timestamp above `commit_by`.
+    ///
+    /// # Errors
+    /// Also [`Reason::TxnConflict`] for a commit that is too late.
+    pub fn handle_by<'a>(
+        self: &'a Arc<Self>,
+        sender: Sender,
+        request: Request,
+        commit_by: Option<Timestamp>,
+        deadline: Instant,
+        hold: Hold<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Error>> {
         let (keyspace, request) = request.into_parts();
         let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
         let is_protocol_read = sender != Sender::Native && !writes && !matches!(request, Request::Settle { .. });
@@ -252,7 +267,7 @@ impl Coordinator {
                     self.routed_write(None, scope, settle, idempotency, deadline).await.map(Answer::Settled)
                 }
                 Request::Commit(commit) => {
-                    Box::pin(self.commit_in(sender, keyspace, commit, deadline)).await.map(Answer::Committed)
+                    Box::pin(self.commit_in(sender, keyspace, commit, commit_by, deadline)).await.map(Answer::Committed)
                 }
             }
         }

@@ -36,7 +36,8 @@ impl Coordinator {
     ) -> BoxFuture<'_, Result<CatalogCommandKind, Error>> {
         let kind = |command| CatalogCommandKind::Keyspace(KeyspaceCommand::Served(command));
         async move {
-            self.check_served_version(deadline).await?;
+            // A leader of an earlier release could not decode the command, and so could not explain its refusal.
+            self.check_served_version("served keyspaces", deadline).await?;
             let unprepared = kind(command.clone());
             match &mut command {
                 ServedCommand::Create { clock: Some(clock), .. } => {
@@ -53,8 +54,8 @@ impl Coordinator {
         .boxed()
     }
 
-    /// A leader of an earlier release could not decode the command, and so could not explain its refusal.
-    async fn check_served_version(&self, deadline: Instant) -> Result<(), Error> {
+    /// Checks that the cluster version allows served keyspaces, or other `features` of the same release.
+    pub(crate) async fn check_served_version(&self, features: &str, deadline: Instant) -> Result<(), Error> {
         let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) => meta.cluster_version,
             _ => None,
@@ -63,7 +64,7 @@ impl Coordinator {
             Some(version) if version >= SERVED_SINCE => Ok(()),
             Some(version) => {
                 let message = format!(
-                    "served keyspaces need cluster version {SERVED_SINCE}, but it is {version}; nothing was changed; \
+                    "{features} need cluster version {SERVED_SINCE}, but it is {version}; nothing was changed; \
                      upgrade all nodes, and run `drover compat unfreeze` if the version is frozen"
                 );
                 Err(Error::definite(Reason::FailedPrecondition, message))

@@ -9,6 +9,7 @@ use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
+use drover_hlc::Timestamp;
 use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_metrics::Metrics;
@@ -115,7 +116,7 @@ impl Front {
     pub(crate) async fn attempt(
         &self,
         sender: Sender,
-        request: Request,
+        (request, commit_by): (Request, Option<Timestamp>),
         disk_use: DiskUse,
         deadline: Instant,
         hold: Hold<'_>,
@@ -128,7 +129,7 @@ impl Front {
         // A commit runs to completion, and keeps its permit, even if the client disconnects.
         let coordinator = Arc::clone(&self.parts.coordinator);
         let committing = tokio::spawn(async move {
-            let result = coordinator.handle_from(sender, request, deadline, &|_| Ok(())).await;
+            let result = coordinator.handle_by(sender, request, commit_by, deadline, &|_| Ok(())).await;
             drop((permit, charges));
             result
         });

@@ -19,7 +19,7 @@ impl Front {
         let deadline = self.deadline_of(&request, timeout);
         let Description { name, disk, .. } = describe(&mut request)?;
         let timer = self.metrics().requests.start(name);
-        let result = self.attempt(Sender::Native, request, disk, deadline, &|_| Ok(()), ()).await;
+        let result = self.attempt(Sender::Native, (request, None), disk, deadline, &|_| Ok(()), ()).await;
         timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
         result
     }

@@ -115,9 +115,11 @@ guards! {
     SettlePoisons:
         "drover-fsm::integration" "apply::a_late_proposal_after_a_settle_never_applies",
         "drover-raftgroup::integration" "reads_and_writes::a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies";
-    /// H44: a write would be applied after the retention deadline of its outcome.
+    /// H44: a write would be applied after the retention deadline of its outcome, or a transaction after its own.
     NotAfter:
-        "drover-fsm::integration" "apply::a_gate_refusal_is_not_recorded_as_an_outcome";
+        "drover-fsm::integration" "apply::a_gate_refusal_is_not_recorded_as_an_outcome",
+        "drover-fsm::integration" "txn::a_commit_is_refused_above_its_not_after_unless_it_is_recorded",
+        "drover-coordinator::integration" "not_after::a_transaction_commits_by_its_not_after_or_never";
     /// H42: a write whose record was removed would be applied a second time.
     ForgottenRecords:
         "drover-fsm::integration" "apply::records_are_removed_only_at_the_horizon_and_later_retries_are_refused",

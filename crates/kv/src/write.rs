@@ -61,7 +61,8 @@ pub struct WriteOp {
     pub kind: WriteKind,
     /// The catalog version by which this attempt was routed; `None` is refused by the Composed-1 gate.
     pub observed_version: Option<CatalogVersion>,
-    /// Set if the client may retry.
+    /// Set if the client may retry. From cluster version 0.4, a [`TxnCommit`] may have one for its `not_after`. The key
+    /// is then the transaction's id, and only the transaction's record is stored.
     pub idempotency: Option<Idempotency>,
 }
 
@@ -88,6 +89,11 @@ impl WriteKind {
             | WriteKind::Settle { key } => key,
             WriteKind::DeleteRange { interval, .. } => interval.start(),
         }
+    }
+
+    /// Whether the operation commits a transaction in one entry.
+    pub fn is_txn_commit(&self) -> bool {
+        matches!(self, WriteKind::Txn(step) if matches!(**step, TxnWrite::Commit(_)))
     }
 
     /// Whether the operation only deletes, and so eventually frees space.

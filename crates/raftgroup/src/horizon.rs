@@ -17,6 +17,10 @@ impl Group {
         let (Some(horizon), Some(idempotency)) = (self.options.not_after_horizon, &op.idempotency) else {
             return Ok(());
         };
+        // The snapshot determines how long a transaction's record is kept.
+        if op.kind.is_txn_commit() {
+            return Ok(());
+        }
         let horizon_ms = u64::try_from(horizon.as_millis()).unwrap_or(u64::MAX);
         let is_within =
             |now: Timestamp| idempotency.not_after.physical() <= now.physical().saturating_add_ms(horizon_ms);

@@ -79,6 +79,8 @@ pub struct Txn {
     /// `None` if the keyspace does not exist.
     snapshot: Option<Snapshot>,
     now: Timestamp,
+    /// The earliest bound that a job has put on the commit timestamp. Never below `now`.
+    not_after: Option<Timestamp>,
     limits: Limits,
     id: [u8; 16],
     issued_ids: u32,
@@ -106,6 +108,19 @@ impl Txn {
     /// The timestamp of the snapshot. It is the only clock that a command may use.
     pub fn now(&self) -> Timestamp {
         self.now
+    }
+
+    /// Lets the job take effect only at or before `not_after`, such as the end of a lease on a cached row. If the commit
+    /// would be later, the job runs again. Like a read, the bound outlasts a rollback.
+    ///
+    /// Fails if `not_after` is before [`Txn::now`], because no later run could meet it either. Renew the lease first.
+    pub fn commit_by(&mut self, not_after: Timestamp) -> Result<()> {
+        if not_after < self.now {
+            let message = format!("the command could not take effect by {not_after}; nothing was changed; try again");
+            return Err(Error::definite(Reason::Timeout, message));
+        }
+        self.not_after = Some(self.not_after.map_or(not_after, |earlier| earlier.min(not_after)));
+        Ok(())
     }
 
     /// The size limits of rows and transactions.
@@ -259,7 +274,7 @@ impl Txn {
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
         let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
-        commit::commit(store, &store.background, TxnId(self.id), self.now, (mutations, reads)).await?;
+        commit::commit(store, &store.background, TxnId(self.id), self.now, self.not_after, (mutations, reads)).await?;
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }

@@ -8,6 +8,7 @@ mod leaders;
 mod load;
 mod locks;
 mod newer_routes;
+mod not_after;
 mod parking;
 mod settle;
 mod support;

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use drover_datadir::disk::DiskUse;
+use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
 use drover_kv::{Error, Outcome};
+use drover_wire::CommitRequest;
 
 use super::Session;
 use crate::auth::Footprint;
@@ -39,9 +42,33 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::execute`].
-    pub async fn execute_received(
+    pub fn execute_received(
+        &self,
+        request: Request,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> impl Future<Output = Result<Reply, Error>> {
+        self.execute_by(request, None, timeout, received)
+    }
+
+    /// Executes a commit that takes no timestamp above `not_after`, if given. A resent commit needs the same value.
+    ///
+    /// # Errors
+    /// As [`Session::execute`], and `TXN_CONFLICT` if it is too late. A `not_after` needs cluster version 0.4.
+    pub async fn commit_by(
+        &self,
+        keyspace: KeyspaceId,
+        commit: CommitRequest,
+        not_after: Option<Timestamp>,
+        timeout: Option<Duration>,
+    ) -> Result<Reply, Error> {
+        self.execute_by(Request::Commit(commit).in_keyspace(keyspace), not_after, timeout, None).await
+    }
+
+    async fn execute_by(
         &self,
         mut request: Request,
+        commit_by: Option<Timestamp>,
         timeout: Option<Duration>,
         received: Option<Received>,
     ) -> Result<Reply, Error> {
@@ -61,7 +88,8 @@ impl Session {
             (Err(error), _) => Err(error),
             (Ok(_keys), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
             (Ok(keys), None) => {
-                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), (received, keys)).await;
+                let (request, charges) = ((request, commit_by), (received, keys));
+                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), charges).await;
                 answer.map(|answer| Reply { answer, charge: None })
             }
         };
@@ -84,7 +112,8 @@ impl Session {
         loop {
             reservation.ready(deadline).await?;
             let hold = |bytes| if bytes > SMALL_BYTES { reservation.hold(RESPONSE_BYTES + bytes) } else { Ok(()) };
-            let answer = match self.front()?.attempt(self.sender(), request.clone(), disk, deadline, &hold, ()).await {
+            let answer = self.front()?.attempt(self.sender(), (request.clone(), None), disk, deadline, &hold, ()).await;
+            let answer = match answer {
                 Err(_) if reservation.must_repeat() => continue,
                 result => result?,
             };
@@ -118,8 +147,6 @@ fn changed_nothing(answer: &Answer) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drover_hlc::Timestamp;
-
     use super::*;
 
     #[test]

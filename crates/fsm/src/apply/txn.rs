@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, Interval, LogicalKey, ShardId};
+use drover_keys::{Interval, LogicalKey, ShardId};
 use drover_kv::{
     Mutation, Outcome, ReadSet, Refusal, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
     TxnPrepare, TxnResolve, TxnRollback, TxnWrite, Update, Verdict,
@@ -17,6 +17,7 @@ use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
 
 use super::write::{StateDelta, Stop, stored};
 use crate::ApplyError;
+use crate::codec::command::TimedWrite;
 use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
@@ -30,9 +31,9 @@ pub(super) fn run(
     batch: &mut Batch<'_>,
     state: &GroupState,
     step: &TxnWrite,
-    observed: Option<CatalogVersion>,
-    now: Timestamp,
+    write: &TimedWrite,
 ) -> Result<(Outcome, StateDelta), Stop> {
+    let (observed, now) = (write.op.observed_version, write.commit_ts);
     let mut work = Work { batch, state, now, delta: StateDelta::default() };
     let footprint = Footprint::check(state, step)?;
     if let Some(recorded) = work.recorded(step, &footprint)? {
@@ -42,7 +43,10 @@ pub(super) fn run(
     let class = if step.ends_a_transaction() { Class::Finishing } else { Class::New };
     step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
     let outcome = match step {
-        TxnWrite::Commit(commit) => work.commit(commit, &footprint)?,
+        TxnWrite::Commit(commit) => {
+            gate::check_not_after(write.op.idempotency.as_ref().map(|bound| bound.not_after), now)?;
+            work.commit(commit, &footprint)?
+        }
         TxnWrite::Prepare(prepare) => work.prepare(prepare, &footprint)?,
         TxnWrite::Decide(decide) => work.decide(decide, &footprint)?,
         TxnWrite::Resolve(resolve) => work.resolve(resolve, &footprint)?,

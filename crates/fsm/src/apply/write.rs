@@ -65,9 +65,7 @@ impl Prepared<'_> {
     /// Applies one write.
     pub(super) fn write(&mut self, write: &TimedWrite) -> Result<OpResult, ApplyError> {
         let applied = match &write.op.kind {
-            WriteKind::Txn(step) => {
-                txn::run(&mut self.batch, &self.state, step, write.op.observed_version, write.commit_ts)
-            }
+            WriteKind::Txn(step) => txn::run(&mut self.batch, &self.state, step, write),
             _ => run(&mut self.batch, &self.state, write),
         };
         match applied {

@@ -229,7 +229,9 @@ fn encode_write(write: &TimedWrite) -> Result<pb::Operation, Error> {
         (WriteKind::Settle { .. }, None) => invalid("a settle needs the idempotency key of the operation to settle"),
         (_, Some(idempotency)) if idempotency.key.is_empty() => invalid("the idempotency key is empty"),
         (WriteKind::Txn(step), _) if step.keys().next().is_none() => invalid("the transaction step has no keys"),
-        (WriteKind::Txn(_), Some(_)) => invalid("a transaction takes an id, not an idempotency key"),
+        (kind @ WriteKind::Txn(_), Some(_)) if !kind.is_txn_commit() => {
+            invalid("a transaction takes an id, not an idempotency key")
+        }
         _ => Ok(encode_operation(&write.op, write.commit_ts)),
     }
 }
@@ -238,7 +240,9 @@ fn decode_write(message: pb::Operation) -> Result<TimedWrite, String> {
     let (op, commit_ts) = decode_operation(message).map_err(|e| e.to_string())?;
     match (&op.kind, &op.idempotency) {
         (WriteKind::Settle { .. }, None) => Err("a settle has no idempotency key".to_owned()),
-        (WriteKind::Txn(_), Some(_)) => Err("a transaction step has an idempotency key".to_owned()),
+        (kind @ WriteKind::Txn(_), Some(_)) if !kind.is_txn_commit() => {
+            Err("a transaction step has an idempotency key".to_owned())
+        }
         _ => Ok(TimedWrite { op, commit_ts }),
     }
 }

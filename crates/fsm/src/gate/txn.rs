@@ -71,6 +71,16 @@ pub fn check_snapshot_age<'a>(
     Ok(())
 }
 
+/// Refuses a one-phase commit whose timestamp is above the transaction's `not_after`.
+pub(crate) fn check_not_after(not_after: Option<Timestamp>, commit_ts: Timestamp) -> Result<(), Refusal> {
+    match not_after {
+        Some(not_after) if commit_ts > not_after && guards::on(Guard::NotAfter) => {
+            Err(Refusal::IdempotencyExpired { not_after })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The lock status of a key, as seen by the transaction that requests it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockStatus {

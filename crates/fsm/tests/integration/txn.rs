@@ -100,6 +100,19 @@ fn a_one_phase_commit_is_atomic_and_idempotent() {
 }
 
 #[test]
+fn a_commit_is_refused_above_its_not_after_unless_it_is_recorded() {
+    let (_dir, mut replica) = replica();
+    let by_10 = |now, id, name| {
+        let commit = commit(txn(id, 1), 9, puts(&[(name, "1")]), reads(&[], &[]));
+        once(now, step(now, commit).op.kind, "id", 10)
+    };
+    assert_eq!(replica.write(by_10(10, 1, "a")), committed(10));
+    assert_eq!(replica.write(by_10(11, 2, "b")), Err(Refusal::IdempotencyExpired { not_after: ts(10) }));
+    assert_eq!(replica.write(by_10(12, 1, "a")), committed(10));
+    assert_eq!((newest(&replica, "a"), newest(&replica, "b")), (Some((key("1"), 10)), None));
+}
+
+#[test]
 fn a_changed_read_set_is_a_conflict() {
     let (_dir, mut replica) = replica();
     replica.write(at(5, put("b", "1"))).unwrap();

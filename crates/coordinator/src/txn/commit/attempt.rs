@@ -9,7 +9,7 @@ use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnDecide, TxnWrit
 use drover_raftgroup::reached;
 use drover_wire::GroupReply;
 
-use super::{CommitAttempt, Ended, Origin};
+use super::{CommitAttempt, Ended, Origin, check_not_after, too_late};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
@@ -47,6 +47,10 @@ impl CommitAttempt<'_> {
                     if let Err(error) = unblocked.await {
                         return self.end(error, attempts.is_unknown(), plan).await;
                     }
+                }
+                // Unlike a single write's record, the transaction's outlives `not_after`, so it can still be settled.
+                Err(CallError::Failed(error)) if error.reason == Reason::IdempotencyExpired => {
+                    return self.end(too_late(), attempts.is_unknown(), plan).await;
                 }
                 Err(CallError::Failed(error)) => return self.end(error, attempts.is_unknown(), plan).await,
             }
@@ -164,6 +168,7 @@ impl CommitAttempt<'_> {
                 None => self.coordinator.fresh_timestamp(self.deadline).await?,
             };
             reached(Place::TxnTimestamped).await;
+            check_not_after(self.not_after, commit_ts)?;
             if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
                 self.refresh(commit_ts, changes_at).await?;
             }
@@ -188,10 +193,10 @@ impl CommitAttempt<'_> {
         if !guards::on(Guard::TxnAnswerAfterDecision) {
             let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
             let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
-            let origin = self.origin.clone();
+            let (origin, not_after) = (self.origin.clone(), self.not_after);
             tokio::spawn(async move {
-                let this =
-                    CommitAttempt { coordinator: &coordinator, request: &request, origin, txn, fingerprint, deadline };
+                let (coordinator, request) = (&coordinator, &request);
+                let this = CommitAttempt { coordinator, request, origin, txn, fingerprint, not_after, deadline };
                 drop(this.decide(commit_ts, prepared_by).await);
             });
             return Ok(commit_ts);

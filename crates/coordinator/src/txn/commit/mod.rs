@@ -25,10 +25,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_fsm::txn_fingerprint;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{
-    Attempt, Error, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite, WriteKind, WriteOp,
+    Attempt, Error, Idempotency, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite, WriteKind,
+    WriteOp,
 };
 use drover_wire::{CommitRequest, GroupOp};
 use rand::Rng;
@@ -50,6 +52,18 @@ fn lock_conflict(lock: &LockInfo) -> Error {
         lock.txn.id,
         drover_keys::escape(&lock.key)
     );
+    Error::definite(Reason::TxnConflict, message)
+}
+
+/// Refuses a commit timestamp above `not_after`.
+fn check_not_after(not_after: Option<Timestamp>, commit_ts: Timestamp) -> Result<(), Error> {
+    let is_late = not_after.is_some_and(|not_after| commit_ts > not_after);
+    if is_late && guards::on(Guard::NotAfter) { Err(too_late()) } else { Ok(()) }
+}
+
+/// A conflict, as if a value that the transaction read had expired.
+fn too_late() -> Error {
+    let message = "the transaction could not commit by its not_after; nothing was changed; run the transaction again";
     Error::definite(Reason::TxnConflict, message)
 }
 
@@ -89,6 +103,8 @@ struct CommitAttempt<'a> {
     origin: Origin,
     txn: TxnRef,
     fingerprint: u64,
+    /// The highest commit timestamp allowed.
+    not_after: Option<Timestamp>,
     deadline: Instant,
 }
 
@@ -101,7 +117,7 @@ impl Coordinator {
     /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
     /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
-        self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, deadline).await
+        self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, None, deadline).await
     }
 
     pub(crate) async fn commit_in(
@@ -109,6 +125,7 @@ impl Coordinator {
         sender: Sender,
         keyspace: KeyspaceId,
         request: CommitRequest,
+        not_after: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
@@ -119,10 +136,16 @@ impl Coordinator {
             }
         }
         self.admit(Some(request.start_ts), deadline).await?;
+        check_not_after(not_after, request.start_ts)?;
         if request.mutations.is_empty() {
             return self.routes_with(keyspace, deadline).await.map(|_| request.start_ts);
         }
-        self.commit_with_retries(sender, keyspace, &request, deadline).await
+        // A protocol's keyspace already implies the cluster version.
+        if not_after.is_some() && sender == Sender::Native {
+            let allowed = self.check_served_version("transactions with a not_after", deadline).await;
+            allowed.map_err(|error| Attempts::after(request.number > 1).failed_before_sending(error))?;
+        }
+        self.commit_with_retries(sender, keyspace, &request, not_after, deadline).await
     }
 
     async fn commit_with_retries(
@@ -130,6 +153,7 @@ impl Coordinator {
         sender: Sender,
         keyspace: KeyspaceId,
         request: &CommitRequest,
+        not_after: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         // The top bit is clear so that this coordinator can increment the value for each retry.
@@ -152,7 +176,7 @@ impl Coordinator {
                 self.backlog.admit(&plan.written_groups())?;
             }
             let txn = TxnRef { id: request.id, attempt };
-            let this = CommitAttempt { coordinator: self, request, origin, txn, fingerprint, deadline };
+            let this = CommitAttempt { coordinator: self, request, origin, txn, fingerprint, not_after, deadline };
             let held = wake_reason == WakeReason::RoutesChanged
                 && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
             let ended = match plan.single() {
@@ -230,7 +254,10 @@ impl CommitAttempt<'_> {
 
     fn write(&self, plan: &Plan, step: TxnWrite) -> GroupOp {
         let kind = WriteKind::Txn(Box::new(step));
-        GroupOp::Write(WriteOp { kind, observed_version: Some(plan.version), idempotency: None })
+        // Only a one-entry commit gets its timestamp from the leader.
+        let not_after = self.not_after.filter(|_| kind.is_txn_commit());
+        let idempotency = not_after.map(|not_after| Idempotency { key: self.txn.id.0.to_vec().into(), not_after });
+        GroupOp::Write(WriteOp { kind, observed_version: Some(plan.version), idempotency })
     }
 
     fn primary(&self) -> &Bytes {

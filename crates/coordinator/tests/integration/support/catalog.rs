@@ -6,7 +6,11 @@ use super::*;
 
 impl Fixture {
     /// Adds the default group, whose catalog has the fixture's routes.
-    pub async fn with_catalog(mut self) -> Self {
+    pub async fn with_catalog(self) -> Self {
+        self.with_catalog_at(Version::new(0, 4)).await
+    }
+
+    pub async fn with_catalog_at(mut self, version: Version) -> Self {
         let (id, directory) = (GroupId::DEFAULT, self.coordinator.dispatcher().directory());
         let group = open(self.dir.path(), id, &self.log, &self.clock, &self.peers, GroupOptions::default()).await;
         start(&group, Vec::new(), directory, &self.stop).await;
@@ -18,7 +22,7 @@ impl Fixture {
             groups: self.groups.keys().map(|id| (*id, [NodeId(1)].into())).collect(),
             nodes: [(NodeId(1), node)].into(),
         });
-        self.change_catalog(CatalogCommandKind::Found { bootstrap, version: Version::new(0, 4) }).await;
+        self.change_catalog(CatalogCommandKind::Found { bootstrap, version }).await;
         self
     }
 

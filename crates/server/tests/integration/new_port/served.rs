@@ -1,7 +1,11 @@
 //! The same protocol with a keyspace of its own.
 
+use std::sync::OnceLock;
+
+use drover_adapter::{Job, Store};
 use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
 use drover_front::Attachment;
+use drover_hlc::Timestamp;
 use futures::future::try_join_all;
 
 use super::*;
@@ -93,5 +97,37 @@ async fn listeners_complete_one_creation_and_lose_the_keyspace_when_it_is_detach
     node.keyspace(KeyspaceCommand::Served(attach)).await;
     assert_eq!(access(&node.attach("a").await.unwrap().background(), id, "k").await, ["OK"; 3]);
     assert_eq!(access(&old, id, "k").await, ["UNAVAILABLE"; 3]);
+    node.stop().await;
+}
+
+/// Writes a row. The first run must commit at its own snapshot, which no write can.
+fn leased_put(key: &'static str, renews: bool) -> Job<()> {
+    let first_snapshot = OnceLock::new();
+    Job::from_fn(vec![], vec![key.into()], move |txn| {
+        let lease_end = *first_snapshot.get_or_init(|| txn.now());
+        Box::pin(async move {
+            let is_renewed = renews && lease_end < txn.now();
+            txn.commit_by(if is_renewed { Timestamp::MAX } else { lease_end })?;
+            // The earlier bound stays.
+            txn.commit_by(Timestamp::MAX)?;
+            txn.put(key.into(), if is_renewed { "renewed" } else { "expired" }.into(), None)
+        })
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_misses_its_not_after_runs_again_and_fails_alone_unless_it_renews() {
+    let node = Node::start().await;
+    let store = Store::new(node.attach("a").await.unwrap());
+    let session = store.attachment().background();
+    let (mut jobs, mut outcomes) = (vec![("fixed", false), ("renewing", true)], Vec::new());
+    while !jobs.is_empty() {
+        let results = store.run(&session, jobs.iter().map(|&(key, renews)| leased_put(key, renews)).collect()).await;
+        jobs.drain(..results.len());
+        outcomes.extend(results.into_iter().map(outcome));
+    }
+    assert_eq!(outcomes, ["TIMEOUT", "OK"]);
+    assert_eq!(store.get(&session, "fixed".into()).await, Ok(None));
+    assert_eq!(store.get(&session, "renewing".into()).await.unwrap().unwrap().value, "renewed");
     node.stop().await;
 }
