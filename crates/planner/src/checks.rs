@@ -32,7 +32,7 @@ pub fn place_group(
         let is_absent = |node: &Node| node.status.is_none() && node.groups.is_empty();
         let staying = cluster.nodes.iter().filter(|node| !node.is_decommissioning && !is_absent(node)).count();
         let least = staying.clamp(1, cluster.policy.count(PolicySetting::Replicas));
-        let chosen = round.choose_first_nodes(least, 0, Rule::Create);
+        let chosen = round.choose_first_nodes(None, least, 0, Rule::Create);
         nodes.extend(chosen.map_err(|why| format!("{why}; correct that, add a node, or name fewer with --nodes"))?);
     }
     Ok((round.choose_founder(&nodes)?, nodes))

@@ -13,6 +13,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_wire::proto::v1;
 
 use crate::Observations;
+use crate::cpu::Cpu;
 use crate::figures::Figures;
 use crate::observations::{Attempt, GroupRecord};
 
@@ -50,6 +51,9 @@ pub(crate) struct Node<'a> {
     pub leads: Vec<GroupId>,
     /// The load of the groups that the node leads.
     pub load: Option<u64>,
+    pub cpu: Option<Cpu>,
+    /// How long the node has been short of CPU.
+    pub shortage: Duration,
 }
 
 pub(crate) struct Group<'a> {
@@ -127,6 +131,8 @@ impl<'a> Cluster<'a> {
             groups: Vec::new(),
             leads: Vec::new(),
             load: status.map(|_| 0),
+            cpu: status.and_then(Cpu::of),
+            shortage: record.map_or(Duration::ZERO, |record| record.shortage),
         });
     }
 
@@ -197,6 +203,14 @@ impl<'a> Cluster<'a> {
         self.policy.mode() == BalanceMode::Full
             && !group.placement.pinned
             && group.placement.state == GroupState::Active
+    }
+
+    /// The load above which the group splits. The default applies only to a leader that does not report its CPU.
+    pub fn load_limit(&self, group: &Group) -> Option<u64> {
+        let leader = group.leader.and_then(|node| self.node(node).status);
+        let applies = self.policy.values.contains_key(&PolicySetting::GroupLoad)
+            || leader.is_some_and(|status| status.resources.is_none());
+        applies.then(|| self.policy.get(PolicySetting::GroupLoad))
     }
 
     /// The number of replicas that the group may lose without replacement.

@@ -7,7 +7,6 @@ use drover_catalog::{Catalog, Policy, PolicySetting, ReplicaState, Route};
 use drover_keys::escape;
 
 use crate::cluster::{Cluster, Group, Node};
-use crate::figures::Figures;
 use crate::round::Round;
 use crate::targets::summarize;
 use crate::{Observations, Rule, Step, Subject, rules};
@@ -103,6 +102,10 @@ fn describe_node(round: &Round, node: &Node) -> Vec<String> {
     lines.push(format!("replicas: {}", compared(|node| node.groups.len())));
     lines.push(format!("leaders: {}", compared(|node| node.leads.len())));
     lines.push(node.load.map_or("load: unknown".to_owned(), |load| format!("load: {load}/s")));
+    lines.extend(node.cpu.map(|cpu| {
+        let cores = cpu.limit as f64 / 1_000.0;
+        format!("CPU: {}% of {cores} cores is busy, {}% with this node", cpu.percent(), cpu.own_percent())
+    }));
     lines
 }
 
@@ -110,10 +113,8 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
     let (cluster, policy) = (round.cluster, round.cluster.policy);
     let pinned =
         if group.placement.pinned { " and pinned, so it is not resized, balanced, split or merged" } else { "" };
-    let limits = Figures {
-        bytes: Some(policy.get(PolicySetting::GroupBytes)),
-        load: Some(policy.get(PolicySetting::GroupLoad)),
-    };
+    let load_limit = cluster.load_limit(group).map_or("the leader's CPU".to_owned(), |load| format!("load {load}/s"));
+    let limits = format!("size {}, {load_limit}", ByteSize(policy.get(PolicySetting::GroupBytes)));
     let mut lines = vec![
         format!("group {} is {}{pinned}", group.id, group.placement.state.name()),
         format!("routes: {}, {} (limits: {limits})", group.routes.len(), group.figures),

@@ -22,6 +22,7 @@
 mod action;
 mod checks;
 mod cluster;
+mod cpu;
 mod explain;
 mod figures;
 mod forecast;

@@ -112,12 +112,18 @@ impl<'a> Round<'a> {
         if self.usage(node).replicas < limit { Ok(()) } else { Err("has reached max_replicas_per_node") }
     }
 
-    /// The nodes for a new group: `replicas` of them if possible, and at least `least`.
-    pub fn choose_first_nodes(&self, least: usize, bytes: u64, rule: Rule) -> Result<Vec<NodeId>, String> {
+    /// The nodes for a new group, including `founder`: `replicas` of them if possible, and at least `least`.
+    pub fn choose_first_nodes(
+        &self,
+        founder: Option<NodeId>,
+        least: usize,
+        bytes: u64,
+        rule: Rule,
+    ) -> Result<Vec<NodeId>, String> {
         let cluster = self.cluster;
         let check = |node: &Node| self.check_first_node(node, bytes, rule);
-        let mut chosen = Vec::new();
-        for _ in 0..cluster.policy.count(PolicySetting::Replicas) {
+        let mut chosen = Vec::from_iter(founder);
+        for _ in chosen.len()..cluster.policy.count(PolicySetting::Replicas) {
             let zones = cluster.zones(&chosen, None);
             let fit = cluster.nodes.iter().filter(|node| !chosen.contains(&node.id) && check(node).is_ok());
             let best = fit.min_by_key(|node| {

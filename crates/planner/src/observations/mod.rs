@@ -19,9 +19,11 @@ use drover_wire::proto::v1;
 pub(crate) use backoff::Attempt;
 use backoff::Backoff;
 pub(crate) use group::GroupRecord;
-pub(crate) use node::NodeRecord;
+pub(crate) use node::{NodeRecord, shortage_wait};
 
-use crate::figures::{Figures, MERGE_PERCENT};
+use crate::cluster::is_running;
+use crate::cpu::{Cpu, SPARE_PERCENT};
+use crate::figures::{Figures, GAIN_PERCENT, MERGE_PERCENT, is_below};
 use crate::{Action, Rule, Step};
 
 /// A gap between observations that exceeds two intervals by this much means that the planner was suspended.
@@ -92,10 +94,28 @@ impl Observations {
         let answers: BTreeMap<NodeId, _> = answers.map(|status| (NodeId(status.node_id), status)).collect();
         for (id, node) in &mut self.nodes {
             node.observe_poll(answers.get(id).copied());
+            node.observe_cpu(catalog.policy(), elapsed);
         }
         self.observe_groups(catalog, &answers, elapsed);
         self.observe_jobs(catalog, elapsed);
         self.observe_routes(catalog, elapsed);
+        self.observe_departures(catalog);
+    }
+
+    /// A node's CPU says nothing about its future while a range or a replica is leaving it.
+    fn observe_departures(&mut self, catalog: &Catalog) {
+        for job in catalog.jobs().filter(|job| is_running(job) && !job.is_handed_over()) {
+            self.reset_shortage(self.leader(job.source));
+        }
+        for group in catalog.groups() {
+            self.reset_shortage(catalog.placement(group.id).replacement.map(|(_, old)| old));
+        }
+    }
+
+    fn reset_shortage(&mut self, node: Option<NodeId>) {
+        if let Some(record) = node.and_then(|node| self.nodes.get_mut(&node)) {
+            record.shortage = Duration::ZERO;
+        }
     }
 
     fn observe_groups(&mut self, catalog: &Catalog, answers: &BTreeMap<NodeId, &v1::NodeStatus>, elapsed: Duration) {
@@ -153,6 +173,7 @@ impl Observations {
         for (left, right) in pairs.filter(|(_, right)| catalog.is_automatic_boundary(right.interval.start())) {
             let known = before.get(&(left.id, right.id)).copied();
             let time = match self.figures(left).plus(self.figures(right)).are_below(MERGE_PERCENT, catalog.policy()) {
+                _ if self.spread_cpu(left, right) => None,
                 Some(true) => Some(known.map_or(Duration::ZERO, |time| time + elapsed)),
                 Some(false) => None,
                 None => known,
@@ -181,6 +202,11 @@ impl Observations {
         {
             self.backoff.fail(Attempt::Move(job.source), now);
         }
+        match action.step {
+            Step::TransferLeader { from, .. } => self.reset_shortage(Some(from)),
+            Step::Move { source, .. } => self.reset_shortage(self.leader(source)),
+            _ => {}
+        }
         for group in action.step.groups() {
             let record = self.groups.entry(group).or_default();
             match (&action.step, action.rule) {
@@ -201,6 +227,25 @@ impl Observations {
     /// Whether the last poll is recent enough to act on.
     pub(crate) fn are_current(&self, now: Duration, interval: Duration) -> bool {
         self.polled.last.is_some_and(|at| now.saturating_sub(at) <= 2 * interval + STALE_MARGIN)
+    }
+
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.groups.get(&group)?.leader.as_ref().map(|(node, _)| *node)
+    }
+
+    /// Whether merging two routes would move load between busy nodes. On small nodes, a low load may need both.
+    fn spread_cpu(&self, left: &Route, right: &Route) -> bool {
+        let percent = |route: &Route| {
+            let node = self.leader(route.group).and_then(|node| self.nodes.get(&node));
+            node.and_then(NodeRecord::status).and_then(Cpu::of).map_or(0, Cpu::own_percent)
+        };
+        let matters = |route: &Route| {
+            let whole = self.groups.get(&route.group).and_then(|group| group.statistics()?.load);
+            self.figures(route).load.zip(whole).is_some_and(|(load, whole)| !is_below(load, GAIN_PERCENT, whole.max(1)))
+        };
+        left.shard != right.shard
+            && percent(left) + percent(right) >= SPARE_PERCENT
+            && (matters(left) || matters(right))
     }
 
     fn figures(&self, route: &Route) -> Figures {

@@ -2,11 +2,18 @@
 
 use std::time::Duration;
 
-use drover_catalog::NodeEntry;
+use drover_catalog::{NodeEntry, Policy, PolicySetting};
 use drover_wire::proto::v1;
+
+use crate::cpu::Cpu;
 
 /// The polls in a row that a node must miss before it can be dead, however short `dead_after` is.
 const MIN_MISSED_POLLS: u32 = 3;
+
+/// How long a node must be short of CPU before data moves because of it.
+pub(crate) fn shortage_wait(policy: &Policy) -> Duration {
+    policy.duration(PolicySetting::LeaderCooldown).max(3 * policy.duration(PolicySetting::Interval))
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeRecord {
@@ -16,6 +23,8 @@ pub(crate) struct NodeRecord {
     pub silence: Duration,
     /// Whether the node's uptime dates from a restart rather than from joining the cluster.
     pub has_restarted: bool,
+    /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
+    pub shortage: Duration,
     missed_polls: u32,
     /// The catalog time of the last heartbeat. Only changes count, because catalog time jumps after an outage.
     renewed_ms: Option<u64>,
@@ -39,6 +48,13 @@ impl NodeRecord {
         };
         (self.missed_polls, self.silence) = (0, Duration::ZERO);
         self.last_status = Some(v1::NodeStatus { replicas: Vec::new(), ..status.clone() });
+    }
+
+    pub(super) fn observe_cpu(&mut self, policy: &Policy, elapsed: Duration) {
+        self.shortage = match self.status().and_then(Cpu::of).is_some_and(Cpu::is_short) {
+            true => (self.shortage + elapsed).min(2 * shortage_wait(policy)),
+            false => self.shortage.saturating_sub(elapsed),
+        };
     }
 
     /// The answer to the last poll.

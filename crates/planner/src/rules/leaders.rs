@@ -1,4 +1,4 @@
-//! Evens out leader counts, and then swaps leaders to even out load.
+//! Evens out leader counts, and then swaps leaders to even out load and to put the busiest beside the oracle.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,6 +9,7 @@ use drover_keys::GroupId;
 
 use super::assignment::{Choice, assign};
 use crate::cluster::{Cluster, Group, Node};
+use crate::cpu::{SHORT_PERCENT, SPARE_PERCENT};
 use crate::figures::{GAIN_PERCENT, is_below};
 use crate::observations::Attempt;
 use crate::round::Round;
@@ -20,6 +21,8 @@ const TRANSFERS: usize = 16;
 const MAX_LAG_ENTRIES: u64 = 1_000;
 /// The default group goes only to a node whose clock is this close to its leader's.
 const MAX_CLOCK_OFFSET_MS: u64 = 2_000;
+/// The busiest group displaces one beside the oracle only if that has less than this percentage of its load.
+const DISPLACED_PERCENT: u64 = 75;
 
 #[derive(Clone, Copy)]
 struct Transfer<'a> {
@@ -61,6 +64,13 @@ pub(super) fn run(round: &mut Round) {
         // A swap starts cooldowns, which would delay the transfers that are waiting.
         if wanted.is_empty() || !wanted.iter().copied().all(is_data) {
             even_load(round);
+        }
+        if wanted.is_empty()
+            && round.plan.actions.is_empty()
+            && let Some((out, back)) = toward_oracle(round)
+        {
+            let need = format!("group {} is the busiest, and node {} issues the timestamps", out.group.id, out.to.id);
+            propose_exchange(round, out, back, &need);
         }
     }
 }
@@ -146,31 +156,66 @@ fn even_counts<'a>(cluster: &'a Cluster<'a>, allows: impl Fn(Transfer) -> bool) 
 /// Pairs busy nodes with idler ones. Each node takes part in one exchange a round.
 fn even_load(round: &mut Round) {
     let cluster = round.cluster;
-    // Small loads are mostly noise.
-    let is_significant = |load: &u64| !is_below(*load, GAIN_PERCENT, cluster.policy.get(PolicySetting::GroupLoad));
     let mut busy: Vec<(u64, &Node)> =
-        cluster.nodes.iter().filter_map(|node| Some((node.load.filter(is_significant)?, node))).collect();
+        cluster.nodes.iter().filter_map(|node| Some((significant_load(cluster, node)?, node))).collect();
     busy.sort_by_key(|(load, _)| Reverse(*load));
     let mut paired = BTreeSet::new();
     for (load, node) in busy {
         let is_free = |out: &Transfer| !paired.contains(&out.from.id) && !paired.contains(&out.to.id);
-        let exchanges = offers(round, node, is_free).into_iter().flat_map(|out| {
-            // Without a group in return, the two nodes must merely trade their counts.
-            let one_way = (node.leads.len() > out.to.leads.len()).then_some(None);
-            let swaps = offers(round, out.to, |back| back.to.id == node.id).into_iter().map(Some);
-            one_way.into_iter().chain(swaps).filter_map(move |back| Some((peak_after(out, back)?, out, back)))
-        });
-        let best = exchanges.min_by_key(|(peak, ..)| *peak);
+        let all = offers(round, node, is_free).into_iter().flat_map(|out| exchanges(round, out));
+        let limit = node.cpu.map_or(0, |cpu| cpu.percent()).max(SHORT_PERCENT);
+        let affordable = all.filter(|(_, out, back)| cpu_after(*out, *back).is_none_or(|percent| percent < limit));
+        let best = affordable.min_by_key(|(peak, ..)| *peak);
         if let Some((peak, out, back)) = best.filter(|(peak, ..)| is_below(*peak, 100 - GAIN_PERCENT, load)) {
             let need = format!(
                 "node {} has a load of {load}/s; shared with node {}, it is at most {peak}/s",
                 node.id, out.to.id
             );
-            for transfer in [out].into_iter().chain(back) {
-                propose(round, Rule::LoadBalance, transfer, need.clone());
-            }
+            propose_exchange(round, out, back, &need);
             paired.extend([node.id, out.to.id]);
         }
+    }
+}
+
+/// An exchange that saves the busiest group a round trip for each timestamp. It leaves counts and loads as even as they
+/// are, so no other rule undoes it.
+fn toward_oracle<'a>(round: &Round<'a>) -> Option<(Transfer<'a>, Option<Transfer<'a>>)> {
+    let cluster = round.cluster;
+    let oracle = cluster.node(cluster.groups.get(&GroupId::DEFAULT)?.leader?);
+    // A group of unknown load may be the busiest.
+    let busiest = cluster.groups.values().max_by_key(|group| group.figures.load.unwrap_or(u64::MAX))?;
+    let (from, load) = (cluster.node(busiest.leader?), busiest.figures.load?);
+    let rival = oracle.leads.iter().filter_map(|id| cluster.groups[id].figures.load).max()?;
+    if !is_below(rival, DISPLACED_PERCENT, load) {
+        return None;
+    }
+    let before = significant_load(cluster, from)?.max(oracle.load?);
+    let out = offers(round, from, |out| out.group.id == busiest.id && out.to.id == oracle.id).pop()?;
+    let found = exchanges(round, out).into_iter().find(|(peak, out, back)| {
+        *peak <= before && cpu_after(*out, *back).is_some_and(|percent| percent < SPARE_PERCENT)
+    });
+    found.map(|(_, out, back)| (out, back))
+}
+
+/// Small loads are mostly noise, unless they exhaust a small node.
+fn significant_load(cluster: &Cluster, node: &Node) -> Option<u64> {
+    node.load.filter(|load| {
+        !is_below(*load, GAIN_PERCENT, cluster.policy.get(PolicySetting::GroupLoad))
+            || node.cpu.is_some_and(|cpu| cpu.is_short() && cpu.is_due_to(*load))
+    })
+}
+
+/// The ways to make a transfer and keep the counts even: the resulting peak load, the transfer, and any in return.
+fn exchanges<'a>(round: &Round<'a>, out: Transfer<'a>) -> Vec<(u64, Transfer<'a>, Option<Transfer<'a>>)> {
+    // Without a group in return, the two nodes must merely trade their counts.
+    let one_way = (out.from.leads.len() > out.to.leads.len()).then_some(None);
+    let swaps = offers(round, out.to, |back| back.to.id == out.from.id).into_iter().map(Some);
+    one_way.into_iter().chain(swaps).filter_map(|back| Some((peak_after(out, back)?, out, back))).collect()
+}
+
+fn propose_exchange<'a>(round: &mut Round, out: Transfer<'a>, back: Option<Transfer<'a>>, need: &str) {
+    for transfer in [out].into_iter().chain(back) {
+        propose(round, Rule::LoadBalance, transfer, need.to_owned());
     }
 }
 
@@ -184,6 +229,17 @@ fn offers<'a>(round: &Round<'a>, node: &Node, is_wanted: impl Fn(&Transfer) -> b
 
 /// The higher of the two nodes' loads after an exchange.
 fn peak_after(out: Transfer, back: Option<Transfer>) -> Option<u64> {
-    let shifted = out.group.figures.load?.checked_sub(back.map_or(Some(0), |back| back.group.figures.load)?)?;
+    let shifted = shifted_load(out, back)?;
     Some(out.from.load?.saturating_sub(shifted).max(out.to.load?.saturating_add(shifted)))
+}
+
+/// How busy the receiver's own process would keep it after an exchange, in percent. The receiver already does a
+/// follower's work, which is taken to be half of a leader's.
+fn cpu_after(out: Transfer, back: Option<Transfer>) -> Option<u64> {
+    let work = out.from.cpu?.own.saturating_mul(shifted_load(out, back)?).checked_div(out.from.load?)?;
+    Some(out.to.cpu?.own_percent_with(work / 2))
+}
+
+fn shifted_load(out: Transfer, back: Option<Transfer>) -> Option<u64> {
+    out.group.figures.load?.checked_sub(back.map_or(Some(0), |back| back.group.figures.load)?)
 }

@@ -15,6 +15,8 @@ mod finish;
 mod leaders;
 mod lifecycle;
 mod merge;
+mod piece;
+mod relief;
 mod repair;
 mod replica_balance;
 mod split;
@@ -67,5 +69,6 @@ fn balance(round: &mut Round) {
     split::run(round);
     replica_balance::run(round);
     leaders::run(round);
+    relief::run(round);
     merge::run(round);
 }

@@ -69,11 +69,7 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
         let allowed = by_zone.entry(node.zone).or_insert_with(|| {
             groups.iter().filter(|(_, zones, _)| zones.sharing(node.zone) <= zones.sharing(donor.zone)).collect()
         });
-        let found = allowed.iter().find(|(group, ..)| {
-            group.record.state_bytes.is_some_and(|bytes| round.check_disk(node, bytes, RULE).is_ok())
-                && !group.descriptor.replicas.contains_key(&node.id)
-                && cluster.failed_join(group, node.id).is_none()
-        });
+        let found = allowed.iter().find(|(group, ..)| accepts(round, node, group));
         match found {
             Some((group, _, Ok(()))) if !node.is_warming => {
                 return Some(Ok(Step::AddReplica { group: group.id, node: node.id, replaces: Some(donor.id) }));
@@ -87,7 +83,14 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
     obstacle.map(Err)
 }
 
-fn check_ready(round: &Round, group: &Group) -> Result<(), String> {
+/// Whether the node can take a replica of the group, zones aside.
+pub(super) fn accepts(round: &Round, node: &Node, group: &Group) -> bool {
+    group.record.state_bytes.is_some_and(|bytes| round.check_disk(node, bytes, RULE).is_ok())
+        && !group.descriptor.replicas.contains_key(&node.id)
+        && round.cluster.failed_join(group, node.id).is_none()
+}
+
+pub(super) fn check_ready(round: &Round, group: &Group) -> Result<(), String> {
     if !can_relocate(round, group) || group.is_moving() {
         return Err(format!("group {} is changing or not fully live", group.id));
     }

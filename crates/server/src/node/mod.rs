@@ -259,6 +259,8 @@ pub(crate) async fn run_node(
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
     nodes.repairs.follow(&peers);
+    let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     if let Some(server) = &etcd {
         etcd::open(server, &config, &ingress, &nodes);
     }

@@ -15,6 +15,7 @@ pub mod clock;
 mod nodes;
 mod readiness;
 mod repairs;
+pub(crate) mod resources;
 mod statistics;
 pub mod topology;
 mod view;

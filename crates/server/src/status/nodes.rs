@@ -34,6 +34,7 @@ pub struct Nodes {
     channels: Mutex<BTreeMap<String, Channel>>,
     statistics: StatisticsReporter,
     served_urls: Mutex<HashMap<String, String>>,
+    resources: Mutex<Option<v1::NodeResources>>,
 }
 
 impl Nodes {
@@ -52,12 +53,17 @@ impl Nodes {
             channels: Mutex::default(),
             statistics: StatisticsReporter::default(),
             served_urls: Mutex::default(),
+            resources: Mutex::default(),
         })
     }
 
     /// Adds the URL at which this node serves `keyspace` to its status.
     pub(crate) fn advertise(&self, keyspace: &str, url: String) {
         self.served_urls.lock().insert(keyspace.to_owned(), url);
+    }
+
+    pub(super) fn set_resources(&self, resources: Option<v1::NodeResources>) {
+        *self.resources.lock() = resources;
     }
 
     /// The view of the local node.
@@ -141,7 +147,11 @@ impl Nodes {
     /// The status of this node.
     pub(crate) async fn local(&self, statistics: bool) -> v1::NodeStatus {
         let status = if statistics { self.statistics.status(&self.view).await } else { self.view.status() };
-        v1::NodeStatus { served_urls: self.served_urls.lock().clone(), ..self.repairs.add_to(status) }
+        v1::NodeStatus {
+            served_urls: self.served_urls.lock().clone(),
+            resources: *self.resources.lock(),
+            ..self.repairs.add_to(status)
+        }
     }
 
     pub(crate) async fn fetch_all(&self, statistics: bool) -> Vec<v1::NodeStatus> {

@@ -131,7 +131,7 @@ impl<'a> Load<'a> {
     }
 
     /// The lowest key with at least `share` of the load at or below it.
-    fn quantile(&self, share: f64) -> Option<&'a Bytes> {
+    pub fn quantile(&self, share: f64) -> Option<&'a Bytes> {
         let mut remaining = self.units() * share;
         self.samples.iter().find_map(|sample| {
             remaining -= sample.units;

@@ -16,6 +16,10 @@ use super::{collection, selection};
 pub(super) const FULL_MESSAGE_BYTES: usize = 64 << 10;
 /// The number of largest routes that are bisected.
 const BISECTED_ROUTES: usize = 4;
+/// The number of parts into which quantiles divide a steady load.
+const LOAD_PARTS: u32 = 12;
+/// Quantiles are cut to this length, so that they do not crowd routes out of the message.
+const QUANTILE_KEY_BYTES: usize = 256;
 
 /// Summarizes a group. `routes` are those that it owns entirely, in key order.
 pub(super) fn summarize(
@@ -76,6 +80,7 @@ impl MeasuredRoute<'_> {
         let is_indivisible = hot_key.is_some() || (front.is_some() && load.is_mostly_writes());
         let load_cut = if is_indivisible { None } else { load.steady_cut(self.max_key_bytes) };
         let size_cut = if bisect { self.sizes.middle(interval, self.bytes, self.max_key_bytes) } else { None };
+        let load_split = load_cut.and_then(|key| self.split_at(key, load));
         RouteStatistics {
             route_id: self.route.id.0,
             start: interval.start().clone(),
@@ -83,11 +88,19 @@ impl MeasuredRoute<'_> {
             load: load.rate(),
             recent_load: load.recent().rate(),
             bytes: Some(self.bytes),
-            load_split: load_cut.and_then(|key| self.split_at(key, load)),
+            load_quantiles: if load_split.is_some() { self.load_quantiles() } else { Vec::new() },
+            load_split,
             size_split: size_cut.and_then(|key| self.size_split(key)),
             tail_split: front.and_then(|front| self.tail(front)),
             hot_key,
         }
+    }
+
+    fn load_quantiles(&self) -> Vec<SplitPoint> {
+        let keys = (1..LOAD_PARTS).filter_map(|part| self.load.quantile(f64::from(part) / f64::from(LOAD_PARTS)));
+        let mut keys: Vec<Bytes> = keys.map(|key| truncated(key, self.max_key_bytes.min(QUANTILE_KEY_BYTES))).collect();
+        keys.dedup();
+        keys.into_iter().filter_map(|key| self.split_at(key, &self.load)).collect()
     }
 
     /// Cuts inside a collection only if neither of its ends leaves a quarter of the bytes on each side.

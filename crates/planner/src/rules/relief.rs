@@ -1,0 +1,156 @@
+//! Moves load from a node that stays short of CPU to one that has some to spare.
+//!
+//! More groups need more log entries for the same writes. So a range goes to a group that the other node already leads,
+//! and a group is created only for a node that leads no suitable one. Leader swaps are cheaper still, and have had
+//! their turn by the time that a shortage counts.
+
+use std::cmp::Reverse;
+
+use drover_catalog::{GroupState, PolicySetting};
+
+use super::piece::{self, Piece};
+use super::{replica_balance, split};
+use crate::cluster::{Cluster, Group, Node};
+use crate::cpu::{Cpu, GAP_PERCENT};
+use crate::figures::{Figures, GAIN_PERCENT, TARGET_PERCENT, is_below};
+use crate::observations::shortage_wait;
+use crate::round::{Proposal, Round};
+use crate::{Rule, Step, Subject};
+
+/// The number of nodes for which a round searches relief. Each search reads all nodes.
+const SEARCHES: usize = 16;
+
+/// A node whose CPU is known.
+#[derive(Clone, Copy)]
+struct Measured<'a> {
+    node: &'a Node<'a>,
+    cpu: Cpu,
+}
+
+pub(super) fn run(round: &mut Round) {
+    let cluster = round.cluster;
+    let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none() && !node.is_warming);
+    let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, cpu: node.cpu? })).collect();
+    let Some(total) = nodes.iter().map(|one| one.cpu).reduce(Cpu::plus) else { return };
+    nodes.sort_by_key(|one| one.cpu.percent());
+    for &donor in nodes.iter().rev().filter(|one| one.cpu.is_short()).take(SEARCHES) {
+        let (id, percent) = (donor.node.id, donor.cpu.percent());
+        let spare = &nodes[..nodes.partition_point(|one| one.cpu.percent() + GAP_PERCENT <= percent)];
+        let Some(idlest) = spare.first() else { continue };
+        let need = format!(
+            "the CPU of node {id} is {percent}% busy, and that of node {} {}%",
+            idlest.node.id,
+            idlest.cpu.percent()
+        );
+        let (rule, proposal) = match check_lasting(round, donor.node).map(|()| move_follower(round, donor, spare)) {
+            Ok(Some(step)) => (Rule::ReplicaBalance, Ok(step)),
+            Ok(None) => (Rule::Split, move_range(round, donor, spare, total)),
+            Err(why) => (Rule::Split, Err(why)),
+        };
+        round.propose(rule, Subject::Node(id), need, proposal);
+    }
+}
+
+/// Refuses while the shortage may pass by itself.
+fn check_lasting(round: &Round, node: &Node) -> Result<(), String> {
+    if node.shortage < shortage_wait(round.cluster.policy) {
+        return Err("waiting until that has lasted for leader_cooldown".to_owned());
+    }
+    for group in round.cluster.groups_on(node) {
+        if group.placement.state == GroupState::Active && (group.is_changing() || round.has_acted(group)) {
+            return Err(format!("waiting for a change of group {}", group.id));
+        }
+    }
+    Ok(())
+}
+
+/// The load of all groups that have a replica on the node.
+fn replicated_load(cluster: &Cluster, node: &Node) -> Option<u64> {
+    cluster.groups_on(node).try_fold(0_u64, |sum, group| Some(sum.saturating_add(group.figures.load?)))
+}
+
+/// Even replica counts can still leave a node with more busy replicas than another. The two then trade their counts.
+fn move_follower(round: &Round, donor: Measured, spare: &[Measured]) -> Option<Step> {
+    let (cluster, from, rule) = (round.cluster, donor.node, Rule::ReplicaBalance);
+    round.check_change_budget(rule).ok()?;
+    let before = replicated_load(cluster, from).filter(|load| donor.cpu.is_due_to(*load))?;
+    for to in spare.iter().map(|one| one.node).filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
+        let Some(held) = replicated_load(cluster, to) else { continue };
+        for group in cluster.groups_on(from).filter(|group| group.leader != Some(from.id)) {
+            let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
+            if is_below((before - load).max(held.saturating_add(load)), 100 - GAIN_PERCENT, before)
+                && zones.sharing(to.zone) <= zones.sharing(from.zone)
+                && replica_balance::accepts(round, to, group)
+                && replica_balance::check_ready(round, group).is_ok()
+            {
+                return Some(Step::AddReplica { group: group.id, node: to.id, replaces: Some(from.id) });
+            }
+        }
+    }
+    None
+}
+
+/// Moves a range out of the donor's busiest group that can be divided.
+fn move_range(round: &mut Round, donor: Measured, spare: &[Measured], total: Cpu) -> Proposal {
+    let cluster = round.cluster;
+    let load = donor.node.load.ok_or("waiting for statistics")?;
+    if !donor.cpu.is_due_to(load) {
+        return Err(format!("the groups that it leads have a load of only {load}/s"));
+    }
+    // All of the process's CPU time is charged to the load that it leads, so a move errs on the small side. Stopping at
+    // the cluster's average saves a second move of the same keys.
+    let cut = |group: &Group, receiver: Cpu| {
+        let to_average = donor.cpu.excess_over(total).max(donor.cpu.limit * GAP_PERCENT / 200);
+        let shed = to_average.min(donor.cpu.excess_over(donor.cpu.plus(receiver)));
+        piece::with_load(group, load.saturating_mul(shed) / donor.cpu.own, load / 20)
+    };
+    let led = donor.node.leads.iter().map(|id| &cluster.groups[id]);
+    let divisible = led.filter(|group| cluster.manages(group) && !group.routes.is_empty());
+    let cuts = divisible.map(|group| (group, cut(group, spare[0].cpu)));
+    let best = cuts.min_by_key(|(group, piece)| (piece.is_err(), Reverse(group.figures.load)));
+    let (source, largest) = best.ok_or("the groups that it leads are pinned or retiring")?;
+    let largest = largest?;
+    cluster.check_cooldown(source.record.range_moved, PolicySetting::GroupCooldown)?;
+    round.splitting.insert(source.id);
+    round.check_move_from(source)?;
+    let mut outcome = place(round, source, largest, spare[0].node);
+    for receiver in &spare[1..spare.len().min(SEARCHES)] {
+        outcome = outcome.or_else(|why| {
+            cut(source, receiver.cpu).and_then(|piece| place(round, source, piece, receiver.node)).map_err(|_| why)
+        });
+    }
+    outcome.unwrap_or_else(|obstacle| {
+        round.splitting.remove(&source.id);
+        Err(obstacle)
+    })
+}
+
+/// Finds or creates a group for the piece, led by `receiver`. The outer error is one that waiting does not remove.
+fn place(round: &Round, source: &Group, piece: Piece, receiver: &Node) -> Result<Proposal, String> {
+    let cluster = round.cluster;
+    let bytes = piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok)?;
+    let is_suitable = |target: &&Group| {
+        let sum = target.figures.plus(piece.figures);
+        let limited = Figures { load: sum.load.filter(|_| cluster.load_limit(target).is_some()), ..sum };
+        cluster.manages(target)
+            && (target.is_empty() || limited.are_below(TARGET_PERCENT, cluster.policy) != Some(false))
+            && round.check_target(source, target, bytes, Rule::Split).is_ok()
+    };
+    // An empty group serves wherever it is led: no other is created while it exists, and leader swaps can move it.
+    let candidates =
+        round.other_groups(source.id).filter(|target| target.is_empty() || target.leader == Some(receiver.id));
+    let best =
+        candidates.filter(is_suitable).min_by_key(|target| (target.leader != Some(receiver.id), target.figures.load));
+    let Some(target) = best else { return split::create(round, source, bytes, Some(receiver)) };
+    Ok(check_ready(round, target, receiver).map(|()| piece.move_between(source, target)))
+}
+
+/// Refuses while the receiver's CPU may not show all of its load yet.
+fn check_ready(round: &Round, target: &Group, receiver: &Node) -> Result<(), String> {
+    round.check_free(target)?;
+    if target.is_empty() {
+        return Ok(());
+    }
+    receiver.load.and(target.figures.bytes).ok_or_else(|| format!("waiting for statistics of node {}", receiver.id))?;
+    round.cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)
+}
