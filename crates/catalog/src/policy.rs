@@ -108,7 +108,7 @@ settings! {
     Replicas "replicas" Count 3, 1..=9, "replicas per group";
     DeadAfter "dead_after" Millis 5 * MINUTE, SECOND..=MONTH, "silence after which a node's replicas are replaced";
     GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits";
-    GroupLoad "group_load" Rate 5_000, 1..=1_000_000_000, "load above which a group splits";
+    GroupLoad "group_load" Rate 5_000, 1..=1_000_000_000, "load above which a group splits, once set; until then, CPU decides";
     MaxReplicasPerNode "max_replicas_per_node" Count 32, 1..=10_000, "replicas at which a node gets no new groups";
     ReplicaChanges "replica_changes" Count 2, 1..=1_000, "replica changes at once; repair gets one more";
     Moves "moves" Count 1, 1..=64, "range moves at once";

@@ -65,11 +65,11 @@ pub enum Rule {
     Zones,
     /// Relieves a disk that is nearly full.
     Disk,
-    /// Evens out replica counts.
+    /// Evens out replica counts, and moves a follower off a node that is short of CPU.
     ReplicaBalance,
     /// Evens out leader counts.
     LeaderBalance,
-    /// Swaps leaders to even out load.
+    /// Swaps leaders to even out load, or to lead the busiest group beside the oracle.
     LoadBalance,
     /// Moves part of a large or busy group to another.
     Split,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod balance;
+mod growth;
 mod hazards;
 mod ranges;
 mod replicas;

@@ -1,5 +1,6 @@
 //! A simulated cluster: a real catalog, with nodes that elect leaders, copy replicas and run moves after random delays.
 
+mod cpu;
 mod invariants;
 mod nodes;
 mod status;
@@ -20,6 +21,8 @@ use drover_wire::proto::v1;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+pub use cpu::Costs;
+
 pub const GIB: u64 = 1 << 30;
 pub const MINUTE: Duration = Duration::from_secs(60);
 /// The number of keys in each of the first routes.
@@ -31,6 +34,7 @@ pub struct Machine {
     pub started: Duration,
     pub zone: &'static str,
     pub capacity: u64,
+    pub millicores: u64,
     /// Disk use besides the voting replicas.
     pub other_bytes: u64,
     /// Whether joins on this node never complete.
@@ -57,6 +61,8 @@ pub struct World {
     pub tail: Option<usize>,
     /// Whether loads are steady enough to offer a split point.
     pub is_steady: bool,
+    /// Without these, nodes report no CPU.
+    pub costs: Option<Costs>,
     pub noise_percent: u64,
     /// The chance that a replica change or a job advances in a round.
     pub speed: f64,
@@ -99,6 +105,7 @@ impl World {
             keys: vec![Key { bytes: GIB / KEYS as u64, load: 0 }; count * KEYS],
             tail: None,
             is_steady: true,
+            costs: None,
             noise_percent: 0,
             speed: 1.0,
             refuses: |_| false,
@@ -160,7 +167,11 @@ impl World {
     }
 
     pub fn machine(&mut self, node: u64) -> &mut Machine {
-        self.machines.entry(NodeId(node)).or_insert(Machine { capacity: 1_000 * GIB, ..Machine::default() })
+        self.machines.entry(NodeId(node)).or_insert(Machine {
+            capacity: 1_000 * GIB,
+            millicores: 1_000,
+            ..Machine::default()
+        })
     }
 
     pub fn start(&mut self, node: u64) {

@@ -12,10 +12,14 @@ use super::{GIB, Key, World, key};
 
 impl World {
     pub fn statuses(&mut self) -> Vec<v1::NodeStatus> {
+        let (served, mut resources) = (self.served(), self.resources());
+        for spare in resources.values_mut().filter_map(|node| node.cpu_spare_millicores.as_mut()) {
+            *spare = *spare * self.rng.random_range(100 - self.noise_percent..=100 + self.noise_percent) / 100;
+        }
         let mut routes: BTreeMap<GroupId, Vec<_>> = BTreeMap::new();
         for route in self.catalog.routes().unwrap().routes() {
             let percent = self.rng.random_range(100 - self.noise_percent..=100 + self.noise_percent);
-            routes.entry(route.group).or_default().push(self.measure(route, percent));
+            routes.entry(route.group).or_default().push(self.measure(route, percent as f64 * served));
         }
         let mut replicas: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
         for group in self.catalog.groups() {
@@ -42,10 +46,16 @@ impl World {
                 replicas.entry(*node).or_default().push(status);
             }
         }
-        self.catalog.nodes().map(|node| self.status(node.id, replicas.remove(&node.id).unwrap_or_default())).collect()
+        let status = |node| self.status(node, replicas.remove(&node).unwrap_or_default(), resources.remove(&node));
+        self.catalog.nodes().map(|node| node.id).map(status).collect()
     }
 
-    fn status(&self, node: NodeId, replicas: Vec<v1::ReplicaStatus>) -> v1::NodeStatus {
+    fn status(
+        &self,
+        node: NodeId,
+        replicas: Vec<v1::ReplicaStatus>,
+        resources: Option<v1::NodeResources>,
+    ) -> v1::NodeStatus {
         let machine = &self.machines[&node];
         if !machine.is_up {
             return v1::NodeStatus { node_id: node.0, error: "unreachable".to_owned(), ..Default::default() };
@@ -60,6 +70,7 @@ impl World {
             disk_reserve_bytes: GIB / 4,
             zone: machine.zone.to_owned(),
             replicas,
+            resources,
             ..Default::default()
         };
         if let Some(edit) = machine.edit {
@@ -68,13 +79,13 @@ impl World {
         status
     }
 
-    fn measure(&self, route: &Route, percent: u64) -> v1::RouteStatistics {
+    fn measure(&self, route: &Route, percent: f64) -> v1::RouteStatistics {
         let range = self.keys_of(&route.interval);
         // Entry `n` has the sums of the route's first `n` keys.
         let (mut below, mut total) = (Vec::new(), Key { bytes: 0, load: 0 });
         let mut hottest = (0, 0);
         for key in &self.keys[range.clone()] {
-            let load = key.load * percent / 100;
+            let load = (key.load as f64 * percent) as u64 / 100;
             if load > hottest.1 {
                 hottest = (below.len(), load);
             }
@@ -96,7 +107,10 @@ impl World {
             v1::HotKey { key: key(range.start + n).into(), load, split: split.filter(|_| load < total.load) }
         });
         let is_divisible = self.is_steady && tail.is_none() && hot_key.is_none();
+        let twelfths = (1..12).filter(|_| is_divisible && self.costs.is_some());
+        let quantiles = twelfths.filter_map(|n| point(below.partition_point(|sum| 12 * sum.load < n * total.load)));
         v1::RouteStatistics {
+            load_quantiles: quantiles.collect(),
             route_id: route.id.0,
             start: route.interval.start().clone(),
             end: route.interval.end().as_key().cloned(),

@@ -97,7 +97,9 @@ impl Leader {
         assert!(summary.routes.is_sorted_by_key(|route| &route.start));
         for route in &summary.routes {
             let beside = route.hot_key.clone().and_then(|hot| hot.split);
-            for split in [&route.load_split, &route.size_split, &route.tail_split, &beside].into_iter().flatten() {
+            let splits = [&route.load_split, &route.size_split, &route.tail_split, &beside].into_iter().flatten();
+            assert!(route.load_split.is_some() || route.load_quantiles.is_empty(), "{route:?}");
+            for split in splits.chain(&route.load_quantiles) {
                 assert!(route.start < split.key && route.end.as_ref().is_none_or(|end| split.key < end), "{route:?}");
                 assert!(split.key.len() <= self.max_key_bytes, "{route:?}");
                 assert!(split.load_below <= route.load && Some(split.bytes_below) <= route.bytes, "{route:?}");
@@ -124,6 +126,8 @@ fn a_uniform_load_is_cut_in_the_middle_once_all_windows_are_full() {
         assert!(range(420..580).contains(&split.key), "{split:?}");
         assert_near(split.load_below, 500);
         assert_near(Some(split.bytes_below), 50_000);
+        assert_eq!(route.load_quantiles.len(), 11);
+        assert_near(route.load_quantiles[3].load_below, 333);
     }
 }
 

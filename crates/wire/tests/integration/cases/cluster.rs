@@ -76,6 +76,7 @@ fn statistics() -> Vec<Case> {
         tail_split: split(),
         hot_key: Some(HotKey { key: "b".into(), load: 2, split: split() }),
         recent_load: Some(0),
+        load_quantiles: Vec::new(),
     };
     let statistics = Some(GroupStatistics { load: Some(3), bytes: Some(4), routes: vec![route], complete: true });
     let sample = TrafficSample { age_ms: 1, duration_ms: 2, reads: vec![3], writes: vec![4], errors: 5 };
@@ -87,6 +88,10 @@ fn statistics() -> Vec<Case> {
         case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
         case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
         case("ReplicaStatus/statistics", leader),
+        case(
+            "RouteStatistics/quantiles",
+            RouteStatistics { load_quantiles: Vec::from_iter(split()), ..Default::default() },
+        ),
     ]
 }
 
