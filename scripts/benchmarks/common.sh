@@ -18,7 +18,45 @@ NODES="$WORK/nodes"
 PIDS=()
 STOP_SIGNAL=KILL
 mkdir "$NODES"
-trap 'remove_nodes; rm -rf "$WORK"' EXIT
+# Clients in the background.
+HELPERS=()
+WATCHDOG=()
+trap clean_up EXIT
+
+clean_up() {
+    HELPERS+=("${WATCHDOG[@]}")
+    stop_helpers
+    remove_nodes
+    rm -rf "$WORK"
+}
+
+stop_helpers() {
+    if ((${#HELPERS[@]})); then
+        kill -KILL "${HELPERS[@]}" || true
+        wait "${HELPERS[@]}" || true
+    fi 2>/dev/null
+    HELPERS=()
+}
+
+# Ends the benchmark after this many seconds.
+limit_time() {
+    {
+        local deadline=$((SECONDS + $1))
+        while ((SECONDS < deadline)); do
+            sleep 1
+            kill -0 $$ || exit
+        done
+        echo "error: the benchmark has reached its time limit of $1 s" >&2
+        kill $$
+    } &
+    WATCHDOG=("$!")
+}
+
+# Replaces the calling subshell with a node.
+#   exec_node NUMBER COMMAND...
+exec_node() {
+    exec "${@:2}"
+}
 
 remove_nodes() {
     if ((${#PIDS[@]})); then
@@ -98,21 +136,22 @@ start_drover() {
             done
             routes "$groups" "$keys"
         } >"$config"
-        "$binary" server "${found[@]}" --config "$config" >"$NODES/$name-$n.log" 2>&1 &
+        exec_node "$n" "$binary" server "${found[@]}" --config "$config" >"$NODES/$name-$n.log" 2>&1 &
         PIDS+=("$!")
     done
     eventually "$binary" --timeout 2s kv count
 }
 
-# Starts a new three-node etcd cluster.
+# Starts a new etcd cluster of up to nine nodes.
+#   start_etcd NODES
 start_etcd() {
     local n cluster=""
-    require_free_ports 12471 12472 12473
-    for n in 1 2 3; do
+    for ((n = 1; n <= $1; n++)); do
+        require_free_ports $((12470 + n)) $((12480 + n))
         cluster+="n$n=http://127.0.0.1:$((12480 + n)),"
     done
-    for n in 1 2 3; do
-        etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
+    for ((n = 1; n <= $1; n++)); do
+        exec_node "$n" etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
             --listen-client-urls "http://127.0.0.1:$((12470 + n))" \
             --advertise-client-urls "http://127.0.0.1:$((12470 + n))" \
             --listen-peer-urls "http://127.0.0.1:$((12480 + n))" \
@@ -144,7 +183,7 @@ timed() {
 # Prints the total CPU time of the given processes, in milliseconds.
 cpu_ms() {
     local pid
-    for pid; do cat "/proc/$pid/stat"; done | awk -v hertz="$(getconf CLK_TCK)" '{ sum += $14 + $15 } END { print sum * 1000 / hertz }'
+    for pid; do cat "/proc/$pid/stat"; done | awk -v hertz="$(getconf CLK_TCK)" '{ sum += $14 + $15 } END { printf "%.0f\n", sum * 1000 / hertz }'
 }
 
 processor() {

@@ -31,7 +31,7 @@ generate() {
 #   start_filled SYSTEM SPREAD
 start_filled() {
     if [[ "$1" == etcd ]]; then
-        start_etcd
+        start_etcd 3
     else
         SERVE=etcd start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
     fi

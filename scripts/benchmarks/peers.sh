@@ -1,118 +1,120 @@
-# Compares Drover with etcd at default settings. Each runs in turn on three nodes, over loopback and on the same disk,
-# driven by `drover bench`. Prints the table of docs/reference/benchmarks.md.
+# Compares etcd 3.5, Drover with one data group and Drover with three, at default settings. In each round, `drover bench`
+# drives three fresh nodes of each, in rotating order. Prints the medians and ranges over the rounds, and those of each
+# round's ratios.
 #
-#   CHART=FILE         also draw the rates as an SVG chart
-#   ROUNDS=3           fresh clusters per system; the table has the medians
-#   SECONDS_EACH=3     duration of each measurement; concurrent puts run five times as long
-#   ROWS="put:1 ..."   MIX:CLIENTS for `drover bench`, or watch:WATCHERS
-#   KEYS=100000   VALUE_BYTES=256   GROUPS_OF_DROVER=3
+#   CHART=FILE         also draw the unary rates as an SVG chart
+#   ROUNDS=5
+#   SECONDS_EACH=2     duration of each measurement; concurrent puts run five times as long, and `bank` twice
+#   ROWS="put:1 ..."   MIX:CLIENTS for `drover bench`, hot-MIX:CLIENTS for a single key, or watch:WATCHERS
+#   KEYS=100000   VALUE_BYTES=256
 
 # shellcheck shell=bash
 
-ROUNDS="${ROUNDS:-3}"
-SECONDS_EACH="${SECONDS_EACH:-3}"
-ROWS="${ROWS:-$(echo {get,put}:{1,64} ycsb-{a..f}:64 bank:64 watch:{1,10000})}"
+ROUNDS="${ROUNDS:-5}"
+SECONDS_EACH="${SECONDS_EACH:-2}"
+ROWS="${ROWS:-$(echo {get,put}:{1,64} ycsb-{a..f}:64 bank:64 hot-{put,increment}:16 watch:{1,10000})}"
 KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
+# etcd, or Drover's number of data groups.
+SYSTEMS=(etcd 1 3)
+source "$ROOT/scripts/benchmarks/ports.sh"
 
-# Waits until the cluster accepts a write.
-wait_for() {
-    local target="$1" endpoints="$2"
-    eventually "$DROVER" --endpoints "$endpoints" --timeout 2s bench --target "$target" --clients 1 --keys 1 \
-        --seconds 1 --warm-up 1ms
+#   can_run CLIENT ROW
+can_run() {
+    [[ "$1" == native || ! "$2" =~ ^(bank|txn|hot) ]] && [[ "$1:$2" != unary:watch:* ]]
 }
 
-# Measures every row, and appends each figure to $WORK/results/COLUMN-ROW.FIGURE. Then removes the cluster.
-#   measure TARGET ENDPOINTS METRICS COLUMN...
+# Appends each figure to $RESULTS/SYSTEM-CLIENT-ROW.FIGURE.
+#   measure_row SYSTEM CLIENT ROW OPTIONS...
+measure_row() {
+    local mix="${3%:*}" count="${3#*:}" seconds="$SECONDS_EACH" keys="$KEYS" options
+    case "$3" in
+        put:1) ;;
+        # A short run would depend on whether a memtable flush falls into it.
+        put:*) seconds=$((5 * SECONDS_EACH)) ;;
+        bank:*) seconds=$((2 * SECONDS_EACH)) ;;
+        hot-*) keys=1 ;;
+    esac
+    options=(--client "${2/etcd/unary}" --mix "${mix#hot-}" --clients "$count" --keys "$keys" --value-bytes "$VALUE_BYTES"
+        --no-prefill --warm-up 300ms)
+    [[ "$mix" != watch ]] || options=(watch --watchers "$count")
+    record "$1-$2-$3" "$DROVER" --json bench "${options[@]}" --seconds "$seconds" "${@:4}"
+}
+
 measure() {
-    local target="$1" bench=("$DROVER" --endpoints "$2" --json bench) metrics="$3" row column options seconds
-    local data=(--keys "$KEYS" --value-bytes "$VALUE_BYTES") report="$WORK/report.json"
-    wait_for "$target" "$2"
-    "${bench[@]}" --target "$target" "${data[@]}" --mix get --seconds 1 --warm-up 1ms >/dev/null
+    local row client clients=(unary native) target=(--target drover --metrics "$DROVER_METRICS")
+    if [[ "$1" == etcd ]]; then
+        clients=(etcd) target=(--target etcd --endpoints "$PORT_NODES" --metrics "$PORT_NODES")
+        start_etcd 3
+    else
+        start_drover "$DROVER" drover "$1" "$KEYS"
+    fi
+    eventually "$DROVER" bench "${target[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --mix get --seconds 1 --warm-up 1ms
     for row in $ROWS; do
-        # A short run of puts would depend on whether a memtable flush falls into it.
-        seconds="$SECONDS_EACH"
-        [[ "$row" != put:* || "$row" == put:1 ]] || seconds=$((5 * SECONDS_EACH))
-        for column in "${@:4}"; do
-            case "$column:$row" in
-            etcd:bank* | etcd:txn* | unary:bank* | unary:txn* | unary:watch*) continue ;;
-            *:watch:*) options=(watch --watchers "${row#*:}") ;;
-            *) options=(--client "${column/etcd/unary}" --mix "${row%:*}" --clients "${row#*:}" "${data[@]}" --no-prefill --warm-up 500ms) ;;
-            esac
-            "${bench[@]}" "${options[@]}" --target "$target" --seconds "$seconds" --metrics "$metrics" >"$report"
-            largest_of per_second "$report" >>"$WORK/results/$column-$row.rate"
-            milliseconds "$(largest_of p99_us "$report")" >>"$WORK/results/$column-$row.p99"
-            largest_of node_cpu_us "$report" >>"$WORK/results/$column-$row.cpu"
-            say "$column, $row: $(largest_of per_second "$report") requests/s"
+        for client in "${clients[@]}"; do
+            ! can_run "$client" "$row" || measure_row "$1" "$client" "$row" "${target[@]}"
         done
     done
     remove_nodes
 }
 
-# Prints nothing for a figure that was not measured.
-median() {
-    [[ ! -s "$WORK/results/$1" ]] || spread <"$WORK/results/$1" | cut -d ' ' -f 1
+#   print_rates CLIENT TITLE
+print_rates() {
+    local row groups etcd
+    printf '\n| %s, per second | Clients | etcd | One group | ÷ etcd | Three groups | ÷ etcd |\n' "$2"
+    echo "|---|---:|---:|---:|---:|---:|---:|"
+    for row in $ROWS; do
+        if [[ "$row" == watch:* ]] || ! can_run "$1" "$row"; then continue; fi
+        etcd="etcd-etcd-$row.per_second"
+        printf '| %s | %s | %s |' "${row%:*}" "${row#*:}" "$(cell "$etcd" 0)"
+        for groups in 1 3; do
+            printf ' %s | %s |' "$(cell "$groups-$1-$row.per_second" 0)" "$(ratio_cell "$etcd" "$groups-$1-$row.per_second")"
+        done
+        echo
+    done
 }
 
-print_table() {
-    local row column rate etcd
-    echo "| Workload | Clients | etcd | Drover, unary | ÷ etcd | Drover, Rust client | ÷ etcd |"
+print_ratios() {
+    printf '\n| Rust client | Ratio |\n|---|---:|\n'
+    echo "| \`bank\`, three groups ÷ one | $(ratio_cell {1,3}-native-bank:64.per_second) |"
+    echo "| Increments ÷ puts of one key, one group | $(ratio_cell 1-native-hot-{put,increment}:16.per_second) |"
+    echo "| – three groups | $(ratio_cell 3-native-hot-{put,increment}:16.per_second) |"
+}
+
+print_costs() {
+    local row column p99
+    printf '\n| Median p99, ms (CPU of all nodes per request, µs) | Clients | etcd | Unary, one group | – three | Rust client, one group | – three |\n'
     echo "|---|---:|---:|---:|---:|---:|---:|"
     for row in $ROWS; do
         printf '| %s | %s |' "${row%:*}" "${row#*:}"
-        etcd="$(median "etcd-$row.rate")"
-        for column in etcd unary native; do
-            rate="$(median "$column-$row.rate")"
-            [[ -z "$rate" ]] || printf ' %.0f (%.1f, %.0f)' "$rate" "$(median "$column-$row.p99")" "$(median "$column-$row.cpu")"
-            printf ' |'
-            [[ "$column" != etcd ]] || continue
-            [[ -z "$rate" || -z "$etcd" || "$row" == watch:* ]] || printf ' %.1f' "$(ratio "$rate" "$etcd")"
+        for column in etcd-etcd {1,3}-unary {1,3}-native; do
+            p99="$(median "$column-$row.p99_us")"
+            [[ -z "$p99" ]] || printf ' %.1f (%.0f)' "$(milliseconds "$p99")" "$(median "$column-$row.node_cpu_us")"
             printf ' |'
         done
         echo
     done
 }
 
-# Draws three bars for each row that all three columns have.
 print_chart() {
-    local row
+    local row column
     for row in $ROWS; do
-        echo "${row/:/ } $(median "etcd-$row.rate") $(median "unary-$row.rate") $(median "native-$row.rate")"
-    done | awk '
-        function bar(x, y, width, column, label) {
-            printf "<rect x=\"%d\" y=\"%d\" width=\"%.1f\" height=\"12\" fill=\"%s\"/>", x, y, width, colours[column]
-            printf "<text x=\"%d\" y=\"%d\">%s</text>\n", x + width + 5, y + 10, label
-        }
-        NF == 5 {
-            names[++rows] = $1 ", " $2 ($2 == 1 ? " client" : " clients")
-            for (c = 1; c <= 3; c++) if ((rates[rows, c] = $(c + 2)) > most) most = $(c + 2)
-        }
-        END {
-            split("#999999 #56b4e9 #0072b2", colours)
-            split("etcd;Drover, unary;Drover, Rust client", columns, ";")
-            printf "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"720\" height=\"%d\"", 40 + 50 * rows
-            print " font-family=\"sans-serif\" font-size=\"12\"><rect width=\"100%\" height=\"100%\" fill=\"white\"/>"
-            print "<text x=\"10\" y=\"20\" font-weight=\"bold\">Requests/s</text>"
-            for (c = 1; c <= 3; c++) bar(130 * c, 10, 12, c, columns[c])
-            for (r = 1; r <= rows; r++) {
-                printf "<text x=\"10\" y=\"%d\">%s</text>\n", 50 * r + 13, names[r]
-                for (c = 1; c <= 3; c++) bar(130, 50 * r + 13 * c - 23, 530 * rates[r, c] / most, c, sprintf("%.0f", rates[r, c]))
-            }
-            print "</svg>"
-        }'
+        can_run unary "$row" || continue
+        printf '%s client%s' "${row/:/, }" "$([[ "$row" == *:1 ]] || echo s)"
+        for column in etcd-etcd {1,3}-unary; do printf ';%s' "$(median "$column-$row.per_second")"; done
+        echo
+    done | bar_chart "Unary requests per second" "etcd;Drover, one data group;Drover, three"
 }
 
 scripts/setup --etcd
-mkdir -p "$WORK/results"
-
-for ((round = 1; round <= ROUNDS; round++)); do
-    start_etcd
-    measure etcd "$PORT_NODES" "$PORT_NODES" etcd
-    start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
-    measure drover "$DROVER_NODES" "$DROVER_METRICS" unary native
+for ((round = 0; round < ROUNDS; round++)); do
+    for turn in 0 1 2; do measure "${SYSTEMS[(round + turn) % 3]}"; done
 done
 
-printf '%s CPUs, %s; %s. Cells show requests/s (p99 in ms, CPU of all nodes per request in µs).\n\n' \
-    "$(nproc)" "$(processor)" "$(etcd --version | sed -n 1p)"
-print_table
+print_setup "$(etcd --version | sed -n 1p)"
+print_rates unary "Unary"
+print_rates native "Rust client"
+print_ratios
+print_costs
 [[ -z "${CHART:-}" ]] || print_chart >"$CHART"
+check_failures

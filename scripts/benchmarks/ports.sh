@@ -1,4 +1,5 @@
-# What the benchmarks of the etcd and Redis ports share. They set ALL_ROWS, ROWS, ROUNDS and PEER, the other system.
+# Records and summarizes measurements that repeat in rounds. A benchmark sets ROUNDS, and for some functions ALL_ROWS,
+# ROWS and PEER, the other system.
 # shellcheck shell=bash
 
 # Holds SYSTEM-ROW.FIGURE, with one line for each round. A row's name may end with :VARIANT.
@@ -41,8 +42,8 @@ record() {
         return
     fi
     say "$1: $(<"$report")"
-    for figure in per_second p50_ms p99_ms lost; do
-        ! grep -q "\"$figure\"" "$report" || largest_of "$figure" "$report" >>"$RESULTS/$1.$figure"
+    for figure in per_second p50_ms p99_ms p99_us node_cpu_us lost; do
+        ! grep -q "\"$figure\": *[0-9]" "$report" || largest_of "$figure" "$report" >>"$RESULTS/$1.$figure"
     done
 }
 
@@ -50,9 +51,37 @@ is_complete() {
     [[ -s "$RESULTS/$1" && "$(wc -l <"$RESULTS/$1")" == "$ROUNDS" ]]
 }
 
+# Prints nothing unless every round has the result.
+median() {
+    ! is_complete "$1" || spread <"$RESULTS/$1" | cut -d ' ' -f 1
+}
+
+# Prints the median and range of a result, or nothing if it was not measured.
+#   cell RESULT DECIMALS
+cell() {
+    if is_complete "$1"; then
+        DECIMALS="$2" spread <"$RESULTS/$1"
+    elif [[ " ${FAILED[*]} " == *" ${1%.*} "* ]]; then
+        printf failed
+    fi
+}
+
+# The same for the ratio of the second result to the first within each round.
+ratio_cell() {
+    if is_complete "$1" && is_complete "$2" && ! grep -qxE '0(\.0)?' "$RESULTS/$1"; then
+        paste "$RESULTS/$1" "$RESULTS/$2" | awk '{ print $2 / $1 }' | DECIMALS=2 spread
+    fi
+}
+
+#   print_setup PEER_VERSION
+print_setup() {
+    printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n' "$(nproc)" "$(processor)" "$1" "$ROUNDS"
+}
+
 #   print_header PEER_VERSION
 print_header() {
-    printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n\n' "$(nproc)" "$(processor)" "$1" "$ROUNDS"
+    print_setup "$1"
+    echo
     echo "| Measurement | $PEER | Drover | ÷ $PEER |"
     echo "|---|---:|---:|---:|"
 }
@@ -60,15 +89,7 @@ print_header() {
 # Prints a line of a table: two results, and the ratio of the second to the first within each round.
 #   print_pair RESULT RESULT DECIMALS LABEL
 print_pair() {
-    local result
-    printf '| %s |' "$4"
-    for result in "$1" "$2"; do
-        printf ' %s |' "$(is_complete "$result" && DECIMALS="$3" spread <"$RESULTS/$result" || echo failed)"
-    done
-    if is_complete "$1" && is_complete "$2" && ! grep -qxE '0(\.0)?' "$RESULTS/$1"; then
-        printf ' %s' "$(paste "$RESULTS/$1" "$RESULTS/$2" | awk '{ print $2 / $1 }' | DECIMALS=2 spread)"
-    fi
-    echo ' |'
+    echo "| $4 | $(cell "$1" "$3") | $(cell "$2" "$3") | $(ratio_cell "$1" "$2") |"
 }
 
 #   print_row ROW.FIGURE DECIMALS LABEL
