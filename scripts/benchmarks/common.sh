@@ -22,6 +22,8 @@ mkdir "$NODES"
 HELPERS=()
 WATCHDOG=()
 trap clean_up EXIT
+# A second signal must not interrupt the cleanup.
+trap 'trap "" INT TERM; exit 1' INT TERM
 
 clean_up() {
     HELPERS+=("${WATCHDOG[@]}")
@@ -41,13 +43,16 @@ stop_helpers() {
 # Ends the benchmark after this many seconds.
 limit_time() {
     {
+        trap "" TERM
         local deadline=$((SECONDS + $1))
         while ((SECONDS < deadline)); do
             sleep 1
             kill -0 $$ || exit
         done
         echo "error: the benchmark has reached its time limit of $1 s" >&2
-        kill $$
+        # The shell handles a signal only once its current command has ended.
+        # shellcheck disable=SC2046  # One word for each process.
+        kill $$ $(<"/proc/$$/task/$$/children")
     } &
     WATCHDOG=("$!")
 }

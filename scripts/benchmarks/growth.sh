@@ -4,20 +4,20 @@
 #
 #   CHART=target/growth.svg
 #   SIZES="3 6 9"          numbers of nodes, ascending from 3 to at most 9
-#   MILLICORES=140         each node's quota; all nodes and the clients must fit the machine
+#   MILLICORES=100         each node's quota; all nodes and the clients must fit the machine
 #   ROWS="get put bank"    mixes of `drover bench`
 #   SYSTEMS="drover etcd"
 #   ROUNDS=3               measurements of each figure, of SECONDS_EACH=4
 #   REST_SECONDS=20        time without a change after which the cluster counts as settled
 #   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
 #   POLICY="interval=2s group_cooldown=10s leader_cooldown=5s"    and statistics windows of WINDOW=1500ms
-#   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=10000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
+#   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
 
 # shellcheck shell=bash
 
 CHART="${CHART:-target/growth.svg}"
 SIZES="${SIZES:-3 6 9}"
-MILLICORES="${MILLICORES:-140}"
+MILLICORES="${MILLICORES:-100}"
 ALL_ROWS="get put bank"
 ROWS="${ROWS:-$ALL_ROWS}"
 SYSTEMS="${SYSTEMS:-drover etcd}"
@@ -28,7 +28,7 @@ SETTLE_SECONDS="${SETTLE_SECONDS:-300}"
 POLICY="${POLICY:-interval=2s group_cooldown=10s leader_cooldown=5s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
-ACCOUNTS="${ACCOUNTS:-10000}"
+ACCOUNTS="${ACCOUNTS:-5000}"
 export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1500ms}"
 source "$ROOT/scripts/benchmarks/ports.sh"
 source "$ROOT/scripts/benchmarks/planned.sh"
@@ -39,8 +39,11 @@ declare -A SETTLED LAYOUT
 # Replaces the calling subshell with the load generator.
 #   exec_load SYSTEM ROW SECONDS NODES
 exec_load() {
+    local clients=$((CLIENTS_PER_NODE * $4))
+    # A transfer costs many times as much as a put, and more clients would only queue and conflict.
+    [[ "$2" != bank ]] || clients=$(((clients + 3) / 4))
     exec "$DROVER" --json bench --target "$1" --mix "$2" --seconds "$3" --warm-up 1s --no-prefill \
-        --clients $((CLIENTS_PER_NODE * $4)) --keys "$KEYS" --accounts "$ACCOUNTS"
+        --clients "$clients" --keys "$KEYS" --accounts "$ACCOUNTS"
 }
 
 generate() (
@@ -181,7 +184,7 @@ print_chart() {
 check_rows
 [[ "$SIZES " =~ ^(3 )?(4 )?(5 )?(6 )?(7 )?(8 )?(9 )?$ ]] || die "SIZES must ascend from 3 to at most 9"
 [[ "$SYSTEMS " =~ ^(drover )?(etcd )?$ ]] || die "SYSTEMS must be 'drover', 'etcd' or 'drover etcd'"
-((${SIZES##* } * MILLICORES <= 750 * $(nproc))) || die "the nodes would leave the clients under a quarter of the CPUs; lower MILLICORES"
+((${SIZES##* } * MILLICORES <= 500 * $(nproc))) || die "the nodes would leave the clients under half of the CPUs; lower MILLICORES"
 mkdir -p "$(dirname "$CHART")"
 create_cgroups "${SIZES##* }"
 limit_time $(($(wc -w <<<"$SIZES") * $(wc -w <<<"$ROWS") * (SETTLE_SECONDS + REST_SECONDS + 2 * ROUNDS * SECONDS_EACH + 60) + 120))

@@ -42,12 +42,16 @@ measure_row() {
 }
 
 measure() {
-    local row client clients=(unary native) target=(--target drover --metrics "$DROVER_METRICS")
+    local row group client clients=(unary native) target=(--target drover --metrics "$DROVER_METRICS")
     if [[ "$1" == etcd ]]; then
         clients=(etcd) target=(--target etcd --endpoints "$PORT_NODES" --metrics "$PORT_NODES")
         start_etcd 3
     else
         start_drover "$DROVER" drover "$1" "$KEYS"
+        # As the planner would: one data group beside the oracle, and each other on its own node.
+        for ((group = 1; group <= $1 + 1; group++)); do
+            eventually drover group transfer-leader "$group" --to $((group > 2 ? group - 1 : 1))
+        done
     fi
     eventually "$DROVER" bench "${target[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --mix get --seconds 1 --warm-up 1ms
     for row in $ROWS; do

@@ -5,9 +5,9 @@ use drover_wire::proto::v1;
 /// A node that is this busy is short of CPU.
 pub(crate) const SHORT_PERCENT: u64 = 85;
 /// A node takes load from one that is short only if it is this many points less busy.
-pub(crate) const GAP_PERCENT: u64 = 25;
-/// A node that is less busy than this can take load from any that is short.
-pub(crate) const SPARE_PERCENT: u64 = SHORT_PERCENT - GAP_PERCENT;
+pub(crate) const GAP_PERCENT: u64 = 20;
+/// Load is concentrated on a node only while it stays less busy than this.
+pub(crate) const SPARE_PERCENT: u64 = 60;
 /// A process that uses less of its limit does not cause a shortage.
 const OWN_PERCENT: u64 = 25;
 /// No unit of load takes this much CPU time. A node that uses more is busy with something else, such as compactions.
@@ -32,10 +32,6 @@ impl Cpu {
         (limit > 0).then_some(Self { limit, busy: limit.saturating_sub(spare), own: own.min(limit) })
     }
 
-    pub fn plus(self, other: Self) -> Self {
-        Self { limit: self.limit + other.limit, busy: self.busy + other.busy, own: self.own + other.own }
-    }
-
     pub fn percent(self) -> u64 {
         self.busy * 100 / self.limit
     }
@@ -56,10 +52,5 @@ impl Cpu {
     /// Whether `load` can account for what the process uses.
     pub fn is_due_to(self, load: u64) -> bool {
         load.saturating_mul(MAX_UNIT_MS) >= self.own
-    }
-
-    /// The millicores that the node must shed to be as busy as `level`.
-    pub fn excess_over(self, level: Self) -> u64 {
-        self.busy.saturating_sub(self.limit.saturating_mul(level.busy) / level.limit)
     }
 }

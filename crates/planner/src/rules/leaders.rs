@@ -33,6 +33,9 @@ struct Transfer<'a> {
 
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
+    if has_one_data_group(cluster) {
+        return join_oracle(round);
+    }
     let limit = TRANSFERS.max(cluster.nodes.len());
     let is_data = |transfer: Transfer| transfer.group.id != GroupId::DEFAULT;
     let mut wanted = even_counts(cluster, is_data);
@@ -65,13 +68,26 @@ pub(super) fn run(round: &mut Round) {
         if wanted.is_empty() || !wanted.iter().copied().all(is_data) {
             even_load(round);
         }
-        if wanted.is_empty()
-            && round.plan.actions.is_empty()
-            && let Some((out, back)) = toward_oracle(round)
-        {
-            let need = format!("group {} is the busiest, and node {} issues the timestamps", out.group.id, out.to.id);
-            propose_exchange(round, out, back, &need);
+        if wanted.is_empty() {
+            join_oracle(round);
         }
+    }
+}
+
+/// Whether there are no leaders to spread, because the only data group is fastest beside the oracle. That is safe if a
+/// shortage of CPU there would be noticed.
+fn has_one_data_group(cluster: &Cluster) -> bool {
+    let oracle = cluster.groups.get(&GroupId::DEFAULT).filter(|group| group.routes.is_empty());
+    let node = oracle.and_then(|group| group.leader).map(|node| cluster.node(node)).filter(|node| node.unfit.is_none());
+    cluster.groups.len() == 2 && node.and_then(|node| node.status).is_some_and(|status| status.resources.is_some())
+}
+
+fn join_oracle(round: &mut Round) {
+    if round.plan.actions.is_empty()
+        && let Some((out, back)) = toward_oracle(round)
+    {
+        let need = format!("group {} is the busiest, and node {} issues the timestamps", out.group.id, out.to.id);
+        propose_exchange(round, out, back, &need);
     }
 }
 
@@ -186,7 +202,7 @@ fn toward_oracle<'a>(round: &Round<'a>) -> Option<(Transfer<'a>, Option<Transfer
     let busiest = cluster.groups.values().max_by_key(|group| group.figures.load.unwrap_or(u64::MAX))?;
     let (from, load) = (cluster.node(busiest.leader?), busiest.figures.load?);
     let rival = oracle.leads.iter().filter_map(|id| cluster.groups[id].figures.load).max()?;
-    if !is_below(rival, DISPLACED_PERCENT, load) {
+    if !is_below(rival, DISPLACED_PERCENT, load) || from.cpu?.limit > oracle.cpu?.limit {
         return None;
     }
     let before = significant_load(cluster, from)?.max(oracle.load?);
@@ -208,7 +224,7 @@ fn significant_load(cluster: &Cluster, node: &Node) -> Option<u64> {
 /// The ways to make a transfer and keep the counts even: the resulting peak load, the transfer, and any in return.
 fn exchanges<'a>(round: &Round<'a>, out: Transfer<'a>) -> Vec<(u64, Transfer<'a>, Option<Transfer<'a>>)> {
     // Without a group in return, the two nodes must merely trade their counts.
-    let one_way = (out.from.leads.len() > out.to.leads.len()).then_some(None);
+    let one_way = (out.from.leads.len() > out.to.leads.len() || has_one_data_group(round.cluster)).then_some(None);
     let swaps = offers(round, out.to, |back| back.to.id == out.from.id).into_iter().map(Some);
     one_way.into_iter().chain(swaps).filter_map(|back| Some((peak_after(out, back)?, out, back))).collect()
 }

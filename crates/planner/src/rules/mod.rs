@@ -19,6 +19,7 @@ mod piece;
 mod relief;
 mod repair;
 mod replica_balance;
+mod share;
 mod split;
 mod spread;
 

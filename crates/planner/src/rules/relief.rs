@@ -9,44 +9,46 @@ use std::cmp::Reverse;
 use drover_catalog::{GroupState, PolicySetting};
 
 use super::piece::{self, Piece};
+use super::share::{Level, Share};
 use super::{replica_balance, split};
 use crate::cluster::{Cluster, Group, Node};
-use crate::cpu::{Cpu, GAP_PERCENT};
 use crate::figures::{Figures, GAIN_PERCENT, TARGET_PERCENT, is_below};
 use crate::observations::shortage_wait;
 use crate::round::{Proposal, Round};
 use crate::{Rule, Step, Subject};
 
-/// The number of nodes for which a round searches relief. Each search reads all nodes.
+/// The number of nodes for which a round searches relief, and of receivers that it tries for each.
 const SEARCHES: usize = 16;
 
-/// A node whose CPU is known.
+/// A node whose CPU and load are known. After it gains a range or a leadership, its load is not.
 #[derive(Clone, Copy)]
 struct Measured<'a> {
     node: &'a Node<'a>,
-    cpu: Cpu,
+    share: Share,
 }
 
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
     let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none() && !node.is_warming);
-    let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, cpu: node.cpu? })).collect();
-    let Some(total) = nodes.iter().map(|one| one.cpu).reduce(Cpu::plus) else { return };
-    nodes.sort_by_key(|one| one.cpu.percent());
-    for &donor in nodes.iter().rev().filter(|one| one.cpu.is_short()).take(SEARCHES) {
-        let (id, percent) = (donor.node.id, donor.cpu.percent());
-        let spare = &nodes[..nodes.partition_point(|one| one.cpu.percent() + GAP_PERCENT <= percent)];
-        let Some(idlest) = spare.first() else { continue };
-        let need = format!(
-            "the CPU of node {id} is {percent}% busy, and that of node {} {}%",
-            idlest.node.id,
-            idlest.cpu.percent()
-        );
-        let (rule, proposal) = match check_lasting(round, donor.node).map(|()| move_follower(round, donor, spare)) {
-            Ok(Some(step)) => (Rule::ReplicaBalance, Ok(step)),
-            Ok(None) => (Rule::Split, move_range(round, donor, spare, total)),
-            Err(why) => (Rule::Split, Err(why)),
+    let mut nodes: Vec<Measured> =
+        fit.filter_map(|node| Some(Measured { node, share: Share { cpu: node.cpu?, load: node.load? } })).collect();
+    let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
+    nodes.sort_by_key(|one| (one.share.level().at(1_000), one.node.leads.len(), round.usage(one.node).replicas));
+    for &donor in nodes.iter().rev().filter(|one| one.share.cpu.is_short()).take(SEARCHES) {
+        let spare = nodes.iter().copied().filter(|one| donor.share.is_busier_than(one.share));
+        let offers = spare.clone().filter_map(|one| Some((one.node, donor.share.surplus(one.share, level)?)));
+        let offers: Vec<_> = offers.take(SEARCHES).collect();
+        let Share { cpu, load } = donor.share;
+        let (rule, proposal) = if !offers.is_empty() && load > 0 {
+            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+        } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
+            (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| step))
+        } else {
+            continue;
         };
+        let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
+        let need =
+            format!("the CPU of node {id} is {percent}% busy at a load of {load}/s (an even share is {share}/s)");
         round.propose(rule, Subject::Node(id), need, proposal);
     }
 }
@@ -70,11 +72,16 @@ fn replicated_load(cluster: &Cluster, node: &Node) -> Option<u64> {
 }
 
 /// Even replica counts can still leave a node with more busy replicas than another. The two then trade their counts.
-fn move_follower(round: &Round, donor: Measured, spare: &[Measured]) -> Option<Step> {
+fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item = &'a Node<'a>>) -> Option<Step> {
     let (cluster, from, rule) = (round.cluster, donor.node, Rule::ReplicaBalance);
+    // A new group is about to change the counts.
+    let is_new = |group: &Group| group.placement.state == GroupState::Creating;
+    if !round.plan.actions.is_empty() || cluster.groups.values().any(is_new) {
+        return None;
+    }
     round.check_change_budget(rule).ok()?;
-    let before = replicated_load(cluster, from).filter(|load| donor.cpu.is_due_to(*load))?;
-    for to in spare.iter().map(|one| one.node).filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
+    let before = replicated_load(cluster, from).filter(|load| donor.share.cpu.is_due_to(*load))?;
+    for to in spare.filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
         let Some(held) = replicated_load(cluster, to) else { continue };
         for group in cluster.groups_on(from).filter(|group| group.leader != Some(from.id)) {
             let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
@@ -90,33 +97,27 @@ fn move_follower(round: &Round, donor: Measured, spare: &[Measured]) -> Option<S
     None
 }
 
-/// Moves a range out of the donor's busiest group that can be divided.
-fn move_range(round: &mut Round, donor: Measured, spare: &[Measured], total: Cpu) -> Proposal {
-    let cluster = round.cluster;
-    let load = donor.node.load.ok_or("waiting for statistics")?;
-    if !donor.cpu.is_due_to(load) {
-        return Err(format!("the groups that it leads have a load of only {load}/s"));
+/// Moves a range out of the donor's busiest group that can be divided. `offers` has receivers, with a load for each.
+fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Proposal {
+    let (cluster, Share { cpu, load }) = (round.cluster, donor.share);
+    if !cpu.is_due_to(load) {
+        return Err("that load is too low to be the cause".to_owned());
     }
-    // All of the process's CPU time is charged to the load that it leads, so a move errs on the small side. Stopping at
-    // the cluster's average saves a second move of the same keys.
-    let cut = |group: &Group, receiver: Cpu| {
-        let to_average = donor.cpu.excess_over(total).max(donor.cpu.limit * GAP_PERCENT / 200);
-        let shed = to_average.min(donor.cpu.excess_over(donor.cpu.plus(receiver)));
-        piece::with_load(group, load.saturating_mul(shed) / donor.cpu.own, load / 20)
-    };
+    let cut = |group: &Group, wanted| piece::with_load(group, wanted, load / 20);
+    let (receiver, wanted) = offers[0];
     let led = donor.node.leads.iter().map(|id| &cluster.groups[id]);
     let divisible = led.filter(|group| cluster.manages(group) && !group.routes.is_empty());
-    let cuts = divisible.map(|group| (group, cut(group, spare[0].cpu)));
+    let cuts = divisible.map(|group| (group, cut(group, wanted)));
     let best = cuts.min_by_key(|(group, piece)| (piece.is_err(), Reverse(group.figures.load)));
-    let (source, largest) = best.ok_or("the groups that it leads are pinned or retiring")?;
-    let largest = largest?;
+    let (source, first) = best.ok_or("the groups that it leads are pinned or retiring")?;
+    let first = first?;
     cluster.check_cooldown(source.record.range_moved, PolicySetting::GroupCooldown)?;
     round.splitting.insert(source.id);
     round.check_move_from(source)?;
-    let mut outcome = place(round, source, largest, spare[0].node);
-    for receiver in &spare[1..spare.len().min(SEARCHES)] {
+    let mut outcome = place(round, source, first, receiver);
+    for &(receiver, wanted) in &offers[1..] {
         outcome = outcome.or_else(|why| {
-            cut(source, receiver.cpu).and_then(|piece| place(round, source, piece, receiver.node)).map_err(|_| why)
+            cut(source, wanted).and_then(|piece| place(round, source, piece, receiver)).map_err(|_| why)
         });
     }
     outcome.unwrap_or_else(|obstacle| {
@@ -142,15 +143,13 @@ fn place(round: &Round, source: &Group, piece: Piece, receiver: &Node) -> Result
     let best =
         candidates.filter(is_suitable).min_by_key(|target| (target.leader != Some(receiver.id), target.figures.load));
     let Some(target) = best else { return split::create(round, source, bytes, Some(receiver)) };
-    Ok(check_ready(round, target, receiver).map(|()| piece.move_between(source, target)))
+    Ok(check_ready(round, target).map(|()| piece.move_between(source, target)))
 }
 
-/// Refuses while the receiver's CPU may not show all of its load yet.
-fn check_ready(round: &Round, target: &Group, receiver: &Node) -> Result<(), String> {
+fn check_ready(round: &Round, target: &Group) -> Result<(), String> {
     round.check_free(target)?;
     if target.is_empty() {
         return Ok(());
     }
-    receiver.load.and(target.figures.bytes).ok_or_else(|| format!("waiting for statistics of node {}", receiver.id))?;
     round.cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)
 }

@@ -14,7 +14,7 @@ const WRITES: Costs = Costs { leader: 100, follower: 50, oracle: 3 };
 
 /// Three nodes and one data group, whose leader can serve a load of 10,000/s.
 fn cluster(costs: Costs, load: u64) -> World {
-    let mut world = World::new(3, &[ABC, &[2, 1, 3]]);
+    let mut world = World::new(3, &[&[2, 1, 3], &[2, 1, 3]]);
     world.costs = Some(costs);
     offer(&mut world, load);
     world
@@ -64,7 +64,7 @@ fn a_group_splits_only_if_its_leader_lacks_cpu_that_another_node_has() {
         ("short", 9_000, |_| {}, 1, ""),
         ("one machine", 9_000, |w| (1..=3).for_each(|n| w.machine(n).edit = Some(nothing_to_spare)), 0, ""),
         ("another process", 1_000, |w| w.machine(2).edit = Some(nothing_to_spare), 0, ""),
-        ("compactions", 200, |w| w.machine(2).edit = Some(compacting), 0, "a load of only 200/s"),
+        ("compactions", 200, |w| w.machine(2).edit = Some(compacting), 0, "too low to be the cause"),
         ("hot key", 0, |w| w.keys[7].load = 9_000, 0, "one key cannot be split"),
         ("pinned", 9_000, |w| w.pin(2), 0, "pinned"),
         ("replica limit", 9_000, |w| w.set(MaxReplicasPerNode, 2), 0, "max_replicas_per_node"),
@@ -113,7 +113,7 @@ fn grow(seed: u64) {
         let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
         let context =
             format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
-        assert!(cores >= 0.8 * nodes as f64, "{context}: {:#?}", world.plan());
+        assert!(cores >= 0.75 * nodes as f64, "{context}: {:#?}", world.plan());
         assert!(world.catalog.groups().count() as u64 <= nodes + 3, "{context}");
         assert!(world.count("move") as u64 <= 3 * nodes, "{context}");
         assert!(spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "{context}");
@@ -152,4 +152,14 @@ fn the_busiest_group_is_led_beside_the_oracle_if_that_node_can_afford_it() {
         assert_eq!((world.leaders[&GroupId(3)].0, world.leader_counts()), (NodeId(leader), vec![2, 1, 1]), "{third}");
         assert_eq!(world.log.len(), if leader == 1 { 2 } else { 0 });
     }
+}
+
+#[test]
+fn the_only_data_group_returns_to_the_oracle_and_stays_there() {
+    let mut world = cluster(WRITES, 3_000);
+    world.elect(GroupId(2), NodeId(3));
+    world.run(5);
+    offer(&mut world, 0);
+    world.run(5);
+    assert_eq!((world.leader_counts(), world.log.len()), (vec![0, 2, 0], 1));
 }

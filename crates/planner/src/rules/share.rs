@@ -1,0 +1,98 @@
+//! Decides how much load a node that is short of CPU hands to another.
+//!
+//! CPU use says when to act, but not how much to move: a group that has any writes waiting proposes entries as fast as
+//! it can, so a tenth of the load may take most of the CPU time that all of it would. Nodes therefore aim at shares of
+//! the load in proportion to their limits.
+
+use crate::cpu::{Cpu, GAP_PERCENT};
+use crate::figures::{GAIN_PERCENT, is_below};
+
+/// A node this many points busier than another sheds load whatever their shares, because its requests cost more.
+const WIDE_GAP_PERCENT: u64 = 50;
+
+/// An amount of something on some nodes, and their limits in millicores.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Level {
+    amount: u64,
+    limit: u64,
+}
+
+impl Level {
+    pub fn plus(self, other: Self) -> Self {
+        Self { amount: self.amount.saturating_add(other.amount), limit: self.limit + other.limit }
+    }
+
+    /// The proportional amount for another limit.
+    pub fn at(self, limit: u64) -> u64 {
+        self.amount.saturating_mul(limit) / self.limit
+    }
+
+    fn excess_over(self, level: Self) -> u64 {
+        self.amount.saturating_sub(level.at(self.limit))
+    }
+}
+
+/// A node's CPU and the load that it leads.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Share {
+    pub cpu: Cpu,
+    pub load: u64,
+}
+
+impl Share {
+    pub fn level(self) -> Level {
+        Level { amount: self.load, limit: self.cpu.limit }
+    }
+
+    pub fn is_busier_than(self, other: Self) -> bool {
+        self.cpu.percent() >= other.cpu.percent() + GAP_PERCENT
+    }
+
+    /// The load to hand to `receiver`, if that is worth a move. `cluster` is the level of all nodes.
+    pub fn surplus(self, receiver: Self, cluster: Level) -> Option<u64> {
+        let is_worthwhile = |load: &u64| !is_below(*load, GAIN_PERCENT, self.load);
+        let by_cpu = || self.surplus_by_cpu(receiver).filter(is_worthwhile);
+        Some(self.surplus_by_load(receiver, cluster)).filter(is_worthwhile).or_else(by_cpu)
+    }
+
+    /// Stopping at either node's share saves a second move of the same keys.
+    fn surplus_by_load(self, receiver: Self, cluster: Level) -> u64 {
+        let level = self.level();
+        let excess = level.excess_over(cluster).min(level.excess_over(level.plus(receiver.level())));
+        let deficit = cluster.at(receiver.cpu.limit).saturating_sub(receiver.load);
+        let wanted = if deficit >= (excess / 2).max(self.load / 8) { excess.min(deficit) } else { excess };
+        wanted.min(self.load_of((receiver.cpu.limit - receiver.cpu.busy) * 3 / 4))
+    }
+
+    fn surplus_by_cpu(self, receiver: Self) -> Option<u64> {
+        let [busy, idle] = [self.cpu, receiver.cpu].map(|cpu| Level { amount: cpu.busy, limit: cpu.limit });
+        let is_wide = self.cpu.percent() >= receiver.cpu.percent() + WIDE_GAP_PERCENT;
+        is_wide.then(|| self.load_of(busy.excess_over(busy.plus(idle))))
+    }
+
+    /// The load that this node leads with so many millicores.
+    fn load_of(self, millicores: u64) -> u64 {
+        self.load.saturating_mul(millicores) / self.cpu.own.max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_aims_at_equal_shares_within_the_receivers_spare_cpu() {
+        let node = |(busy, load)| Share { cpu: Cpu { limit: 1_000, busy, own: busy }, load };
+        // Columns: the receiver's millicores and load, the average load, and what leaves a saturated node with 900/s.
+        for (name, receiver, average, expected) in [
+            ("one group on three nodes", (400, 0), 300, Some(300)),
+            ("on a hundred", (0, 0), 9, Some(450)),
+            ("six groups on nine nodes", (0, 0), 600, Some(300)),
+            ("little to spare", (800, 0), 300, Some(135)),
+            ("equal shares", (600, 850), 880, None),
+            ("cheaper requests elsewhere", (200, 5_000), 3_000, Some(360)),
+        ] {
+            assert_eq!(node((1_000, 900)).surplus(node(receiver), node((0, average)).level()), expected, "{name}");
+        }
+    }
+}
