@@ -42,7 +42,7 @@ exec_load() {
     local clients=$((CLIENTS_PER_NODE * $4))
     # A transfer costs many times as much as a put, and more clients would only queue and conflict.
     [[ "$2" != bank ]] || clients=$(((clients + 3) / 4))
-    exec "$DROVER" --json bench --target "$1" --mix "$2" --seconds "$3" --warm-up 1s --no-prefill \
+    exec "$DROVER" --json bench --target "$1" --mix "$2" --seconds "$3" --warm-up 2s --no-prefill \
         --clients "$clients" --keys "$KEYS" --accounts "$ACCOUNTS"
 }
 
