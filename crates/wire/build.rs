@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/watch.proto",
         "drover/storage/v1/raft.proto",
         "drover/storage/v1/access.proto",
+        "drover/storage/v1/atomic.proto",
         "drover/storage/v1/catalog.proto",
         "drover/storage/v1/command.proto",
         "drover/storage/v1/hold.proto",

@@ -3,14 +3,14 @@
 #
 #   ROUNDS=3            fresh clusters per system
 #   SECONDS_EACH=5      duration of each measurement; writes run three times as long, and leases six times
-#   ROWS="get page first-page update watch fan-out put leases memory"    a selection; they run in this order
+#   ROWS="get page first-page update watch fan-out put hot-put leases memory"    a selection; they run in this order
 #   KEYS=100000         memory is measured with these, and with ten times as many
 #   CLIENTS=64   VALUE_BYTES=256   WATCHERS=1000   LEASES=10000   GROUPS_OF_DROVER=3
 #   WATCH_RATE=500      puts per second while each watcher has its own key; with one key for all, it is 10
 
 # shellcheck shell=bash
 
-ALL_ROWS="get page first-page update watch fan-out put leases memory"
+ALL_ROWS="get page first-page update watch fan-out put hot-put leases memory"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-5}"
@@ -47,7 +47,7 @@ measure_row() {
     case "$2" in
         page | first-page) clients=3 ;;
         # A short run would depend on whether a memtable flush falls into it.
-        put | update) seconds=$((3 * SECONDS_EACH)) ;;
+        put | hot-put | update) seconds=$((3 * SECONDS_EACH)) ;;
         watch) workload=(watch --rate "$WATCH_RATE") keys="$WATCHERS" ;;
         fan-out) workload=(watch --rate 10 --watchers "$WATCHERS") keys=1 ;;
         leases) keys="$LEASES" seconds=$((6 * SECONDS_EACH)) ;;
@@ -97,6 +97,7 @@ done
 
 print_header "$(etcd --version | sed -n 1p)"
 print_rate put "Puts of new keys"
+print_rate hot-put "Puts of one key"
 print_rate update "Compare-and-puts"
 print_rate get "Linearizable gets"
 print_rate page "Pages of 500 in whole lists of $KEYS keys"

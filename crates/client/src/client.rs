@@ -317,6 +317,9 @@ impl Client {
             Answer::Error(_)
             | Answer::Get(_)
             | Answer::BatchGet(_)
+            | Answer::Increment(_)
+            | Answer::Append(_)
+            | Answer::Swap(_)
             | Answer::Scan(_)
             | Answer::LatestCommitTs(_)
             | Answer::Commit(_) => {

@@ -123,6 +123,11 @@ impl Inner {
         Idempotency { key: Bytes::copy_from_slice(&key), not_after: Timestamp::new(not_after, 0) }
     }
 
+    /// Whether any response has told the cluster time.
+    pub(crate) fn knows_cluster_time(&self) -> bool {
+        self.cluster_origin_ms.load(Ordering::Relaxed) != 0
+    }
+
     /// Records a timestamp issued for a request that just completed. It is a lower bound on the cluster time.
     pub(crate) fn observe_timestamp(&self, timestamp: Timestamp) {
         // Ignore changes of up to a second. Precision is not needed, and an atomic write per response is costly.

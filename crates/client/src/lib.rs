@@ -48,6 +48,7 @@
 //! This crate knows nothing about Raft, storage or how a node finds the owner of a key.
 
 mod access;
+mod atomic;
 mod balance;
 mod builder;
 mod changes;
@@ -84,6 +85,7 @@ mod update;
 mod watch;
 
 pub use access::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
+pub use atomic::{Atomic, AtomicAnswer};
 pub use balance::BalanceSubject;
 pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use changes::Changes;

@@ -104,6 +104,9 @@ fn options_of(call: &mut Call) -> &mut Option<v1::Options> {
         Call::Put(request) => &mut request.options,
         Call::Delete(request) => &mut request.options,
         Call::CompareAndSet(request) => &mut request.options,
+        Call::Increment(request) => &mut request.options,
+        Call::Append(request) => &mut request.options,
+        Call::Swap(request) => &mut request.options,
         Call::Scan(request) => &mut request.options,
         Call::DeleteRange(request) => &mut request.options,
         Call::LatestCommitTs(request) => &mut request.options,
@@ -145,6 +148,9 @@ pub(crate) fn payload_bytes(call: &Call) -> usize {
             };
             request.key.len() + expect + update
         }
+        Call::Increment(request) => request.key.len(),
+        Call::Append(request) => request.key.len() + request.value.len(),
+        Call::Swap(request) => request.key.len() + request.value.len(),
         Call::Scan(request) => request.cursor.len(),
         Call::DeleteRange(request) => request.cursor.len(),
         Call::LatestCommitTs(request) => request.key.len(),

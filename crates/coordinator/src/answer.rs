@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{ChangesPage, Entry, Error, Outcome, Versioned};
+use drover_wire::atomic::AtomicOutcome;
 
 /// Asks whether a read may keep a partial response of this many bytes while it waits for other groups.
 pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), Error> + Sync);
@@ -39,6 +40,7 @@ impl Answer {
             | Answer::Settled(Outcome::CompareFailed { current: version }) => {
                 versions_bytes(std::slice::from_ref(version))
             }
+            Answer::Written(outcome) if let Some(atomic) = AtomicOutcome::unpack(outcome) => atomic.previous_bytes(),
             Answer::BatchGet { versions, .. } => versions_bytes(versions),
             Answer::Scan { entries, .. } => entries_bytes(entries),
             Answer::Changes(page) => page.changes.iter().map(|change| size_of_val(change) + change.page_bytes()).sum(),

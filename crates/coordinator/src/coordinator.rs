@@ -13,6 +13,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId, KeyspaceId};
 use drover_kv::{Error, Idempotency, Limits, ReadReply, Reason, WriteKind};
 use drover_raftgroup::SharedTimestamps;
+use drover_wire::atomic::AtomicOp;
 use drover_wire::{CatalogPart, DryRunCatalog, DryRunReply, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -42,6 +43,8 @@ pub struct Coordinator {
     pub(crate) backlog: Arc<Backlog>,
     /// Whether the cluster version is known to allow reservations. The version never falls.
     pub(crate) peers_reserve: AtomicBool,
+    /// Likewise for atomic operations.
+    pub(crate) has_atomics: AtomicBool,
     /// Likewise for holds, changes and absolute expiry.
     pub(crate) has_history: AtomicBool,
 }
@@ -65,6 +68,7 @@ impl Coordinator {
             parking,
             backlog,
             peers_reserve,
+            has_atomics: AtomicBool::new(false),
             has_history: AtomicBool::new(false),
         }
     }
@@ -241,7 +245,10 @@ impl Coordinator {
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    self.write(sender, keyspace, kind, idempotency, deadline).await.map(Answer::Written)
+                    Ok(Answer::Written(match AtomicOp::unpack(&kind) {
+                        Some(op) => Box::pin(self.atomic(sender, keyspace, op, idempotency, deadline, hold)).await?,
+                        None => self.write(sender, keyspace, kind, idempotency, deadline).await?,
+                    }))
                 }
                 Request::Scan(scan) => Box::pin(self.scan(keyspace, scan, deadline, hold)).await,
                 Request::Changes { query, .. } => {

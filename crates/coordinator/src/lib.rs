@@ -31,6 +31,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
 mod answer;
+mod atomic;
 mod attempt_timeout;
 mod coordinator;
 pub mod cursor;

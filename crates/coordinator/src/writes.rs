@@ -81,10 +81,22 @@ impl Coordinator {
         idempotency: Option<Idempotency>,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
+        self.resume_write(sender, scope, kind, idempotency, &mut Attempts::default(), deadline).await
+    }
+
+    /// Like [`Coordinator::routed_write`], after earlier `attempts` of the same write.
+    pub(crate) async fn resume_write(
+        &self,
+        sender: Option<Sender>,
+        scope: Scope,
+        kind: WriteKind,
+        idempotency: Option<Idempotency>,
+        attempts: &mut Attempts,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
         let is_recognised = idempotency.is_some() || matches!(kind, WriteKind::Txn(_));
         let repeat = if is_recognised { Repeat::Recognised } else { Repeat::Never };
-        let (mut attempts, mut backoff, mut park_state) =
-            (Attempts::default(), Backoff::default(), ParkState::default());
+        let (mut backoff, mut park_state) = (Backoff::default(), ParkState::default());
         let (parks, mut wake_reason) = (new_write_bytes(&kind), WakeReason::RoutesChanged);
         loop {
             let routes = self.routes().current();
@@ -95,11 +107,11 @@ impl Coordinator {
                 (Err(CallError::Failed(error)), _) => return Err(attempts.failed_before_sending(error)),
                 (Err(CallError::Fenced(error)), Some(bytes)) => {
                     attempts.note(error);
-                    self.park_for_switch(&routes, bytes, &mut park_state, &attempts, deadline).await?;
+                    self.park_for_switch(&routes, bytes, &mut park_state, attempts, deadline).await?;
                     continue;
                 }
                 (Err(error), _) => {
-                    self.before_retry(error, version, &mut backoff, &mut attempts, deadline).await?;
+                    self.before_retry(error, version, &mut backoff, attempts, deadline).await?;
                     continue;
                 }
             };
@@ -107,7 +119,7 @@ impl Coordinator {
             let (route, interest) = (routes.route_of(&key), || Interest::new([&key[..]], &routes));
             if let Some(bytes) = parks.filter(|_| is_fenced(route) && wake_reason == WakeReason::RoutesChanged) {
                 attempts.note_parked();
-                wake_reason = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                wake_reason = self.park(interest(), bytes, &mut park_state, attempts, deadline).await?;
                 continue;
             }
             request_routed().await;
@@ -116,18 +128,18 @@ impl Coordinator {
                 observed_version: Some(version).filter(|_| !is_injected(InjectedBug::NoVersion)),
                 idempotency: idempotency.clone(),
             });
-            match (self.dispatcher().call_routed(route.group, op, repeat, &mut attempts, deadline).await, parks) {
+            match (self.dispatcher().call_routed(route.group, op, repeat, attempts, deadline).await, parks) {
                 (Ok(GroupReply::Written(outcome)), _) => {
                     if let Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } = &outcome {
                         self.note_issued(*commit_ts);
                     }
-                    return Ok(target.user_outcome(outcome));
+                    return Ok(target.user_outcome(&kind, outcome));
                 }
                 (Ok(other), _) => return Err(unexpected_response(&other)),
                 (Err(CallError::Fenced(_)), Some(bytes)) => {
-                    wake_reason = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                    wake_reason = self.park(interest(), bytes, &mut park_state, attempts, deadline).await?;
                 }
-                (Err(error), _) => self.before_retry(error, version, &mut backoff, &mut attempts, deadline).await?,
+                (Err(error), _) => self.before_retry(error, version, &mut backoff, attempts, deadline).await?,
             }
         }
     }
@@ -175,7 +187,7 @@ impl Coordinator {
         }
     }
 
-    fn check_ttl_ms(&self, ttl_ms: Option<u64>) -> Result<(), Error> {
+    pub(crate) fn check_ttl_ms(&self, ttl_ms: Option<u64>) -> Result<(), Error> {
         match ttl_ms {
             Some(ms) if ms > self.options().max_ttl_ms => {
                 let limit = self.options().max_ttl_ms;

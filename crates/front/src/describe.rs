@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drover_datadir::disk::DiskUse;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Expectation, Mutation, ReadSet, Reason, TxnId, Update, WriteKind};
+use drover_wire::atomic::{AtomicOp, Change};
 use drover_wire::{CommitRequest, Request, WriteOptions, encode_changes_query};
 
 use crate::budget::signature;
@@ -92,6 +93,15 @@ fn describe_write(kind: &WriteKind) -> Result<Description<'_>, Error> {
             Ok(Description { value_bytes: value.len(), ..named("Put", Keys::Write(key)) })
         }
         WriteKind::Delete { key } => Ok(named("Delete", Keys::Write(key))),
+        WriteKind::CompareAndSet { key, .. } if let Some(op) = AtomicOp::unpack(kind) => {
+            let name = match op.change {
+                Some(Change::Increment(_)) => "Increment",
+                Some(Change::Append(_)) => "Append",
+                _ => "Swap",
+            };
+            let response = op.returns_previous().then(|| signature((key, "swap")));
+            Ok(Description { value_bytes: op.value.len(), response, ..named(name, Keys::ReadWrite(key)) })
+        }
         // A failed comparison returns the value, and a successful one confirms it.
         WriteKind::CompareAndSet { key, expect, update } => Ok(Description {
             value_bytes: value_bytes(update) + if let Expectation::Value(value) = expect { value.len() } else { 0 },

@@ -1,6 +1,7 @@
 //! Estimates the work of applying entries. The estimate chooses batches and threads, and never affects a result.
 
 use drover_kv::{KeyspaceStep, WriteKind};
+use drover_wire::atomic::reserved_bytes;
 
 use crate::apply::{Body, DecodedEntry};
 use crate::codec::command::Command;
@@ -18,7 +19,7 @@ const SCAN: usize = SHORT_WRITES + 1;
 /// The estimated work of a batch.
 #[derive(Debug, Default)]
 pub struct Cost {
-    /// The size of the commands, and of the copies of primary keys in their locks.
+    /// The size of the commands, and of the primary keys and values that apply copies for them.
     pub bytes: usize,
     /// The time, in blind writes.
     writes: usize,
@@ -32,7 +33,8 @@ impl Cost {
         self.writes += match command {
             Command::Write(writes) => {
                 let kinds = writes.iter().map(|write| &write.op.kind);
-                self.bytes += kinds.clone().map(WriteKind::lock_overhead_bytes).sum::<usize>();
+                self.bytes +=
+                    kinds.clone().map(|kind| kind.lock_overhead_bytes() + reserved_bytes(kind)).sum::<usize>();
                 kinds.map(in_writes).sum()
             }
             Command::RemoveRecords(names) => names.len() * LOOKUP,

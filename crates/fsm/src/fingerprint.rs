@@ -3,7 +3,7 @@
 //! The hash covers the client's request and `not_after`, because a retry with a later `not_after` could outlive the
 //! first attempt's record. It excludes the commit timestamp and the observed catalog version, which each attempt
 //! obtains again. For a range delete it covers only the start key, because the leader chooses the end of the batch on
-//! each attempt.
+//! each attempt. It excludes an atomic operation's limits, which the coordinator chooses.
 //!
 //! ```text
 //! xxh3-64 of: not_after (8, BE) | tag (1) | field | field | …        field = length (8, BE) | bytes
@@ -13,6 +13,7 @@
 
 use drover_hlc::Timestamp;
 use drover_kv::{Expectation, Idempotency, Mutation, Update, WriteKind};
+use drover_wire::atomic::{AtomicOp, Change, Rule, Scale};
 use xxhash_rust::xxh3::xxh3_64;
 
 const PUT: u8 = 1;
@@ -20,12 +21,14 @@ const DELETE: u8 = 2;
 const COMPARE_AND_SET: u8 = 3;
 const DELETE_RANGE: u8 = 4;
 const SETTLE: u8 = 5;
+const ATOMIC: u8 = 6;
 
 /// Computes the fingerprint of an operation.
 pub fn fingerprint(kind: &WriteKind, idempotency: &Idempotency) -> u64 {
     let mut out = Canonical(Vec::with_capacity(64 + kind.payload_bytes()));
     out.number(idempotency.not_after.raw());
     match kind {
+        _ if let Some(op) = AtomicOp::unpack(kind) => out.atomic(&op),
         WriteKind::Put { key, value, ttl_ms } => {
             out.tag(PUT);
             out.field(key);
@@ -104,6 +107,32 @@ impl Canonical {
         }
     }
 
+    fn atomic(&mut self, op: &AtomicOp) {
+        self.tag(ATOMIC);
+        self.field(&op.key);
+        self.put(&op.value, Some(op.ttl_ms));
+        match op.change.as_ref().expect("an unpacked operation has a change") {
+            Change::Increment(by) => self.tagged(1, &[by.cast_unsigned()]),
+            Change::Append(_) => self.tag(2),
+            Change::Replace(replace) => {
+                self.tagged(3, &[replace.returns_previous.into()]);
+                self.tagged(replace.version.is_some().into(), replace.version.as_slice());
+                for rule in replace.header.iter().filter_map(|field| field.rule) {
+                    match rule {
+                        Rule::Constant(number) => self.tagged(1, &[number]),
+                        Rule::Counter(_) => self.tag(2),
+                        Rule::Created(Scale { base, origin, step }) => self.tagged(3, &[base, origin, step]),
+                    }
+                }
+            }
+        }
+    }
+
+    fn tagged(&mut self, tag: u8, numbers: &[u64]) {
+        self.tag(tag);
+        numbers.iter().for_each(|number| self.number(*number));
+    }
+
     fn expectation(&mut self, expect: &Expectation) {
         match expect {
             Expectation::Absent => self.tag(1),
@@ -171,6 +200,23 @@ mod tests {
         let short = WriteKind::DeleteRange { interval: interval("k", "m"), resume: Some("m".into()) };
         let long = WriteKind::DeleteRange { interval: interval("k", ""), resume: None };
         assert_eq!(fingerprint(&short, &idempotency(1)), fingerprint(&long, &idempotency(1)));
+    }
+
+    #[test]
+    fn an_atomic_operation_hashes_its_golden_bytes_whatever_its_limits() {
+        let n = u64::to_be_bytes;
+        let swap = drover_wire::atomic::AtomicReplace { returns_previous: true, ..Default::default() };
+        let table: [(Change, &[u8]); 3] = [
+            (Change::Increment(9), &[1, 0, 0, 0, 0, 0, 0, 0, 9]),
+            (Change::Append(Default::default()), &[2]),
+            (Change::Replace(swap), &[3, 0, 0, 0, 0, 0, 0, 0, 1, 0]),
+        ];
+        for (change, tail) in table {
+            let (key, value, change) = ("k".into(), "v".into(), Some(change));
+            let op = AtomicOp { key, value, ttl_ms: 5, max_value_bytes: 8, reserved_bytes: 4, change };
+            let golden = [&n(7)[..], &[6], &n(1), b"k", &n(1), b"v", &[1], &n(5), tail].concat();
+            assert_eq!(fingerprint(&op.pack(), &idempotency(7)), xxh3_64(&golden));
+        }
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Exposes private decoders to the fuzz targets. Not part of the API.
 
-use crate::group_dir;
+use drover_hlc::Timestamp;
+use drover_kv::Versioned;
+use drover_wire::atomic::{AtomicReplace, HeaderField, Rule, Scale};
+
+use crate::{atomic, group_dir};
 
 /// Whether the bytes are a valid `ACTIVE` file.
 ///
@@ -15,4 +19,19 @@ pub fn active(bytes: &[u8]) -> bool {
 /// Returns valid `ACTIVE` files for the seed corpus.
 pub fn actives() -> Vec<Vec<u8>> {
     [1, u64::MAX].map(|number| group_dir::render_active(number).into_bytes()).into()
+}
+
+/// Whether the bytes start with a header that has one field of each rule.
+pub fn atomic_header(bytes: &[u8]) -> bool {
+    let rules =
+        [Rule::Constant(1), Rule::Created(Scale { base: 1, origin: 0, step: 1 }), Rule::Counter(Default::default())];
+    let replace =
+        AtomicReplace { header: rules.map(|rule| HeaderField { rule: Some(rule) }).into(), ..Default::default() };
+    let current = Versioned { value: bytes.to_vec().into(), commit_ts: Timestamp::MAX, expire_at: None };
+    atomic::next_header(&replace, Some(&current)).is_some()
+}
+
+/// Returns values with such a header for the seed corpus.
+pub fn atomic_headers() -> Vec<Vec<u8>> {
+    vec![vec![1, 0, 1], vec![1, 172, 2, 127, b'v']]
 }

@@ -40,6 +40,7 @@
 //! This crate knows nothing about leadership, pending writes, the oracle, the network or the Raft log.
 
 mod apply;
+mod atomic;
 mod cell;
 pub mod codec;
 mod cost;

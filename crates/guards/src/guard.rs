@@ -110,7 +110,17 @@ guards! {
         "drover-fsm::integration" "apply::the_first_failing_gate_determines_the_result";
     /// H39: a write could commit below a failed compare and invalidate its result.
     FailedCompareIsRead:
-        "drover-fsm::integration" "apply::a_compare_raises_the_read_floor_of_the_whole_group_even_if_it_fails";
+        "drover-fsm::integration" "apply::a_compare_raises_the_read_floor_of_the_whole_group_even_if_it_fails",
+        "drover-fsm::integration" "atomic::a_failure_is_a_read_and_is_final";
+    /// H15: one small entry of appends or swaps would make every replica copy hundreds of large values.
+    AtomicBytesReserved:
+        "drover-fsm::integration" "atomic::a_value_is_copied_only_within_the_reserved_bytes";
+    /// H23: a replica of release 0.3 would stop at an atomic operation in its log.
+    AtomicWaitsForVersion:
+        "drover-coordinator::integration" "atomic::a_cluster_below_version_0_4_refuses_atomic_operations";
+    /// H70: an increment or a comparison would take a key that an adoption has not copied yet for absent.
+    WriteReadsBothSides:
+        "drover-coordinator::integration" "keyspaces::switch::an_increment_counts_once_on_either_side_of_the_switch";
     /// H44: a write that was settled as never applied would be applied when its late proposal arrives.
     SettlePoisons:
         "drover-fsm::integration" "apply::a_late_proposal_after_a_settle_never_applies",

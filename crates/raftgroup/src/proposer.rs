@@ -17,6 +17,7 @@ use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::{Issued, Timestamp};
 use drover_kv::{Error, OpResult, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
+use drover_wire::atomic::reserved_bytes;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use openraft::errors::ClientWriteError;
@@ -74,7 +75,8 @@ impl Proposer {
     /// # Errors
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub async fn write(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        let (lane, bytes) = (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes());
+        let (lane, bytes) =
+            (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + reserved_bytes(&op.kind));
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
         let capacity = Arc::clone(&self.capacity[lane as usize]).acquire_many_owned(size);

@@ -121,7 +121,8 @@ impl Throttle {
         leases.retain(|lease| lease.until > now);
         self.any.store(!leases.is_empty(), Ordering::Release);
         let lease = leases.iter_mut().find(|lease| writes_into(kind, &lease.interval))?;
-        let cost = Duration::from_secs_f64(kind.payload_bytes() as f64 / lease.bytes_per_second.max(1) as f64);
+        let bytes = kind.payload_bytes() + drover_wire::atomic::reserved_bytes(kind);
+        let cost = Duration::from_secs_f64(bytes as f64 / lease.bytes_per_second.max(1) as f64);
         let turn = lease.next.max(now);
         // Cap the debt at the maximum delay, so that the throttle does not build a queue.
         lease.next = turn.checked_add(cost).map_or(now + MAX_DELAY, |next| next.min(now + MAX_DELAY));

@@ -6,6 +6,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
 use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp};
 
+use crate::atomic::AtomicOutcome;
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
 use crate::changes::{
     decode_changes_page, decode_changes_query, decode_cursor, encode_changes_page, encode_changes_query, encode_cursor,
@@ -551,6 +552,9 @@ fn decode_page(scanned: v1::GroupScanned) -> Result<ScanPage, WireError> {
 }
 
 fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
+    if let Some(atomic) = AtomicOutcome::unpack(&outcome) {
+        return v1::group_written::Outcome::Atomic(atomic);
+    }
     match outcome {
         Outcome::Written { commit_ts } => v1::group_written::Outcome::CommitTs(commit_ts.raw()),
         Outcome::CompareFailed { current } => {
@@ -585,6 +589,7 @@ fn decode_outcome(outcome: v1::group_written::Outcome) -> Outcome {
             deleted: deleted.deleted,
             resume: deleted.resume,
         },
+        v1::group_written::Outcome::Atomic(atomic) => atomic.pack(),
         v1::group_written::Outcome::Settled(v1::Unit {}) => Outcome::Settled,
         v1::group_written::Outcome::TxnCommitted(raw) => Outcome::TxnCommitted { commit_ts: Timestamp::from_raw(raw) },
         v1::group_written::Outcome::TxnLocked(locked) => Outcome::TxnLocked {

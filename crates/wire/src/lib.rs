@@ -21,6 +21,8 @@
 //! This crate knows nothing about sockets, Raft, storage, clocks or configured limits.
 
 mod access;
+#[doc(hidden)]
+pub mod atomic;
 mod base_checksum;
 mod catalog_refusal;
 mod changes;

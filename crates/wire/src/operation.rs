@@ -3,6 +3,7 @@ use drover_keys::CatalogVersion;
 use drover_kv::{Expectation, Idempotency, WriteKind, WriteOp};
 
 use crate::WireError;
+use crate::atomic::{AtomicOp, refuse_marker};
 use crate::proto::storage::v1 as pb;
 use crate::range::{decode_range, encode_range};
 use crate::txn::{decode_step, decode_update, encode_step, encode_update};
@@ -39,6 +40,9 @@ pub fn decode_operation(op: pb::Operation) -> Result<(WriteOp, Timestamp), WireE
 }
 
 fn encode_kind(kind: &WriteKind) -> pb::operation::Kind {
+    if let Some(op) = AtomicOp::unpack(kind) {
+        return pb::operation::Kind::Atomic(op);
+    }
     match kind {
         WriteKind::Put { key, value, ttl_ms } => {
             pb::operation::Kind::Put(pb::PutOp { key: key.clone(), value: value.clone(), ttl_ms: *ttl_ms })
@@ -63,10 +67,11 @@ fn decode_kind(kind: pb::operation::Kind) -> Result<WriteKind, WireError> {
         pb::operation::Kind::Put(pb::PutOp { key, value, ttl_ms }) => WriteKind::Put { key, value, ttl_ms },
         pb::operation::Kind::Delete(pb::DeleteOp { key }) => WriteKind::Delete { key },
         pb::operation::Kind::CompareAndSet(op) => {
-            let update = decode_update(op.put_value, op.ttl_ms)?;
+            let update = refuse_marker(decode_update(op.put_value, op.ttl_ms)?)?;
             let expect = decode_expectation(op.expect.ok_or(WireError::Missing("expect"))?)?;
             WriteKind::CompareAndSet { key: op.key, expect, update }
         }
+        pb::operation::Kind::Atomic(op) => op.validated()?.pack(),
         pb::operation::Kind::DeleteRange(op) => {
             WriteKind::DeleteRange { interval: decode_range(op.range)?, resume: op.resume }
         }
@@ -154,6 +159,10 @@ mod tests {
         let range = pb::operation::Kind::DeleteRange(pb::DeleteRangeOp::default());
         let table = [
             (pb::Operation::default(), WireError::Missing("operation kind")),
+            (
+                pb::Operation { kind: Some(pb::operation::Kind::Atomic(AtomicOp::default())), ..Default::default() },
+                WireError::Missing("change"),
+            ),
             (cas(None, None, None), WireError::Missing("expect")),
             (cas(absent(false), None, None), WireError::Malformed("expect")),
             (cas(absent(true), None, Some(1)), WireError::Malformed("ttl_ms without put_value")),

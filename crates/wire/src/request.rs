@@ -4,6 +4,7 @@ use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind};
 
 use crate::WireError;
+use crate::atomic::refuse_marker;
 use crate::proto::v1;
 use crate::range::decode_key_range;
 use crate::txn::decode_txn_id;
@@ -62,7 +63,7 @@ pub enum Request {
     Get { key: Bytes, options: ReadOptions },
     /// `BatchGet`.
     BatchGet { keys: Vec<Bytes>, options: ReadOptions },
-    /// `Put`, `Delete`, `CompareAndSet`: writes of one key.
+    /// `Put`, `Delete`, `CompareAndSet` and the atomic operations: writes of one key.
     Write { kind: WriteKind, options: WriteOptions },
     /// `Scan`.
     Scan(ScanPageRequest),
@@ -105,7 +106,7 @@ fn present(bytes: Bytes) -> Option<Bytes> {
     (!bytes.is_empty()).then_some(bytes)
 }
 
-fn keyspace_of(options: Option<&v1::Options>) -> KeyspaceId {
+pub(crate) fn keyspace_of(options: Option<&v1::Options>) -> KeyspaceId {
     KeyspaceId(options.map_or(0, |options| options.keyspace_id))
 }
 
@@ -117,7 +118,7 @@ fn read_options(options: Option<v1::Options>) -> Result<ReadOptions, WireError> 
     Ok(ReadOptions { read_ts: optional_ts(options.read_ts), timeout_ms: timeout(options.timeout_ms) })
 }
 
-fn write_options(options: Option<v1::Options>) -> Result<WriteOptions, WireError> {
+pub(crate) fn write_options(options: Option<v1::Options>) -> Result<WriteOptions, WireError> {
     let options = options.unwrap_or_default();
     if options.read_ts != 0 {
         return Err(WireError::Contradiction("read_ts is valid only for reads"));
@@ -188,7 +189,7 @@ impl TryFrom<v1::CompareAndSetRequest> for Request {
             v1::compare_and_set_request::Update::Put(put) => Update::Put { value: put.value, ttl_ms: ttl(put.ttl_ms) },
             v1::compare_and_set_request::Update::Delete(_) => Update::Delete,
         };
-        let kind = WriteKind::CompareAndSet { key: request.key, expect, update };
+        let kind = WriteKind::CompareAndSet { key: request.key, expect, update: refuse_marker(update)? };
         Ok(Request::Write { kind, options: write_options(request.options)? }.in_keyspace(keyspace))
     }
 }
@@ -317,6 +318,9 @@ impl TryFrom<v1::SessionCall> for Request {
             v1::session_call::Call::Put(request) => request.try_into(),
             v1::session_call::Call::Delete(request) => request.try_into(),
             v1::session_call::Call::CompareAndSet(request) => request.try_into(),
+            v1::session_call::Call::Increment(request) => request.try_into(),
+            v1::session_call::Call::Append(request) => request.try_into(),
+            v1::session_call::Call::Swap(request) => request.try_into(),
             v1::session_call::Call::Scan(request) => request.try_into(),
             v1::session_call::Call::DeleteRange(request) => request.try_into(),
             v1::session_call::Call::LatestCommitTs(request) => request.try_into(),
@@ -518,6 +522,9 @@ mod tests {
             Call::Put(v1::PutRequest { options: write(), ..Default::default() }),
             Call::Delete(v1::DeleteRequest { options: write(), ..Default::default() }),
             Call::CompareAndSet(v1::CompareAndSetRequest { expect, update, options: write(), ..Default::default() }),
+            Call::Increment(v1::IncrementRequest { options: write(), ..Default::default() }),
+            Call::Append(v1::AppendValueRequest { options: write(), ..Default::default() }),
+            Call::Swap(v1::SwapRequest { options: write(), ..Default::default() }),
             Call::DeleteRange(v1::DeleteRangeRequest { range, options: write(), ..Default::default() }),
             Call::Settle(v1::SettleRequest { options: write(), ..Default::default() }),
             Call::Commit(v1::TxnCommitRequest {

@@ -99,7 +99,7 @@ pub(crate) fn key_value(entry: Entry) -> v1::KeyValue {
     v1::KeyValue { key: entry.key, version: Some(encode_version(entry.version)) }
 }
 
-fn wrong_outcome(what: &str, outcome: &Outcome) -> Error {
+pub(crate) fn wrong_outcome(what: &str, outcome: &Outcome) -> Error {
     Error::unknown(
         Reason::Internal,
         format!(

@@ -223,7 +223,12 @@ pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>,
             TxnWrite::Heartbeat(TxnHeartbeat { txn: decode_ref(op.txn)?, primary: op.primary, ttl_ms: op.ttl_ms })
         }
         Kind::TxnFinish(op) => TxnWrite::Finish(TxnFinish { txn: decode_ref(op.txn)?, primary: op.primary }),
-        Kind::Put(_) | Kind::Delete(_) | Kind::CompareAndSet(_) | Kind::DeleteRange(_) | Kind::Settle(_) => {
+        Kind::Put(_)
+        | Kind::Delete(_)
+        | Kind::CompareAndSet(_)
+        | Kind::Atomic(_)
+        | Kind::DeleteRange(_)
+        | Kind::Settle(_) => {
             return Ok(None);
         }
     }))

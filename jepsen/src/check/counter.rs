@@ -21,6 +21,13 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
             found.push(Finding::new("lost-addition", what, [indices(other), indices(op)].concat()));
         }
     }
+    for (((key, lower), first), ((same, higher), second)) in known.iter().zip(known.iter().skip(1)) {
+        let [before, after] = [first, second].map(|op| op.ok().and_then(|end| end.ts));
+        if key == same && before > after {
+            let what = format!("{key} became {higher} at an earlier timestamp than it became {lower}");
+            found.push(Finding::new("counted-backwards", what, [indices(first), indices(second)].concat()));
+        }
+    }
     for op in ops.iter().filter(|op| op.invoke.f == "holds") {
         for (key, held) in op.ok().and_then(|end| end.value.as_object()).into_iter().flatten() {
             let of = |counts: &BTreeMap<&str, u64>| counts.get(key.as_str()).copied().unwrap_or(0);
@@ -73,6 +80,7 @@ mod tests {
     fn additions_count_once() {
         let request = json!({"key": "c"});
         let add = |kind, n: u64| (kind, "add", request.clone(), json!({"key": "c", "holds": n}), 0);
+        let add_at = |n: u64, ts| (Ok, "add", request.clone(), json!({"key": "c", "holds": n}), ts);
         let holds = |n: u64| (Ok, "holds", json!(null), json!({"c": n}), 0);
         let sent = |held: serde_json::Value| (Ok, "sent", json!(null), held, 0);
         let again = |ts: u64, holds: u64| {
@@ -85,6 +93,8 @@ mod tests {
             (vec![add(Ok, 1), add(Ok, 2), holds(1)], Valid::False),
             (vec![add(Ok, 1), add(Fail, 2), holds(2)], Valid::False),
             (vec![add(Ok, 1), add(Ok, 1), holds(2)], Valid::False),
+            (vec![add_at(1, 5), add_at(2, 6)], Valid::True),
+            (vec![add_at(2, 5), add_at(1, 6)], Valid::False),
             (vec![again(5, 2)], Valid::True),
             (vec![again(5, 2), sent(json!({"c": 2}))], Valid::True),
             (vec![again(5, 2), sent(json!({"c": 1}))], Valid::False),

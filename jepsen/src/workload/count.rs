@@ -1,11 +1,15 @@
-//! The `counter` workload: sends each increment through several nodes with one idempotency key.
+//! The `counter` workload: sends each increment through several nodes with one idempotency key. Atomic
+//! increments and compare-and-sets share the counters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drover_checkers::history::{Completion, Type};
-use drover_client::{CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind, WriteOptions};
+use drover_client::{
+    Atomic, AtomicAnswer, Client, CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind,
+    WriteOptions,
+};
 use drover_workloads::parse_number;
 use serde_json::json;
 
@@ -16,43 +20,52 @@ use crate::cluster::RANGES;
 /// Maximum wait before abandoning an attempt.
 const ABANDON_AFTER_MS: u64 = 20;
 
-/// Sends a write through three nodes with one idempotency key, discards the first two responses, and determines the
-/// outcome. Returns `Ok(None)` if it stays unknown.
-async fn send_repeatedly(clients: &Clients, kind: WriteKind) -> Result<Option<WriteAnswer>, Error> {
+/// Sends a write through three nodes, and discards the first two responses. After an error, the outcome is unknown.
+async fn send_thrice<'a, F: Future>(clients: &'a Clients, send: impl Fn(&'a Client) -> F) -> F::Output {
+    let gateway =
+        |attempt| &clients.gateways[usize::try_from(clients.turn + attempt).unwrap_or(0) % clients.gateways.len()];
+    for attempt in 0..2 {
+        // Odd turns wait for the response before discarding it.
+        let wait = match (clients.turn + attempt).is_multiple_of(2) {
+            true => Duration::from_millis((clients.turn + attempt * 7) % ABANDON_AFTER_MS),
+            false => gateway(attempt).deadline(),
+        };
+        let _ = tokio::time::timeout(wait, send(gateway(attempt))).await;
+    }
+    send(gateway(2)).await
+}
+
+/// Repeats an atomic increment with one idempotency key, and determines the outcome.
+async fn increment(clients: &Clients, request: &Request, key: Bytes) -> Completion {
+    let (idempotency, op) = (clients.own.new_idempotency(), Atomic::Increment { by: 1, ttl: None });
+    let sent = send_thrice(clients, |gateway| gateway.write_atomic(key.clone(), op.clone(), &idempotency)).await;
+    if let Ok(AtomicAnswer::Incremented { commit_ts, count }) = sent {
+        return Completion::ok(json!({"key": request.value["key"], "holds": count})).at(commit_ts.raw());
+    }
+    let kind = match clients.own.settle(key, &idempotency).await {
+        Ok(Settled::Applied { commit_ts }) => return Completion::ok(request.value.clone()).at(commit_ts.raw()),
+        Ok(Settled::CompareFailed | Settled::Never) => Type::Fail,
+        Err(_) => Type::Info,
+    };
+    Completion { kind, value: request.value.clone(), ts: None, error: sent.err().map(|error| error.to_string()) }
+}
+
+/// Repeats a write with one idempotency key, and determines the outcome. Returns `None` if it stays unknown.
+async fn send_repeatedly(clients: &Clients, kind: WriteKind) -> Option<WriteAnswer> {
     let idempotency = clients.own.new_idempotency();
     let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
-    let mut may_be_there = false;
-    let gateways = clients.gateways.len().max(1) as u64;
-    for attempt in 0..3u64 {
-        let gateway = &clients.gateways[usize::try_from((clients.turn + attempt) % gateways).unwrap_or(0)];
-        let call = gateway.write(kind.clone(), options.clone());
-        if attempt < 2 {
-            // Odd turns wait for the response before discarding it.
-            let wait = (clients.turn + attempt * 7) % ABANDON_AFTER_MS;
-            let wait = if (clients.turn + attempt).is_multiple_of(2) {
-                Duration::from_millis(wait)
-            } else {
-                gateway.deadline()
-            };
-            let _ = tokio::time::timeout(wait, call).await;
-            may_be_there = true;
-            continue;
-        }
-        match call.await {
-            Ok(answer) => return Ok(Some(answer)),
-            Err(error) if !error.is_unknown() && !may_be_there => return Err(error),
-            Err(_) => {}
-        }
+    if let Ok(answer) = send_thrice(clients, |gateway| gateway.write(kind.clone(), options.clone())).await {
+        return Some(answer);
     }
     let settled = clients.own.settle(kind.record_key().clone(), &idempotency).await;
-    Ok(match settled {
+    match settled {
         Ok(Settled::Applied { commit_ts }) => Some(match kind {
             WriteKind::CompareAndSet { .. } => WriteAnswer::Compared(CompareAndSet::Written { commit_ts }),
             _ => WriteAnswer::Written { commit_ts },
         }),
         Ok(settled) => Some(WriteAnswer::Settled(settled)),
         Err(_) => None,
-    })
+    }
 }
 
 /// Increments a counter, runs [`again`], or performs a final read.
@@ -64,6 +77,8 @@ pub(super) async fn counter(clients: &Clients, request: &Request) -> Result<Comp
         "again" => return again(clients, request, key).await,
         "holds" => return counters(clients).await,
         "sent" => return sent_again(clients).await,
+        // The lowest bit of the turn already selects the attempt to abandon.
+        _ if (clients.turn / 2).is_multiple_of(2) => return Ok(increment(clients, request, key).await),
         _ => {}
     }
     let before = clients.own.get(key.clone()).await?;
@@ -72,7 +87,7 @@ pub(super) async fn counter(clients: &Clients, request: &Request) -> Result<Comp
         Some(version) => (Expectation::Value(version.value.clone()), parse_number(&version.value)?),
     };
     let update = Update::Put { value: (held + 1).to_string().into(), ttl_ms: None };
-    match send_repeatedly(clients, WriteKind::CompareAndSet { key, expect, update }).await? {
+    match send_repeatedly(clients, WriteKind::CompareAndSet { key, expect, update }).await {
         Some(WriteAnswer::Compared(CompareAndSet::Written { commit_ts })) => {
             let value = json!({"key": request.value["key"], "holds": held + 1});
             Ok(Completion::ok(value).at(commit_ts.raw()))

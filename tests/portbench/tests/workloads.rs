@@ -36,7 +36,7 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert!(count("get").unwrap_err().contains("a key is missing"));
     assert_eq!([count("fill --keys 150"), count("fill --filled 150 --keys 1100")], [Ok(2), Ok(10)]);
     assert_eq!(count("page --keys 1100").unwrap() % 3, 0, "lists run to their end");
-    for workload in ["get", "first-page", "update", "put"] {
+    for workload in ["get", "first-page", "update", "hot-put", "put"] {
         assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 2, "{workload}");
     }
     assert!(count("page --keys 1100").unwrap_err().contains("expected (500, 1100, true)"), "the puts added keys");

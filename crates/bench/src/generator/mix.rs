@@ -17,6 +17,8 @@ pub enum Mix {
     Half,
     /// Compare-and-set against a cached version; on etcd, a Txn that compares the revision and puts.
     Cas,
+    /// Atomic increments of counters; with --keys 1, of one hot key.
+    Increment,
     /// Transactions that read and write one key; with unary calls, a get and a compare-and-set.
     Rmw,
     /// Transactions that read and write two keys of one group.
@@ -65,6 +67,7 @@ impl Mix {
             Mix::Get | Mix::YcsbC => Kind::Get,
             Mix::Half | Mix::YcsbA => either(0.5, Kind::Put, Kind::Get),
             Mix::Cas => Kind::Cas,
+            Mix::Increment => Kind::Increment,
             Mix::Rmw => Kind::Rmw,
             Mix::TxnOneGroup => Kind::TxnOne,
             Mix::TxnTwoGroups => Kind::TxnTwo,

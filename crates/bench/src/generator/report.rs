@@ -28,12 +28,23 @@ pub enum Kind {
     /// A put of a new key.
     Insert,
     Scan,
+    Increment,
 }
 
 impl Kind {
-    const COUNT: usize = 9;
-    const ALL: [Kind; Kind::COUNT] =
-        [Kind::Put, Kind::Get, Kind::Cas, Kind::Rmw, Kind::TxnOne, Kind::TxnTwo, Kind::Bank, Kind::Insert, Kind::Scan];
+    const COUNT: usize = 10;
+    const ALL: [Kind; Kind::COUNT] = [
+        Kind::Put,
+        Kind::Get,
+        Kind::Cas,
+        Kind::Rmw,
+        Kind::TxnOne,
+        Kind::TxnTwo,
+        Kind::Bank,
+        Kind::Insert,
+        Kind::Scan,
+        Kind::Increment,
+    ];
 
     /// Whether the request is a transaction, which may take several attempts.
     pub(super) fn is_transaction(self) -> bool {
@@ -51,6 +62,7 @@ impl Kind {
             Kind::Bank => "bank",
             Kind::Insert => "insert",
             Kind::Scan => "scan",
+            Kind::Increment => "increment",
         }
     }
 }

@@ -88,7 +88,13 @@ impl Workload {
             Kind::Get => target.version(client, key).await.map(found),
             Kind::Scan => target.scan(client, key, random.random_range(1..=MAX_SCAN_ROWS)).await.map(found),
             Kind::Put | Kind::Insert => target.put(client, key, value).await,
-            Kind::Cas | Kind::TxnOne | Kind::TxnTwo | Kind::Bank => anyhow::bail!("this client cannot run {kind:?}"),
+            // The prefilled values are not numbers, so each counter lies beside its key.
+            Kind::Increment if let Target::Drover(drover) = target => {
+                drover.increment([&key[..], b"/count"].concat(), 1).await.map(|_| Hit::Yes).map_err(Into::into)
+            }
+            Kind::Increment | Kind::Cas | Kind::TxnOne | Kind::TxnTwo | Kind::Bank => {
+                anyhow::bail!("this client cannot run {kind:?}")
+            }
         };
         if kind == Kind::Insert {
             keys.end_insert(number);

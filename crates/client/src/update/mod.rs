@@ -84,39 +84,23 @@ impl Client {
                 return Ok(Updated { previous, value, commit_ts });
             }
             runs += 1;
-            let pause = TransactionOptions::default().backoff(runs, rand::random());
-            // A write that starts just before the deadline is likely to end unknown.
-            if remaining() <= pause + self.deadline() / 8 {
-                let message = format!(
-                    "the update ran out of time after {runs} run(s); nothing was changed; \
-                     use a longer deadline or fewer concurrent writers"
-                );
-                return Err(Error::definite(Reason::Timeout, message).into());
-            }
-            tokio::time::sleep(pause).await;
+            self.pause_after(runs, remaining()).await?;
         }
     }
 
-    /// Adds `by` to a counter and returns the sum. A counter is a decimal `i64` in ASCII, and an absent key counts as
-    /// zero. The key keeps its expiry.
-    ///
-    /// # Errors
-    /// `FAILED_PRECONDITION` for any other value or an overflow. See also [`Client::update`].
-    pub async fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<i64, Error> {
-        self.add(key.into(), by, None).await
-    }
-
-    /// Like [`Client::increment`]. If this call creates the counter, it expires after `ttl`.
-    ///
-    /// # Errors
-    /// See [`Client::increment`].
-    pub async fn increment_ttl(&self, key: impl Into<Bytes>, by: i64, ttl: Duration) -> Result<i64, Error> {
-        self.add(key.into(), by, Some(ttl)).await
-    }
-
-    async fn add(&self, key: Bytes, by: i64, ttl: Option<Duration>) -> Result<i64, Error> {
-        let updated = self.update(key, |current| Edit::increment(current, by, ttl).map(|(edit, _)| edit)).await?;
-        Edit::increment(updated.previous.as_ref(), by, ttl).map(|(_, sum)| sum)
+    /// Backs off after `runs` runs that changed nothing, or gives up.
+    pub(crate) async fn pause_after(&self, runs: u32, remaining: Duration) -> Result<(), Error> {
+        let pause = TransactionOptions::default().backoff(runs, rand::random());
+        // A write that starts just before the deadline is likely to end unknown.
+        if remaining <= pause + self.deadline() / 8 {
+            let message = format!(
+                "the update ran out of time after {runs} run(s); nothing was changed; \
+                 use a longer deadline or fewer concurrent writers"
+            );
+            return Err(Error::definite(Reason::Timeout, message));
+        }
+        tokio::time::sleep(pause).await;
+        Ok(())
     }
 
     /// Rewrites a key so that it expires after `ttl`, or never. Returns the commit timestamp, or `None` if the key has

@@ -84,7 +84,7 @@ impl ConditionalWrite {
 
 impl WriteId {
     /// Settles the write that ended with the error `unknown`. If that fails, the outcome stays unknown.
-    pub(super) async fn settle(
+    pub(crate) async fn settle(
         &self,
         client: &Client,
         key: &Bytes,

@@ -4,6 +4,7 @@
 //! a snapshot is therefore the one that the snapshot sees.
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping};
 use drover_kv::{
@@ -95,7 +96,10 @@ impl Reader<'_> {
         }
         let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
         match kind {
-            WriteKind::CompareAndSet { key, .. } if !self.has_version(&target.mapping.route_key(key)).await? => {
+            WriteKind::CompareAndSet { key, .. }
+                if guards::on(Guard::WriteReadsBothSides)
+                    && !self.has_version(&target.mapping.route_key(key)).await? =>
+            {
                 self.backfill(&target.mapping, &fallback, &Interval::point(key.clone()), switch_ts).await?;
             }
             WriteKind::DeleteRange { .. } => {

@@ -89,8 +89,10 @@ impl Target {
     }
 
     /// The outcome in user keys.
-    pub(crate) fn user_outcome(&self, mut outcome: Outcome) -> Outcome {
-        if let Outcome::RangeDeleted { resume, .. } = &mut outcome {
+    pub(crate) fn user_outcome(&self, kind: &WriteKind, mut outcome: Outcome) -> Outcome {
+        if let WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } = kind
+            && let Outcome::RangeDeleted { resume, .. } = &mut outcome
+        {
             *resume = resume.take().and_then(|next| self.mapping.user_end(&End::Key(next)).as_key().cloned());
         }
         outcome

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 #![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
 
+mod atomic;
 mod keyspaces;
 mod leaders;
 mod load;

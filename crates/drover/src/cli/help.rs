@@ -5,7 +5,7 @@ use clap::Command;
 use super::exit::EXIT_CODES;
 
 const TASKS: &[(&str, &[&str])] = &[
-    ("Read and write", &["put", "get", "del", "scan", "increment", "touch", "kv", "txn", "shell"]),
+    ("Read and write", &["put", "get", "del", "scan", "increment", "append", "swap", "touch", "kv", "txn", "shell"]),
     ("Coordinate", &["watch", "lock", "elect"]),
     ("Undo", &["history", "revert"]),
     ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis"]),

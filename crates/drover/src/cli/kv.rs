@@ -8,8 +8,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drover_client::{
-    Client, CompareAndSet, Entry, Expectation, Idempotency, Interval, ScanQuery, Settled, Timestamp, Update, Versioned,
-    WriteAnswer, WriteKind, WriteOptions,
+    Atomic, Client, CompareAndSet, Entry, Expectation, Idempotency, Interval, ScanQuery, Settled, Timestamp, Update,
+    Versioned, WriteAnswer, WriteKind, WriteOptions,
 };
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
 use super::key_names::KeyNames;
-use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
+use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_period, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
 use super::{Global, delete_range, history, notice, update, watch, wildcard};
@@ -62,6 +62,12 @@ pub enum Command {
         #[command(flatten)]
         args: update::IncrementArgs,
     },
+    /// Add to the end of a value and print its length
+    ///
+    /// An absent key counts as empty. The key keeps its expiry, so --ttl applies only if this creates it.
+    Append(WriteArgs),
+    /// Write a key and print the value that it replaced
+    Swap(WriteArgs),
     /// Replace the TTL of a key; exit code 1 if it has no value
     Touch {
         key: String,
@@ -99,6 +105,17 @@ pub enum Command {
     ///
     /// Reports its result, or ensures that it never applies.
     Settle(SettleArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(allow_negative_numbers = true)]
+pub struct WriteArgs {
+    pub key: String,
+    #[command(flatten)]
+    pub value: ValueArgs,
+    /// Expire the value after this long: 500ms, 10s, 2m, 1h
+    #[arg(long, value_parser = parse_period, value_name = "DURATION")]
+    pub ttl: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -275,6 +292,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 .await
         }
         Command::Increment { key, args } => update::increment(global, notation.parse_key(&key)?, args, output).await,
+        Command::Append(args) => update::write(global, args, |value, ttl| Atomic::Append { value, ttl }, output).await,
+        Command::Swap(args) => update::write(global, args, |value, ttl| Atomic::Swap { value, ttl }, output).await,
         Command::Touch { key, args } => update::touch(global, notation.parse_key(&key)?, args, output).await,
         Command::Scan { range, options } => scan(global, &range, &options, output).await,
         Command::Count { range, at } => {

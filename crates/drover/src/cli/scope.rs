@@ -12,6 +12,8 @@ const COMMANDS: &[&str] = &[
     "del",
     "scan",
     "increment",
+    "append",
+    "swap",
     "touch",
     "history",
     "revert",

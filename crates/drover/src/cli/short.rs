@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use drover_client::Timestamp;
 
 use super::exit::UsageError;
-use super::notation::{RangeArgs, parse_duration};
+use super::notation::{RangeArgs, parse_duration, parse_period};
 use super::{Global, delete_range, history, kv, update, watch};
 
 #[derive(Debug, Subcommand)]
@@ -50,6 +50,12 @@ pub enum Command {
         #[command(flatten)]
         args: update::IncrementArgs,
     },
+    /// Add to the end of a value and print its length
+    ///
+    /// An absent key counts as empty. The key keeps its expiry, so --ttl applies only if this creates it.
+    Append(WriteArgs),
+    /// Write a key and print the value that it replaced
+    Swap(WriteArgs),
     /// Replace the TTL of a key; exit code 1 if it has no value
     Touch {
         /// The key, taken literally
@@ -220,6 +226,29 @@ impl Bounds {
     }
 }
 
+#[derive(Debug, clap::Args)]
+#[command(allow_negative_numbers = true)]
+pub struct WriteArgs {
+    /// The key, taken literally
+    key: OsString,
+    /// The value, taken literally [default: raw bytes from standard input]
+    value: Option<OsString>,
+    /// Read the value from a file, as raw bytes
+    #[arg(long, conflicts_with = "value", value_name = "PATH")]
+    file: Option<PathBuf>,
+    /// Expire the value after this long: 500ms, 10s, 2m, 1h
+    #[arg(long, value_parser = parse_period, value_name = "DURATION")]
+    ttl: Option<Duration>,
+}
+
+impl WriteArgs {
+    fn into_kv(self, quoting: Quoting) -> kv::WriteArgs {
+        let Self { key, value, file, ttl } = self;
+        let value = kv::ValueArgs { value: value.map(|value| quoting.text(value)), file, needs_input: true };
+        kv::WriteArgs { key: quoting.text(key), value, ttl }
+    }
+}
+
 impl Command {
     /// The equivalent `drover kv` command.
     pub fn into_kv(self, quoting: Quoting) -> Result<kv::Command, UsageError> {
@@ -238,6 +267,8 @@ impl Command {
                 Selection::Range(range) => kv::Command::DeleteRange(delete_range::Args { range, all: false, dry_run }),
             },
             Command::Increment { key, args } => kv::Command::Increment { key: quoting.text(key), args },
+            Command::Append(args) => kv::Command::Append(args.into_kv(quoting)),
+            Command::Swap(args) => kv::Command::Swap(args.into_kv(quoting)),
             Command::History { key, args } => kv::Command::History { key: quoting.text(key), args },
             Command::Touch { key, args } => kv::Command::Touch { key: quoting.text(key), args },
             Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },

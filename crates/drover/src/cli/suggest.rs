@@ -11,6 +11,7 @@ const SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["ls", "list", "keys", "range", "select"], &["list", "scan"]),
     (&["add", "new"], &["create", "join", "put"]),
     (&["incr", "incrby", "decr", "decrby"], &["increment"]),
+    (&["getset"], &["swap"]),
     (&["expire", "persist"], &["touch"]),
     (&["undo", "undelete", "flashback"], &["revert"]),
     (&["versions"], &["history"]),

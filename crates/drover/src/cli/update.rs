@@ -1,9 +1,9 @@
-//! `drover increment` and `drover touch`.
+//! `drover increment`, `append`, `swap` and `touch`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Edit, Error, Updated, Versioned, WriteAnswer, WriteId};
+use drover_client::{Atomic, AtomicAnswer, Client, Edit, Error, Versioned, WriteAnswer, WriteId};
 use serde_json::json;
 
 use super::exit::Exit;
@@ -11,7 +11,7 @@ use super::interrupt::{Signals, interrupted_error};
 use super::notation::parse_period;
 use super::output::Output;
 use super::settle::Settle;
-use super::{Global, kv};
+use super::{Global, kv, notice};
 
 #[derive(Debug, clap::Args)]
 pub struct IncrementArgs {
@@ -35,36 +35,66 @@ pub struct TouchArgs {
 }
 
 pub async fn increment(global: &Global, key: Bytes, args: IncrementArgs, output: &mut Output) -> anyhow::Result<Exit> {
-    let add = |current: Option<&Versioned>| Edit::increment(current, args.by, args.ttl);
-    let updated = update(global, &key, |current| add(current).map(|(edit, _)| edit)).await?;
-    let (_, sum) = add(updated.previous.as_ref())?;
+    atomic(global, key, Atomic::Increment { by: args.by, ttl: args.ttl }, output).await
+}
+
+/// Runs an append or a swap.
+pub async fn write(
+    global: &Global,
+    args: kv::WriteArgs,
+    op: fn(Bytes, Option<Duration>) -> Atomic,
+    output: &mut Output,
+) -> anyhow::Result<Exit> {
+    let key = global.notation().parse_key(&args.key)?;
+    // The shell gives these commands an empty standard input.
+    let value = kv::ValueArgs { needs_input: true, ..args.value }.read(global.notation())?;
+    atomic(global, key, op(value, args.ttl), output).await
+}
+
+async fn atomic(global: &Global, key: Bytes, op: Atomic, output: &mut Output) -> anyhow::Result<Exit> {
+    let answer = run(global, &key, async |client, note| client.atomic_with(key.clone(), op, note).await).await?;
+    let commit_ts = answer.commit_ts().to_string();
+    let (name, result) = match answer {
+        AtomicAnswer::Incremented { count, .. } => ("count", json!(count)),
+        AtomicAnswer::Appended { length, .. } => ("length", json!(length)),
+        AtomicAnswer::Swapped { previous, .. } if global.json => {
+            ("previous", json!(previous.map(|version| kv::row_json(global.notation(), &key, &version, false))))
+        }
+        AtomicAnswer::Swapped { previous: None, .. } => {
+            notice(&format!("{} was written, and had no value before", global.notation().format(&key)));
+            return Ok(Exit::Done);
+        }
+        AtomicAnswer::Swapped { previous, .. } => return kv::print_found(global, output, &key, previous),
+        other => anyhow::bail!("the write was applied, with the unexpected result {other:?}"),
+    };
     match global.json {
-        true => output.json(&json!({ "count": sum, "commit_ts": updated.commit_ts.map(|at| at.to_string()) }))?,
-        false => output.line(&sum.to_string())?,
+        true => output.json(&json!({ name: result, "commit_ts": commit_ts }))?,
+        false => output.line(&result.to_string())?,
     }
     Ok(Exit::Done)
 }
 
 pub async fn touch(global: &Global, key: Bytes, args: TouchArgs, output: &mut Output) -> anyhow::Result<Exit> {
-    match update(global, &key, |current| Ok(Edit::touch(current, args.ttl))).await?.commit_ts {
+    let edit = |current: Option<&Versioned>| Ok(Edit::touch(current, args.ttl));
+    match run(global, &key, async |client, note| client.update_with(key.clone(), edit, note).await).await?.commit_ts {
         Some(commit_ts) => kv::print_written(global, output, &key, WriteAnswer::Written { commit_ts }),
         None => kv::print_found(global, output, &key, None),
     }
 }
 
 /// Runs an update. An unknown outcome comes with the command that settles the last write.
-async fn update(
+async fn run<T>(
     global: &Global,
     key: &Bytes,
-    edit: impl FnMut(Option<&Versioned>) -> Result<Edit, Error>,
-) -> anyhow::Result<Updated> {
+    update: impl AsyncFnOnce(&Client, &mut dyn FnMut(&WriteId)) -> Result<T, Error>,
+) -> anyhow::Result<T> {
     let (client, mut last) = (global.connect().await?, None);
     let (in_flight, mut signals) = Signals::listen()?;
-    let runs = client.update_with(key.clone(), edit, |id| {
+    let mut note = |id: &WriteId| {
         last = Some(id.clone());
         in_flight.set();
-    });
-    let done = signals.run_cancellable(runs).await.unwrap_or_else(|| Err(interrupted_error()));
+    };
+    let done = signals.run_cancellable(update(&client, &mut note)).await.unwrap_or_else(|| Err(interrupted_error()));
     in_flight.clear();
     done.map_err(|error| match last {
         Some(WriteId::Idempotency(idempotency)) => Settle::Write { key: key.clone(), idempotency }.add_to(error),

@@ -12,6 +12,8 @@
 //! | read and commit, again after a conflict | `commit`, or `one_key` with a compare-and-set |
 //! | apply them again at the commit's revision, and read the ranges | `respond` |
 //!
+//! The commonest puts first try `atomic`, which leaves the read and the compare to apply.
+//!
 //! # Invariants
 //!
 //! - The read set has every compared and every written key. A Range cannot influence a write, so it is not in it.
@@ -19,6 +21,7 @@
 //! - A key and its lease's index change in one transaction, which reads the lease's row.
 //! - An error after the commit is reported as an unknown outcome.
 
+mod atomic;
 mod commit;
 mod compact;
 mod counts;
@@ -82,6 +85,9 @@ pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnR
 async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -> Result<pb::TxnResponse> {
     let (mut turn, mut applied) = (None, None);
     if let Some(key) = access.only_key() {
+        if let Some(response) = atomic::put(call, request, key).await? {
+            return Ok(response);
+        }
         turn = Some(call.store.queues.wait(key, call.deadline).await?);
         applied = one_key::commit(call, request, key).await?;
     }

@@ -31,6 +31,9 @@ pub struct Envelope {
 }
 
 impl Envelope {
+    /// The first byte of a row.
+    pub const FORMAT: u8 = FORMAT;
+
     /// The envelope that stores `kv` with its revisions as they are.
     pub fn of(kv: &KeyValue) -> Self {
         let &KeyValue { create_revision, mod_revision, version, lease, .. } = kv;

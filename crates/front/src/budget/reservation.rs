@@ -1,7 +1,7 @@
 //! Finds memory for a response whose size is known only after the request has run.
 //!
 //! The request runs first, and its response is charged afterwards. If it does not fit, the caller drops it, waits for
-//! that many bytes, and runs the request again. Only requests that changed nothing have large responses.
+//! that many bytes, and runs the request again. A swap cannot run again, so it asks before it writes.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU64, Ordering};

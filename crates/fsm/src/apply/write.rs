@@ -6,11 +6,13 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, LogicalKey, ShardId};
-use drover_kv::{Expectation, Idempotency, LockInfo, OpResult, Outcome, Refusal, Update, WriteKind, WriteOp};
+use drover_kv::{
+    Expectation, Idempotency, LockInfo, OpResult, Outcome, Refusal, Update, Versioned, WriteKind, WriteOp,
+};
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
+use drover_wire::atomic::{AtomicOp, AtomicOutcome, Change, Evaluation};
 
 use super::{Prepared, txn};
-use crate::ApplyError;
 use crate::codec::command::TimedWrite;
 use crate::codec::record::OutcomeRecord;
 use crate::codec::txn::Lock;
@@ -19,6 +21,7 @@ use crate::gate::fence::{self, Class};
 use crate::gate::idempotency::{Attempt, Verdict};
 use crate::gate::{composed, conditions, floor, idempotency, owner};
 use crate::state::{GroupState, OwnedInterval};
+use crate::{ApplyError, atomic};
 
 /// The result of a failed comparison omits a larger value, which the leader then reads from the store. Otherwise one
 /// small entry could make every replica hold hundreds of large values.
@@ -105,9 +108,10 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
     let (outcome, delta) = match kind {
         WriteKind::Put { key, value, ttl_ms } => point.put(batch, key, put(value, *ttl_ms, commit_ts))?,
         WriteKind::Delete { key } => point.put(batch, key, Stored::Tombstone)?,
-        WriteKind::CompareAndSet { key, expect, update } => {
-            point.compare_and_set(batch, key, expect, &stored(update, commit_ts))?
-        }
+        WriteKind::CompareAndSet { key, expect, update } => match AtomicOp::unpack(kind) {
+            Some(op) => point.atomic(batch, &op)?,
+            None => point.compare_and_set(batch, key, expect, &stored(update, commit_ts))?,
+        },
         WriteKind::DeleteRange { resume, .. } => delete_range(batch, state, owned, &footprint, commit_ts, resume)?,
         WriteKind::Settle { .. } => (Outcome::Settled, StateDelta::default()),
         WriteKind::Txn(_) => unreachable!("transaction steps are dispatched earlier"),
@@ -174,11 +178,7 @@ impl Point<'_> {
         update: &Stored,
     ) -> Result<(Outcome, StateDelta), Stop> {
         let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
-        let newest = batch.newest(shard, &logical)?;
-        floor::check(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
-        conditions::unlocked(self.lock(batch, shard, &logical)?)?;
-        // The floor gate passed, so a read at the commit timestamp sees the newest version.
-        let mut current = conditions::live(newest, self.commit_ts);
+        let mut current = self.current(batch, shard, &logical)?;
         if !conditions::holds(expect, current.as_ref()) && guards::on(Guard::CompareGate) {
             if let Some(large) = current.as_mut().filter(|found| found.value.len() > MAX_COMPARED_BYTES) {
                 large.value = Bytes::new();
@@ -188,6 +188,41 @@ impl Point<'_> {
         }
         batch.put_version(shard, &logical, self.commit_ts, update)?;
         Ok((Outcome::Written { commit_ts: self.commit_ts }, self.delta(true, true)))
+    }
+
+    /// Writes the version that `op` derives from the live value.
+    fn atomic(&self, batch: &mut Batch<'_>, op: &AtomicOp) -> Result<(Outcome, StateDelta), Stop> {
+        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(op.key.clone()));
+        let current = self.current(batch, shard, &logical)?;
+        let (value, evaluation) = match atomic::evaluate(op, current.as_ref()) {
+            Ok(written) => written,
+            // The operation comes again under the same idempotency key, so this is not recorded.
+            Err(needs @ Evaluation::NeedsBytes(_)) => {
+                return Err(Stop::Reply(Ok(AtomicOutcome::unwritten(needs).pack())));
+            }
+            Err(failure) => {
+                let read = guards::on(Guard::FailedCompareIsRead);
+                return Ok((AtomicOutcome::unwritten(failure).pack(), self.delta(false, read)));
+            }
+        };
+        let version = match (current, &op.change) {
+            (None, _) | (_, Some(Change::Replace(_))) => {
+                put(&value, (op.ttl_ms > 0).then_some(op.ttl_ms), self.commit_ts)
+            }
+            (Some(Versioned { expire_at, .. }), _) => Stored::Put { value, expire_at },
+        };
+        batch.put_version(shard, &logical, self.commit_ts, &version)?;
+        let outcome = AtomicOutcome { commit_ts: self.commit_ts.raw(), evaluation: Some(evaluation) };
+        Ok((outcome.pack(), self.delta(true, true)))
+    }
+
+    /// Runs the floor and lock gates, and returns the live value.
+    fn current(&self, batch: &Batch<'_>, shard: ShardId, key: &LogicalKey) -> Result<Option<Versioned>, Stop> {
+        let newest = batch.newest(shard, key)?;
+        floor::check(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
+        conditions::unlocked(self.lock(batch, shard, key)?)?;
+        // The floor gate passed, so a read at the commit timestamp sees the newest version.
+        Ok(conditions::live(newest, self.commit_ts))
     }
 
     fn delta(&self, wrote: bool, read: bool) -> StateDelta {
@@ -272,7 +307,7 @@ impl<'a> Recorder<'a> {
         };
         match idempotency::check(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
             Verdict::Proceed => Ok(()),
-            Verdict::Answer(result) => Err(Stop::Reply(result)),
+            Verdict::Answer(result) => Err(Stop::Reply(result.map(|outcome| atomic::replay(outcome, self.kind)))),
         }
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Outcome, Versioned};
+use drover_wire::atomic::AtomicOutcome;
 use drover_wire::proto::storage::v1 as pb;
 use pb::outcome_record::Outcome as PbOutcome;
 use prost::Message;
@@ -26,6 +27,7 @@ impl OutcomeRecord {
     /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let outcome = match &self.outcome {
+            outcome if let Some(atomic) = AtomicOutcome::unpack(outcome) => PbOutcome::Atomic(atomic),
             Outcome::Written { commit_ts } => PbOutcome::Written(pb::WrittenOutcome { commit_ts: commit_ts.raw() }),
             Outcome::CompareFailed { current: None } => PbOutcome::CompareFailed(pb::CompareFailedOutcome::default()),
             Outcome::CompareFailed { current: Some(version) } => PbOutcome::CompareFailed(pb::CompareFailedOutcome {
@@ -69,6 +71,7 @@ impl OutcomeRecord {
                 deleted: range.deleted,
                 resume: range.resume,
             },
+            PbOutcome::Atomic(atomic) => atomic.pack(),
             PbOutcome::Settled(pb::SettledOutcome {}) => Outcome::Settled,
         };
         let not_after = Timestamp::from_raw(message.not_after);
@@ -78,6 +81,7 @@ impl OutcomeRecord {
 
 #[cfg(test)]
 mod tests {
+    use drover_wire::atomic::Evaluation;
     use proptest::prelude::*;
 
     use super::*;
@@ -86,9 +90,13 @@ mod tests {
     #[test]
     fn golden_bytes_of_every_outcome() {
         let found = Versioned { value: Bytes::new(), commit_ts: ts(3), expire_at: Some(ts(4)) };
-        let table: [(Outcome, &[u8]); 6] = [
+        let table: [(Outcome, &[u8]); 7] = [
             (Outcome::Written { commit_ts: ts(3) }, &[0x1a, 2, 8, 3]),
             (Outcome::CompareFailed { current: None }, &[0x22, 0]),
+            (
+                AtomicOutcome { commit_ts: 3, evaluation: Some(Evaluation::Count(-1)) }.pack(),
+                &[0xa2, 1, 4, 8, 3, 16, 1],
+            ),
             (Outcome::CompareFailed { current: Some(found) }, &[0x22, 6, 8, 1, 16, 3, 24, 4]),
             (Outcome::RangeDeleted { commit_ts: ts(3), deleted: 2, resume: None }, &[0x2a, 4, 8, 3, 16, 2]),
             (

@@ -7,6 +7,7 @@ use drover_mvcc::Digest;
 use drover_rafttypes::{ApplyReply, Entry, Payload};
 use proptest::prelude::*;
 
+use crate::atomic::{append, increment, swap};
 use crate::support::*;
 
 /// An event that a replica undergoes between two entries.
@@ -59,6 +60,9 @@ fn kind() -> impl Strategy<Value = WriteKind> {
             let bounds = ["a", "k", "n", "", ""];
             delete_range(bounds[from], bounds[from + len])
         }),
+        1 => name().prop_map(|n| increment(&n).pack()),
+        1 => name().prop_map(|n| append(&n, "12").pack()),
+        1 => name().prop_map(|n| swap(&n, "7").pack()),
         1 => name().prop_map(|n| settle(&n)),
         8 => txn_step().prop_map(|step| WriteKind::Txn(Box::new(step))),
     ]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
 mod apply;
+mod atomic;
 mod catalog;
 mod changes;
 mod determinism;

@@ -226,6 +226,9 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         50 => is_keyspace_change::<v1::AttachKeyspaceRequest>(bytes),
         51 => is_keyspace_change::<v1::DetachKeyspaceRequest>(bytes),
         52 => is_keyspace_change::<v1::SetKeyspaceHistoryRequest>(bytes),
+        53 => is_request::<v1::IncrementRequest>(bytes),
+        54 => is_request::<v1::AppendValueRequest>(bytes),
+        55 => is_request::<v1::SwapRequest>(bytes),
         _ => false,
     }
 }
@@ -422,6 +425,9 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::AttachKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::DetachKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::SetKeyspaceHistoryRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::IncrementRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
+        v1::AppendValueRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
+        v1::SwapRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

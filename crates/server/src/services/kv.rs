@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_coordinator::Answer;
 use drover_front::Front;
-use drover_kv::{Error, Reason};
+use drover_kv::{Error, Outcome, Reason};
 use drover_wire::proto::v1::{self, kv_server::Kv};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -61,6 +61,13 @@ pub(super) fn delete(answer: Answer) -> Result<v1::DeleteResponse, Error> {
 pub(super) fn compare_and_set(answer: Answer) -> Result<v1::CompareAndSetResponse, Error> {
     match answer {
         Answer::Written(outcome) => drover_wire::compare_and_set_response(outcome),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn atomic<T: TryFrom<Outcome, Error = Error>>(answer: Answer) -> Result<T, Error> {
+    match answer {
+        Answer::Written(outcome) => outcome.try_into(),
         other => Err(unexpected_reply(&other)),
     }
 }
@@ -130,6 +137,24 @@ impl Kv for KvService {
         request: tonic::Request<v1::CompareAndSetRequest>,
     ) -> Result<Response<v1::CompareAndSetResponse>, Status> {
         self.sessions.execute(request, compare_and_set).await
+    }
+
+    async fn increment(
+        &self,
+        request: tonic::Request<v1::IncrementRequest>,
+    ) -> Result<Response<v1::IncrementResponse>, Status> {
+        self.sessions.execute(request, atomic).await
+    }
+
+    async fn append(
+        &self,
+        request: tonic::Request<v1::AppendValueRequest>,
+    ) -> Result<Response<v1::AppendValueResponse>, Status> {
+        self.sessions.execute(request, atomic).await
+    }
+
+    async fn swap(&self, request: tonic::Request<v1::SwapRequest>) -> Result<Response<v1::SwapResponse>, Status> {
+        self.sessions.execute(request, atomic).await
     }
 
     async fn scan(&self, request: tonic::Request<v1::ScanRequest>) -> Result<Response<v1::ScanResponse>, Status> {

@@ -91,6 +91,11 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "copied_row", run: mvcc::copied_row, seeds: mvcc::copied_rows },
     Decoder { name: "store_format", run: mvcc::store_format, seeds: mvcc::store_formats },
     Decoder { name: "active_store", run: drover_fsm::fuzzing::active, seeds: drover_fsm::fuzzing::actives },
+    Decoder {
+        name: "atomic_header",
+        run: drover_fsm::fuzzing::atomic_header,
+        seeds: drover_fsm::fuzzing::atomic_headers,
+    },
     Decoder { name: "identity", run: |bytes| checksummed(bytes, identity), seeds: identity_seeds },
     Decoder {
         name: "peer_identities",
@@ -274,6 +279,11 @@ fn operations() -> Vec<stored::Operation> {
             put_value: Some("v".into()),
             ttl_ms: None,
             expect: Some(stored::compare_and_set_op::Expect::Version(9)),
+        }),
+        Kind::Atomic(stored::AtomicOp {
+            key: "k".into(),
+            change: Some(stored::atomic_op::Change::Increment(-1)),
+            ..Default::default()
         }),
         Kind::DeleteRange(stored::DeleteRangeOp { range: Some(range(Some("b"))), resume: Some("aa".into()) }),
         Kind::DeleteRange(stored::DeleteRangeOp { range: Some(range(None)), resume: None }),
@@ -529,6 +539,9 @@ fn session_request_seeds() -> Vec<Vec<u8>> {
             update: Some(v1::compare_and_set_request::Update::Delete(v1::DeleteUpdate {})),
             options: options.clone(),
         }),
+        Call::Increment(v1::IncrementRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
+        Call::Append(v1::AppendValueRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
+        Call::Swap(v1::SwapRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
         Call::Scan(v1::ScanRequest { range: range.clone(), cursor: "c".into(), ..v1::ScanRequest::default() }),
         Call::DeleteRange(v1::DeleteRangeRequest {
             range: range.clone(),

@@ -4,6 +4,7 @@
 
 mod admission;
 mod adoption_crashes;
+mod atomic;
 mod auth;
 mod availability;
 mod backup;

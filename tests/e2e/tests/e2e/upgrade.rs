@@ -99,6 +99,8 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
         "keyspace create NAME --from-prefix NAME/",
         "keyspace adopt NAME --wait",
         "increment count --keyspace NAME",
+        "append count 0 --keyspace NAME",
+        "swap count 1 --keyspace NAME",
         "del count --keyspace NAME",
         "lock NAME -- true",
         "role create NAME --keyspace NAME --read count",

@@ -71,6 +71,13 @@ pub async fn put(mut worker: Worker) -> Result<Worker> {
     Ok(worker)
 }
 
+pub async fn hot_put(mut worker: Worker) -> Result<Worker> {
+    while worker.has_time() {
+        worker.timed(worker.load.put(key(DIRECTORY, 0))).await?;
+    }
+    Ok(worker)
+}
+
 pub async fn get(mut worker: Worker) -> Result<Worker> {
     while worker.has_time() {
         let found = worker.timed(pb::RangeRequest { key: worker.random_key(), ..Default::default() }).await?;

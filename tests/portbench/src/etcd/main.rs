@@ -22,6 +22,8 @@ enum Workload {
     Fill,
     /// Put new keys between those
     Put,
+    /// Put one key from all clients
+    HotPut,
     /// Compare a key's revision and put it, as Kubernetes does
     Update,
     /// Read random keys, linearizably
@@ -117,6 +119,7 @@ async fn main() -> Result<()> {
     let report = match load.options.workload {
         Workload::Fill => kv::fill(&load).await,
         Workload::Put => kv::measure(&load, kv::put).await,
+        Workload::HotPut => kv::measure(&load, kv::hot_put).await,
         Workload::Update => kv::update(&load).await,
         Workload::Get => kv::measure(&load, kv::get).await,
         Workload::Page | Workload::FirstPage => kv::measure(&load, kv::pages).await,

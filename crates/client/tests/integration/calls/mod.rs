@@ -1,5 +1,6 @@
 //! Tests the client against a scripted server over a real socket.
 
+mod atomic;
 mod common;
 mod locks;
 mod transactions;

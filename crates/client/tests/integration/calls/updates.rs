@@ -16,6 +16,8 @@ async fn increment(
     let seen = Arc::clone(&writes);
     let script = script(move |call| {
         let answer = match (call, verdict) {
+            // As a node of release 0.3 does.
+            (Call::Increment(_), _) => return failed(&Error::definite(Reason::InvalidArgument, "call is missing")),
             (Call::BatchGet(_), _) => {
                 let value = if seen.load(Ordering::SeqCst) == 0 { "10" } else { "20" }.into();
                 let version = Some(Version { value, commit_ts: 5, expire_at });

@@ -10,6 +10,8 @@ use drover_kv::{
     Attempt, Expectation, Mutation, Outcome, Reason, RollbackCause, TxnId, TxnRef, TxnRollback, TxnStatus, TxnWrite,
     Update, WriteKind, WriteOp,
 };
+use drover_wire::atomic::{AtomicOp, Change};
+use drover_wire::proto::v1::IncrementResponse;
 use drover_wire::{CommitRequest, ReadOptions, Request};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -193,4 +195,23 @@ async fn a_key_that_is_replaced_before_its_fallback_value_expires_is_never_absen
     adoption.run(APP, put("k", "new")).await.unwrap();
     adoption.clock.advance(Duration::from_millis(5));
     assert_eq!(read.await.unwrap(), "new");
+}
+
+/// Hazard H70.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_increment_counts_once_on_either_side_of_the_switch() {
+    let adoption = Adoption::new("app/").await;
+    let count = async |options| {
+        let kind = AtomicOp { key: "n".into(), change: Some(Change::Increment(1)), ..Default::default() }.pack();
+        let Answer::Written(outcome) = adoption.run(APP, Request::Write { kind, options }).await.unwrap() else {
+            panic!()
+        };
+        IncrementResponse::try_from(outcome).unwrap().count
+    };
+    let first = once();
+    assert_eq!(count(first.clone()).await, 1);
+    adoption.pause_and_switch().await;
+    assert_eq!([count(once()).await, count(first).await], [2, 1]);
+    adoption.copy(100).await;
+    assert_eq!(count(once()).await, 3);
 }

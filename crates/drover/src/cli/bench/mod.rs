@@ -126,6 +126,11 @@ pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow
         let message = "this mix needs --target drover, --client native and uniform keys; nothing was sent";
         return Err(UsageError(message.to_owned()).into());
     }
+    if args.mix == Mix::Increment && !is_native {
+        return Err(
+            UsageError("this mix needs --target drover and --client native; nothing was sent".to_owned()).into()
+        );
+    }
     // Report a wrong address before the prefill.
     Usage::read(&args.metrics).await?;
     let target = target::connect(global, args.target, args.client, args.idempotency_keys == Keyed::On).await?;

@@ -12,7 +12,7 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 25] = [
+pub const COMMANDS: [&str; 27] = [
     "health",
     "audit",
     "node",
@@ -37,6 +37,8 @@ pub const COMMANDS: [&str; 25] = [
     "version",
     "keyspace",
     "increment",
+    "append",
+    "swap",
     "touch",
 ];
 
@@ -71,7 +73,7 @@ pub fn is_external(words: &[String]) -> bool {
 /// Replaces a command that takes its key literally with its `kv` form, which decodes the shell's escapes.
 pub fn with_escapes(words: &[String]) -> Vec<String> {
     match words {
-        [name, ..] if ["increment", "touch", "history"].contains(&name.as_str()) => {
+        [name, ..] if ["increment", "append", "swap", "touch", "history"].contains(&name.as_str()) => {
             [&["kv".to_owned()], words].concat()
         }
         _ => words.to_vec(),

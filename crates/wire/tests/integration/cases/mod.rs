@@ -1,6 +1,7 @@
 //! One value for each case of `golden.txt`.
 
 mod adoption;
+mod atomic;
 mod auth;
 mod balance;
 mod cluster;
@@ -40,6 +41,7 @@ pub struct Case {
 pub fn all() -> Vec<Case> {
     let files = [
         adoption::cases(),
+        atomic::cases(),
         auth::cases(),
         balance::cases(),
         keyspace_service::cases(),

@@ -11,6 +11,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
 /// The files whose messages must be covered. Nested messages from other files are also traversed.
 const FILES: &[&str] = &[
+    "drover/storage/v1/atomic.proto",
     "drover/v1/auth.proto",
     "drover/v1/balance.proto",
     "drover/v1/keyspaces.proto",

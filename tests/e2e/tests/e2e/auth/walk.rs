@@ -33,7 +33,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Kv", "Put" | "Delete" | "Settle")
         | ("Txn", "Commit" | "Abort" | "Heartbeat" | "Status")
         | ("Reservations", "Reserve") => "writer owner bearer admin root node",
-        ("Kv", "CompareAndSet" | "DeleteRange") => "owner bearer admin root node",
+        ("Kv", "CompareAndSet" | "DeleteRange" | "Increment" | "Append" | "Swap") => "owner bearer admin root node",
         ("Balance", "GetPlan" | "Explain")
         | ("Cluster", "GetStatus" | "ListNodes" | "ListGroups" | "ListAuditEvents")
         | ("Compat", "GetCompat")
@@ -68,7 +68,7 @@ fn request(service: &str, method: &str) -> Vec<u8> {
     let (key, txn_id) = (Bytes::from("app/k"), Bytes::from(vec![1; 16]));
     let range = Some(v1::KeyRange { start: "app/".into(), end: Some("app0".into()) });
     match (service, method) {
-        ("Kv", "Get" | "BatchGet" | "Put" | "Delete" | "LatestCommitTs") => {
+        ("Kv", "Get" | "BatchGet" | "Put" | "Delete" | "LatestCommitTs" | "Increment" | "Append" | "Swap") => {
             v1::GetRequest { key, options: None }.encode_to_vec()
         }
         ("Kv", "Scan" | "DeleteRange") => v1::ScanRequest { range, ..Default::default() }.encode_to_vec(),

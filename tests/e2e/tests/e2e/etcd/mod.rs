@@ -5,6 +5,7 @@ mod concurrency;
 mod differential;
 mod expiry;
 mod gateway;
+mod hot_key;
 mod import;
 mod leases;
 mod port;

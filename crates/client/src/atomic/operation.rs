@@ -1,0 +1,105 @@
+//! An atomic operation as a call, and as the equivalent update. Does no I/O.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Idempotency, Limits, Versioned};
+use drover_wire::decode_version;
+use drover_wire::proto::v1::{self, session_answer::Answer, session_call::Call};
+
+use crate::drive::malformed;
+use crate::request::write_options;
+use crate::{Class, Edit, Updated};
+
+/// A change that the cluster computes from a key's current value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Atomic {
+    /// Adds to a counter. `ttl` applies only if this creates the key.
+    Increment { by: i64, ttl: Option<Duration> },
+    /// Adds bytes to the end of the value. `ttl` applies only if this creates the key.
+    Append { value: Bytes, ttl: Option<Duration> },
+    /// Replaces the value and its expiry.
+    Swap { value: Bytes, ttl: Option<Duration> },
+}
+
+/// The result of an [`Atomic`] operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AtomicAnswer {
+    /// `count` is the sum.
+    Incremented { commit_ts: Timestamp, count: i64 },
+    /// `length` is the size of the whole value, in bytes.
+    Appended { commit_ts: Timestamp, length: u64 },
+    /// `previous` is the version that was replaced.
+    Swapped { commit_ts: Timestamp, previous: Option<Versioned> },
+}
+
+impl Atomic {
+    pub(super) fn check(&self, key: &[u8], limits: &Limits) -> Result<(), Error> {
+        limits.check_key(key)?;
+        match self {
+            Self::Increment { .. } => Ok(()),
+            Self::Append { value, .. } | Self::Swap { value, .. } => limits.check_value(value),
+        }
+    }
+
+    pub(super) fn call(&self, key: Bytes, idempotency: &Idempotency) -> Call {
+        let (Self::Increment { ttl, .. } | Self::Append { ttl, .. } | Self::Swap { ttl, .. }) = self;
+        let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
+        let options = write_options(Some(idempotency));
+        match self.clone() {
+            Self::Increment { by, .. } => Call::Increment(v1::IncrementRequest { key, by, ttl_ms, options }),
+            Self::Append { value, .. } => Call::Append(v1::AppendValueRequest { key, value, ttl_ms, options }),
+            Self::Swap { value, .. } => Call::Swap(v1::SwapRequest { key, value, ttl_ms, options }),
+        }
+    }
+
+    pub(super) fn edit(&self, current: Option<&Versioned>) -> Result<Edit, Error> {
+        Ok(match (self.clone(), current) {
+            (Self::Increment { by, ttl }, _) => Edit::increment(current, by, ttl)?.0,
+            (Self::Append { value, .. }, Some(current)) => Edit::Put([current.value.clone(), value].concat().into()),
+            (Self::Append { value, ttl } | Self::Swap { value, ttl }, _) => Edit::PutTtl(value, ttl),
+        })
+    }
+
+    /// The result of an update by [`Atomic::edit`].
+    pub(super) fn answer(&self, Updated { previous, value, commit_ts }: Updated) -> Result<AtomicAnswer, Error> {
+        let (commit_ts, value) = commit_ts.zip(value).expect("every edit of an atomic operation is a put");
+        Ok(match *self {
+            Self::Increment { by, ttl } => {
+                AtomicAnswer::Incremented { commit_ts, count: Edit::increment(previous.as_ref(), by, ttl)?.1 }
+            }
+            Self::Append { .. } => AtomicAnswer::Appended { commit_ts, length: value.len() as u64 },
+            Self::Swap { .. } => AtomicAnswer::Swapped { commit_ts, previous },
+        })
+    }
+}
+
+impl AtomicAnswer {
+    /// The timestamp of the new version.
+    pub fn commit_ts(&self) -> Timestamp {
+        match self {
+            Self::Incremented { commit_ts, .. }
+            | Self::Appended { commit_ts, .. }
+            | Self::Swapped { commit_ts, .. } => *commit_ts,
+        }
+    }
+
+    pub(super) fn decode(answer: Answer) -> Result<Self, Error> {
+        let at = Timestamp::from_raw;
+        Ok(match answer {
+            Answer::Increment(done) => Self::Incremented { commit_ts: at(done.commit_ts), count: done.count },
+            Answer::Append(done) => Self::Appended { commit_ts: at(done.commit_ts), length: done.length },
+            Answer::Swap(done) => {
+                Self::Swapped { commit_ts: at(done.commit_ts), previous: done.previous.map(decode_version) }
+            }
+            _ => return Err(unexpected()),
+        })
+    }
+}
+
+pub(super) fn unexpected() -> Error {
+    malformed(Class::NamedWrite, "an unexpected response to an atomic operation")
+}
