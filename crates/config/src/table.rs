@@ -371,6 +371,7 @@ group = 3
     migration: Migration {
         /// Maximum chunk size. A chunk is one entry in the target's log and delays requests behind it, so chunks
         /// shrink, down to 256KiB, while entries are slow.
+        /// A larger range moves in table files of eight times this size.
         "chunk_bytes" => chunk_bytes: ByteSize, default "1MiB", range 16 * KIB..=4 * MIB;
         /// Default copy rate limit of a move; 0 is unlimited.
         "bytes_per_second" => bytes_per_second: ByteSize, default "50MiB", range 0..=u64::MAX;

@@ -140,7 +140,7 @@ impl GroupDirectory {
                 }
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
-                    if let MoveStep::ImportChunk(_) = command.step {
+                    if let MoveStep::ImportChunk(_) | MoveStep::ImportTable(_) = command.step {
                         let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }

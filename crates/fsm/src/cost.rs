@@ -39,7 +39,9 @@ impl Cost {
             }
             Command::RemoveRecords(names) => names.len() * LOOKUP,
             Command::RemoveTxnRecords(names) => names.len() * LOOKUP,
-            Command::Move(command) if matches!(command.step, MoveStep::ImportChunk(_)) => SCAN,
+            Command::Move(command) if matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_)) => {
+                SCAN
+            }
             Command::Keyspace(KeyspaceStep::Backfill(changes), _) => changes.len() * LOOKUP,
             _ => LOOKUP,
         };

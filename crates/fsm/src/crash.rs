@@ -115,6 +115,7 @@ fn move_entry_of(step: &MoveStep) -> MoveEntry {
         }
         MoveStep::ImportChunk(Chunk { rows: ChunkRows::Copied { .. }, .. }) => MoveEntry::LaterChunk,
         MoveStep::ImportChunk(Chunk { rows: ChunkRows::Tracked { .. }, .. }) => MoveEntry::ListedChunk,
+        MoveStep::ImportTable(table) => move_entry_of(&MoveStep::ImportChunk(table.span())),
         MoveStep::ApplyWriteFence => MoveEntry::FenceWrites,
         MoveStep::Seal => MoveEntry::Seal,
         MoveStep::ArmReadFence => MoveEntry::FenceReads,

@@ -4,6 +4,7 @@
 //! ACTIVE            format version (1), live store number (0 if there is none yet), XXH3-64 of the preceding text
 //! store-N/          a store; startup removes all but the live one
 //! snapshots/N/      checkpoints being sent; startup removes them all
+//! tables/           the table files that log entries name; since cluster version 0.4
 //! ```
 //!
 //! The replica installs a received snapshot as `store-(N+1)`, then switches to it by atomically replacing `ACTIVE`. A
@@ -25,6 +26,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const ACTIVE: &str = "ACTIVE";
 const SNAPSHOTS: &str = "snapshots";
+/// The name of the directory of table files, within a replica's directory.
+pub const TABLES: &str = "tables";
 const STORE_PREFIX: &str = "store-";
 const VERSION: &str = "1";
 /// The store number in `ACTIVE` before the first store is created.

@@ -8,14 +8,16 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Step;
 use drover_keys::{GroupId, Interval, JobId, ShardId};
 use drover_kv::{Error, Reason};
-use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress};
-use drover_rafttypes::LogId;
+use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress, TableDir, TableId};
+use drover_rafttypes::{Entry, LogId};
 use drover_seams::blocking::aside;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::ApplyError;
 use crate::cell::{StateCell, View};
 use crate::codec::applied::Applied;
+use crate::codec::table;
 use crate::digest::{self, DigestCache};
 use crate::group_dir::GroupDir;
 use crate::state::GroupState;
@@ -25,6 +27,9 @@ use crate::watch::WatchIndex;
 pub(crate) struct Shared {
     pub(crate) group: GroupId,
     pub(crate) dir: GroupDir,
+    pub(crate) tables: Arc<TableDir>,
+    /// The imports that have been flushed since their start and since the last digest.
+    pub(crate) durable_imports: Mutex<Vec<(JobId, ShardId)>>,
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
@@ -80,6 +85,19 @@ impl FsmHandle {
     /// Returns the live store, for metrics and tests. Installing a snapshot may replace it at any time.
     pub fn store(&self) -> Arc<GroupStore> {
         Arc::clone(self.shared.cell.load().home.store())
+    }
+
+    /// Returns the table files that the replica's log entries name.
+    pub fn tables(&self) -> &Arc<TableDir> {
+        &self.shared.tables
+    }
+
+    /// Keeps the file that `entry` names until the entry is purged. Returns the file if a follower must fetch it before
+    /// it appends the entry.
+    pub fn missing_table(&self, entry: &Entry) -> Option<TableId> {
+        let id = table::named_by(entry)?;
+        let received = self.shared.tables.keep_through(id, entry.log_id.index);
+        (received < id.bytes && guards::on(Guard::TableBeforeEntry)).then_some(id)
     }
 
     /// Returns the intervals and trackers for which the store should hold rows.
@@ -187,6 +205,21 @@ impl Shared {
         Ok(durable)
     }
 
+    /// Ingests a table file into the live store.
+    ///
+    /// The file is durable at once, so after a crash, earlier entries replay on top of its rows. Since the start
+    /// of the import, only a digest can have read them. A flush after each of those two is therefore enough.
+    pub(crate) fn ingest(&self, table: TableId) -> Result<(), ApplyError> {
+        let current = self.cell.load();
+        let imports: Vec<_> = current.state.moves.imports.iter().map(|import| (import.job, import.shard)).collect();
+        let mut durable = self.durable_imports.lock();
+        if imports.iter().any(|import| !durable.contains(import)) && guards::on(Guard::FlushBeforeIngest) {
+            self.flush()?;
+            *durable = imports;
+        }
+        Ok(self.tables.ingest(table, current.home.store())?)
+    }
+
     /// Reports the error in `done`, if any, before it stops Raft.
     pub(crate) fn report_if_failed<T>(&self, done: io::Result<T>) -> io::Result<T> {
         done.inspect_err(|error| self.report_failure(&error.to_string()))
@@ -226,6 +259,7 @@ impl Shared {
     /// Starts computing the digest of `view`, taken right after the entry at `index`.
     pub(crate) fn take_digest(self: &Arc<Self>, index: u64, view: View) {
         self.digests.begin(index);
+        self.durable_imports.lock().clear();
         let shared = Arc::clone(self);
         aside(move || {
             let digest = digest::compute(&view);

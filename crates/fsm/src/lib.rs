@@ -81,7 +81,7 @@ pub use codec::moving::{decode_move_command, encode_move_command};
 pub use crash::{MoveCrash, TxnCrash};
 pub use error::{ApplyError, ReadError};
 pub use fingerprint::txn_fingerprint;
-pub use group_dir::StoreHome;
+pub use group_dir::{StoreHome, TABLES};
 pub use handle::{ExpectedContents, FsmHandle, gc_rules};
 pub use join::{JoinRefusal, join_intervals};
 pub use machine::{FlushReporter, FsmStateMachine};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_keys::{GroupId, JobId};
-use drover_mvcc::{CheckpointInfo, GroupStore, MetaKey, StoreEnv, inspect_checkpoint};
+use drover_mvcc::{CheckpointInfo, GroupStore, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -20,11 +20,11 @@ use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::row;
 use crate::codec::command::Command;
-use crate::codec::{command, state};
+use crate::codec::{command, state, table};
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
-use crate::group_dir::{GroupDir, StoreHome};
+use crate::group_dir::{GroupDir, StoreHome, TABLES};
 use crate::handle::{FsmHandle, Shared, blocking, gc_rules};
 use crate::ownership::log_writes;
 use crate::state::GroupState;
@@ -49,11 +49,14 @@ impl FsmStateMachine {
     /// # Errors
     /// If the file system or the store fails, or the directory belongs to another group. Nothing was changed.
     pub fn open(env: StoreEnv, dir: &Path, group: GroupId) -> io::Result<(Self, FsmHandle)> {
+        let tables = dir.join(TABLES);
         let (dir, home) = GroupDir::open(env, dir)?;
         let current = load(group, home)?;
         let shared = Arc::new(Shared {
             group,
             dir,
+            tables: Arc::new(TableDir::open(tables)?),
+            durable_imports: Default::default(),
             digests: DigestCache::new(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
             applied: watch::Sender::new(current.applied.log_id),
@@ -70,7 +73,10 @@ impl FsmStateMachine {
         let current = shared.cell.load();
         let store = current.home.store();
         pending.trigger_crash_points();
-        let prepared = apply_batch(store, &current.state, &current.catalog, &current.applied, &pending.entries)?;
+        let mut prepared = apply_batch(store, &current.state, &current.catalog, &current.applied, &pending.entries)?;
+        if let Some(table) = prepared.take_table() {
+            shared.ingest(table)?;
+        }
         // Log before publishing, so that these lines precede those of any task that acts on the change.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
         log_writes(shared.group, &pending.entries, &prepared.replies);
@@ -102,7 +108,7 @@ impl FsmStateMachine {
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
         let mut next = entries.next().await;
-        while let Some(item) = next {
+        while let Some(item) = next.take() {
             let mut pending = Pending::default();
             let (entry, responder) = item?;
             pending.push(entry, responder).await?;
@@ -111,6 +117,10 @@ impl FsmStateMachine {
                 && let Some(Some(item)) = entries.next().now_or_never()
             {
                 let (entry, responder) = item?;
+                if table::named_by(&entry).is_some() {
+                    next = Some(Ok((entry, responder)));
+                    break;
+                }
                 pending.push(entry, responder).await?;
             }
             // A full batch is part of a backlog, which is long as a whole.
@@ -120,7 +130,9 @@ impl FsmStateMachine {
             } else {
                 Self::apply_entries(&self.shared, pending)?;
             }
-            next = entries.next().await;
+            if next.is_none() {
+                next = entries.next().await;
+            }
         }
         Ok(())
     }
@@ -171,6 +183,7 @@ impl Pending {
     fn is_closed(&self) -> bool {
         self.entries.len() >= BATCH_ENTRIES
             || self.cost.bytes >= BATCH_BYTES
+            || self.entries.last().is_some_and(DecodedEntry::names_table)
             || self.entries.last().is_some_and(DecodedEntry::takes_digest) && guards::on(Guard::DigestEndsBatch)
     }
 }

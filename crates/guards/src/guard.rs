@@ -639,6 +639,24 @@ guards! {
     BatchSeesDeletes:
         "drover-fsm::integration" "moving::merge::a_release_and_a_merge_back_replay_in_one_batch";
 
+    // Table files of moves.
+
+    /// H74: a follower would acknowledge an entry whose rows it lacks.
+    TableBeforeEntry:
+        "drover-fsm::integration" "moving::tables::a_replica_without_the_file_asks_for_it_and_never_skips_its_entry";
+    /// H74: a file would be removed while a replay or a follower still needs it.
+    TableOutlivesEntry:
+        "drover-mvcc" "table::dir::tests::a_file_stays_until_every_entry_that_may_name_it_is_purged";
+    /// H74: a file that was damaged in transit would count towards the quorum.
+    TableVerified:
+        "drover-mvcc" "table::dir::tests::damaged_content_is_neither_accepted_nor_served";
+    /// H75: after a crash, a replayed entry would read the rows of a later table.
+    FlushBeforeIngest:
+        "drover-fsm::integration" "moving::tables::no_entry_that_reads_the_rows_of_a_later_table_is_replayed";
+    /// H75: a late file of a discarded copy would count towards the copy in the new shard.
+    TableOfThisShard:
+        "drover-fsm::integration" "moving::tables::a_refused_table_adds_no_rows";
+
     // Holds and changes.
 
     /// H57: the garbage collection floor would pass a hold.

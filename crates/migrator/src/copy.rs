@@ -22,7 +22,7 @@ use crate::measure::Measurements;
 use crate::options::MigratorOptions;
 
 /// Timeout for each chunk.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One copy round: copies rows of one kind, or tracked writes, from the target's position until none are left.
 pub(crate) struct Round<'a> {
@@ -58,6 +58,8 @@ pub(crate) enum RoundResult {
 pub(crate) struct RoundEnd {
     /// Stop once the target has this many tracked rows.
     pub(crate) tracked: Option<u64>,
+    /// Stop once the target has this many bytes.
+    pub(crate) bytes: Option<u64>,
     /// Stop at the first batch that completes after this time.
     pub(crate) at: Option<Instant>,
 }
@@ -72,7 +74,9 @@ impl RoundEnd {
     }
 
     fn is_reached(self, import: &ImportJob, now: Instant) -> bool {
-        self.tracked.is_some_and(|end| import.tracked >= end) || self.at.is_some_and(|end| now >= end)
+        self.tracked.is_some_and(|end| import.tracked >= end)
+            || self.bytes.is_some_and(|end| import.bytes >= end)
+            || self.at.is_some_and(|end| now >= end)
     }
 }
 
@@ -203,11 +207,8 @@ impl Round<'_> {
         let streams = self.options.streams_for(capacity, max);
         let mut batch: Vec<Exported> = Vec::new();
         while batch.last().is_none_or(|last| !last.done && batch.len() < streams) {
-            match tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await {
-                Ok(Some(exported)) => batch.push(exported?),
-                Ok(None) => break,
-                Err(_) => return Err(Error::definite(Reason::Timeout, "the export from a source replica stalled")),
-            }
+            let Some(exported) = next_chunk(chunks).await? else { break };
+            batch.push(exported);
         }
         Ok(batch)
     }
@@ -251,6 +252,14 @@ impl Round<'_> {
     }
 }
 
+/// Returns `None` once the export has ended.
+pub(crate) async fn next_chunk(
+    chunks: &mut BoxStream<'static, Result<Exported, Error>>,
+) -> Result<Option<Exported>, Error> {
+    let next = tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await;
+    next.map_err(|_| Error::definite(Reason::Timeout, "the export from a source replica stalled"))?.transpose()
+}
+
 /// Selects the rows that the target lacks: rows of `kind`, or tracked writes if `kind` is `None`.
 pub(crate) fn remaining_rows(
     import: &ImportJob,
@@ -283,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_replica_with_fewer_tracked_rows_than_the_leader_is_lagging() {
-        let to = |tracked| RoundEnd { tracked: Some(tracked), at: None };
+        let to = |tracked| RoundEnd { tracked: Some(tracked), ..RoundEnd::default() };
         // Planned end of the round, position reached, expected result.
         let table = [
             (RoundEnd::default(), 0, RoundResult::Finished),

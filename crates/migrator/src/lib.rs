@@ -8,7 +8,8 @@
 //! of the fence. A driver can therefore crash at any point, and the next leader resumes the job.
 //!
 //! The driver fences the range when the projected pause fits the job's budget ([`projection`]). Rows flow from a source
-//! replica, preferably a follower, through this node to the target leader, within the job's rate limit.
+//! replica, preferably a follower, through this node to the target leader, within the job's rate limit. The versions of
+//! a large range go to every replica of the target as [`tables`] instead.
 //!
 //! If the copy does not catch up with the range's writers, the driver throttles them through a short lease on the
 //! source leader ([`convergence`], [`throttle`]). Jobs beyond the concurrency limit wait ([`admission`]), and a job
@@ -46,6 +47,7 @@ mod projection;
 mod report;
 mod respawn;
 mod stall;
+mod tables;
 #[cfg(test)]
 mod test_job;
 mod throttle;

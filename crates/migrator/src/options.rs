@@ -45,7 +45,7 @@ impl Default for MigratorOptions {
 
 impl MigratorOptions {
     /// The duty cycle in percent for a rate limit of `max` bytes per second (zero: unlimited).
-    fn share(&self, max: u64) -> u32 {
+    pub(crate) fn share(&self, max: u64) -> u32 {
         if max == 0 { 100 } else { self.share_percent.clamp(1, 100) }
     }
 

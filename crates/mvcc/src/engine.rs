@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, BottommostLevelCompaction, ColumnFamily,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, BottommostLevelCompaction, Cache, ColumnFamily,
     ColumnFamilyDescriptor, CompactOptions, DBCompressionType, DBRawIteratorWithThreadMode, DBWithThreadMode, LogLevel,
     Options, SingleThreaded, SliceTransform, SnapshotWithThreadMode, WriteOptions, properties,
 };
@@ -187,8 +187,21 @@ fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
 }
 
 fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> ColumnFamilyDescriptor {
+    let mut options = family_options(family, Some(&env.block_cache));
+    options.set_disable_auto_compactions(env.options.in_step);
+    if let Some(gc) = gc.filter(|_| family == Family::Data) {
+        options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
+        options.add_compact_on_deletion_collector_factory(0, 0, DELETION_RATIO);
+    }
+    ColumnFamilyDescriptor::new(family.name(), options)
+}
+
+/// The options of a column family, and of the table files that are built for it outside a store.
+pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Options {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&env.block_cache);
+    if let Some(block_cache) = block_cache {
+        table.set_block_cache(block_cache);
+    }
     table.set_block_size(BLOCK_BYTES);
     table.set_format_version(TABLE_FORMAT);
     table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
@@ -211,7 +224,6 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     options.set_target_file_size_base(FILE_BYTES);
     options.set_target_file_size_multiplier(FILE_GROWTH);
-    options.set_disable_auto_compactions(env.options.in_step);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
@@ -225,13 +237,9 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
         // keys, because a version that is imported or written to a moving range is looked up first and is normally
         // absent.
         options.set_prefix_extractor(SliceTransform::create("drover.row", strip_stamp, Some(has_stamp)));
-        if let Some(gc) = gc {
-            options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
-            options.add_compact_on_deletion_collector_factory(0, 0, DELETION_RATIO);
-        }
     }
     options.set_block_based_table_factory(&table);
-    ColumnFamilyDescriptor::new(family.name(), options)
+    options
 }
 
 fn strip_stamp(key: &[u8]) -> &[u8] {

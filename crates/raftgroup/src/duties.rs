@@ -105,6 +105,7 @@ impl Group {
                 () = self.flush_loop() => {}
                 () = self.reclaim_loop() => {}
                 () = self.sweep_loop() => {}
+                () = self.table_removal_loop() => {}
             }
         }
         .boxed()
@@ -154,23 +155,40 @@ impl Group {
         }
     }
 
-    /// Purges log entries that are no longer needed. The state machine is durable up to index `flushed`.
-    async fn purge(&self, flushed: u64, lag_history: &mut LagHistory) -> Result<(), Fatal<TypeConfig>> {
-        // Report the durable index to Raft, which purges only up to its last snapshot.
+    /// Reports the durable index to Raft, which purges only up to its last snapshot. Returns whether a purge may follow.
+    async fn prepare_purge(&self, flushed: u64) -> Result<bool, Fatal<TypeConfig>> {
         self.raft.trigger().snapshot().await?;
         let known = |metrics: &RaftMetrics<TypeConfig>| index(metrics.snapshot) >= flushed;
-        if self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "Raft has recorded the flush").await.is_err() {
-            return Ok(());
-        }
+        let recorded = self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "Raft has recorded the flush").await;
         // A follower that is receiving a snapshot needs the entries after it. Purging them would force another
         // snapshot, indefinitely.
-        if self.sending.any() {
+        Ok(recorded.is_ok() && !self.sending.any())
+    }
+
+    /// Flushes and purges through an applied entry, even if followers need it. Returns whether the purge has started.
+    pub(crate) async fn purge_now(&self, through: u64) -> bool {
+        let applied = index(*self.fsm.applied_log_id().borrow());
+        through <= applied
+            && !self.sending.any()
+            && self.prepare_purge(through).await.unwrap_or(false)
+            && self.raft.trigger().purge_log(through).await.is_ok()
+    }
+
+    /// Purges log entries that are no longer needed. The state machine is durable up to index `flushed`.
+    async fn purge(&self, flushed: u64, lag_history: &mut LagHistory) -> Result<(), Fatal<TypeConfig>> {
+        if !self.prepare_purge(flushed).await? {
             return Ok(());
         }
         let metrics = self.raft.metrics().borrow_watched().clone();
         let followers = followers(&metrics, lag_history, self.options.flush_interval, Instant::now());
-        let too_long = self.log.followed_by(self.options.log_keep_bytes);
-        self.log.evict(retention::read_by_all(flushed, &followers));
+        let (keep_bytes, read_by_all) = (self.options.log_keep_bytes, retention::read_by_all(flushed, &followers));
+        let mut too_long = self.log.followed_by(keep_bytes).max(self.fsm.tables().excess_through(keep_bytes));
+        if self.fsm.state().moves.imports.is_empty() {
+            // No limit covers the files of all groups together, so a group keeps few once its moves have ended.
+            let excess = self.fsm.tables().excess_through(keep_bytes / retention::RECLAIM_KEEP_DIVISOR);
+            too_long = too_long.max(excess.min(read_by_all));
+        }
+        self.log.evict(read_by_all);
         let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, &followers);
         let purged = index(metrics.purged);
         // Do not wait for a full batch if the log is over its size limit: a few large entries take a lot of space.
@@ -401,7 +419,7 @@ fn followers(
     others().map(follower).collect()
 }
 
-fn index(log_id: Option<LogId>) -> u64 {
+pub(crate) fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 

@@ -50,6 +50,7 @@ mod retention;
 mod stats;
 mod step;
 mod suspend;
+mod tables;
 mod throttle;
 mod timestamps;
 mod transfer;

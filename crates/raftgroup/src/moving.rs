@@ -27,7 +27,7 @@ const MAX_CHUNK_BYTES: usize = 4 << 20;
 /// Cap on the row bytes scanned for one chunk, regardless of the request.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
 /// Bytes of rows checksummed in one step.
-const CHECKSUM_STEP_BYTES: usize = 4 << 20;
+const CHECKSUM_STEP_BYTES: usize = 1 << 20;
 
 impl Group {
     /// Proposes a step of a move and waits until it is applied. Returns whether it changed anything.
@@ -39,6 +39,7 @@ impl Group {
         let leadership = self.leadership()?;
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unproposed)).await;
+        let _hold = self.hold_table(&command.step)?;
         let turn = match &command.step {
             MoveStep::ImportChunk(chunk) => {
                 let applied = || self.fsm.state().moves.import(command.job).cloned();

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A log keeps at least its size limit divided by this, even if it blocks file reclamation.
-const RECLAIM_KEEP_DIVISOR: u64 = 16;
+pub const RECLAIM_KEEP_DIVISOR: u64 = 16;
 
 /// A replica that this leader replicates to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

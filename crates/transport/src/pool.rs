@@ -274,6 +274,36 @@ impl PeerPool {
         response.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
     }
 
+    /// Sends part of a table file to a replica.
+    ///
+    /// # Errors
+    /// If no response arrives or the replica refuses. The request is safe to repeat.
+    pub async fn write_table(
+        &self,
+        node: NodeId,
+        request: v1::WriteTableRequest,
+        deadline: Instant,
+    ) -> Result<v1::WriteTableResponse, Error> {
+        let connection = self.peer(node)?.connection(deadline).await?;
+        let result = timeout_at(deadline, connection.client().write_table(connection.request(request))).await;
+        result.map_err(|_| timed_out(node))?.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+    }
+
+    /// Fetches part of a table file from a replica.
+    ///
+    /// # Errors
+    /// If no response arrives or the replica refuses. The request is safe to repeat.
+    pub async fn read_table(
+        &self,
+        node: NodeId,
+        request: v1::ReadTableRequest,
+        deadline: Instant,
+    ) -> Result<v1::ReadTableResponse, Error> {
+        let connection = self.peer(node)?.connection(deadline).await?;
+        let result = timeout_at(deadline, connection.client().read_table(connection.request(request))).await;
+        result.map_err(|_| timed_out(node))?.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+    }
+
     /// Returns the openraft network for a group.
     pub fn raft_network(self: &Arc<Self>, group: GroupId) -> GroupNetworkFactory {
         GroupNetworkFactory::new(Arc::clone(self), group)

@@ -212,6 +212,22 @@ impl Internal for InternalServer {
         Ok(Response::new(chunks.map(|exported| exported.map_err(status)).boxed()))
     }
 
+    async fn write_table(
+        &self,
+        request: Request<v1::WriteTableRequest>,
+    ) -> Result<Response<v1::WriteTableResponse>, Status> {
+        self.peer(request.metadata())?;
+        self.service.write_table(request.into_inner()).await.map(Response::new).map_err(status)
+    }
+
+    async fn read_table(
+        &self,
+        request: Request<v1::ReadTableRequest>,
+    ) -> Result<Response<v1::ReadTableResponse>, Status> {
+        self.peer(request.metadata())?;
+        self.service.read_table(request.into_inner()).await.map(Response::new).map_err(status)
+    }
+
     async fn import_range_versions(
         &self,
         request: Request<v1::ImportRangeVersionsRequest>,

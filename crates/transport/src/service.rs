@@ -59,6 +59,16 @@ pub trait NodeService: Send + Sync + 'static {
         request: v1::ImportRangeVersionsRequest,
     ) -> Result<v1::ImportRangeVersionsResponse, drover_kv::Error>;
 
+    /// Stores part of a table file for an incoming range.
+    async fn write_table(&self, _request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, drover_kv::Error> {
+        Err(no_tables())
+    }
+
+    /// Reads part of a table file for a follower.
+    async fn read_table(&self, _request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, drover_kv::Error> {
+        Err(no_tables())
+    }
+
     /// Checks that this node has free space for this many more snapshot bytes.
     ///
     /// # Errors
@@ -70,6 +80,11 @@ pub trait NodeService: Send + Sync + 'static {
     /// Returns the directory in which a group's incoming snapshots are assembled. It must be exclusive to the group and
     /// on the same file system as the group's store. The receiver may remove anything in it.
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf;
+}
+
+fn no_tables() -> drover_kv::Error {
+    let message = "this node keeps no table files; nothing was changed";
+    drover_kv::Error::definite(drover_kv::Reason::FailedPrecondition, message)
 }
 
 /// The Raft of one group, as its peers see it.

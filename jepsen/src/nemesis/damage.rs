@@ -64,7 +64,8 @@ pub(super) fn files(directory: &Path, suffix: &str) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        if path.is_dir() {
+        // Nothing reads a move's files by those names once their entries are applied.
+        if path.is_dir() && !path.ends_with("tables") {
             found.extend(files(&path, suffix));
         } else if path.to_string_lossy().ends_with(suffix) {
             let bytes = std::fs::read(&path).map_or(0, |bytes| written(&bytes) as u64);

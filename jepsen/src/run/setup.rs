@@ -39,6 +39,10 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("raft.purge_batch_entries", 1.into());
         set("storage.flush_interval_ms", "300ms".into());
     }
+    if test.nemeses.iter().any(|fault| [Fault::Move, Fault::CrashMove, Fault::Planner].contains(fault)) {
+        // A range that exceeds one chunk moves in table files.
+        set("migration.chunk_bytes", "16KiB".into());
+    }
     if test.nemeses.contains(&Fault::Planner) {
         set("statistics.window_ms", "250ms".into());
         // The locks of a killed coordinator hold up moves and merges until they expire.

@@ -35,6 +35,7 @@ pub mod rows;
 pub mod scenario;
 pub mod scope;
 pub mod shared;
+pub mod tables;
 pub mod world;
 
 use drover_catalog::job::JobPhase;

@@ -9,7 +9,8 @@
 //! - A refusal is a reply, the same on every replica. An error is fatal: nothing is written, and the replica stops.
 //! - A command has no effect unless it was logged in the term that admitted it.
 //! - Batch boundaries change neither effects nor replies.
-//! - The effects, the state and the applied log id are written atomically.
+//! - The effects, the state and the applied log id are written atomically. Only a table file is ingested ahead of them,
+//!   so its entry is a batch of its own.
 
 mod catalog;
 mod control;
@@ -25,13 +26,14 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError};
+use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError, TableId};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 
 use crate::ApplyError;
 use crate::codec::applied::Applied;
 use crate::codec::command::Command;
 use crate::codec::state;
+use crate::moving::MoveStep;
 use crate::ownership::OwnershipChange;
 use crate::state::GroupState;
 
@@ -72,6 +74,12 @@ impl DecodedEntry {
         Ok(Self { log_id: entry.log_id, body })
     }
 
+    /// Whether the entry names a table file, and must therefore be alone in its batch.
+    pub fn names_table(&self) -> bool {
+        matches!(&self.body, Body::Command { command: Command::Move(command), .. }
+            if matches!(command.step, MoveStep::ImportTable(_)))
+    }
+
     /// Whether the driver must take a digest right after this entry.
     pub fn takes_digest(&self) -> bool {
         matches!(&self.body, Body::Command { admitted_term, command: Command::TakeDigest { .. } }
@@ -83,6 +91,7 @@ impl DecodedEntry {
 #[must_use = "nothing has been written yet"]
 pub struct Prepared<'a> {
     pub(crate) batch: Batch<'a>,
+    table: Option<TableId>,
     /// The state after the batch.
     pub state: GroupState,
     /// The catalog after the batch; empty in every group but the default one.
@@ -96,11 +105,20 @@ pub struct Prepared<'a> {
 }
 
 impl Prepared<'_> {
+    /// Takes the table file that the caller must ingest before it commits.
+    pub fn take_table(&mut self) -> Option<TableId> {
+        self.table.take()
+    }
+
     /// Atomically writes the effects, the state and the applied log id.
     ///
     /// # Errors
     /// If RocksDB fails.
+    ///
+    /// # Panics
+    /// If a table file was not taken.
     pub fn commit(self) -> Result<Committed, StoreError> {
+        assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
         self.batch.commit()?;
         let Self { state, catalog, applied, replies, .. } = self;
         Ok(Committed { state: Arc::new(state), catalog, applied, replies })
@@ -125,6 +143,9 @@ pub struct Committed {
 ///
 /// # Errors
 /// All errors are fatal, and nothing is written.
+///
+/// # Panics
+/// If an entry that [names a table](DecodedEntry::names_table) is not alone.
 pub fn apply_batch<'a>(
     store: &'a GroupStore,
     state: &GroupState,
@@ -132,8 +153,10 @@ pub fn apply_batch<'a>(
     applied: &Applied,
     entries: &[DecodedEntry],
 ) -> Result<Prepared<'a>, ApplyError> {
+    assert!(entries.len() == 1 || !entries.iter().any(DecodedEntry::names_table), "a table is a batch of its own");
     let mut work = Prepared {
         batch: store.batch(),
+        table: None,
         state: state.clone(),
         catalog: Arc::clone(catalog),
         applied: applied.clone(),

@@ -49,6 +49,9 @@ impl Prepared<'_> {
         let before = (!matches!(command.step, MoveStep::ImportChunk(_))).then(|| self.state.clone());
         match apply_step(&mut self.state, &mut self.batch, index, command) {
             Ok(true) => {
+                if let MoveStep::ImportTable(table) = &command.step {
+                    self.table = Some(table.file);
+                }
                 let change = before.and_then(|before| OwnershipChange::moved(index, command, &before, &self.state));
                 self.changes.extend(change);
                 Ok(ControlReply::Done)

@@ -122,7 +122,7 @@ pub fn decode_import_request(message: v1::ImportRangeVersionsRequest) -> Result<
     let command = message.command.ok_or_else(|| malformed("the import request has no command"))?;
     let command = super::moving::decode(command).map_err(malformed)?;
     match command.step {
-        MoveStep::ImportChunk(_) => Ok(command),
+        MoveStep::ImportChunk(_) | MoveStep::ImportTable(_) => Ok(command),
         other => Err(malformed(format!("expected step import-chunk, got {}", other.name()))),
     }
 }

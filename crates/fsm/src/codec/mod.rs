@@ -16,4 +16,5 @@ pub mod export;
 pub mod moving;
 pub mod record;
 pub mod state;
+pub mod table;
 pub mod txn;

@@ -35,6 +35,7 @@ pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
             Step::ArmMigration(pb::ArmMigration { range: Some(encode_range(interval)), target_group_id: target.0 })
         }
         MoveStep::ImportChunk(chunk) => Step::ImportChunk(encode_chunk(chunk)),
+        MoveStep::ImportTable(table) => Step::ImportTable(super::table::encode(table)),
         MoveStep::ApplyWriteFence => Step::ApplyWriteFence(pb::ApplyWriteFence {}),
         MoveStep::Seal => Step::Seal(pb::SealRange {}),
         MoveStep::ArmReadFence => Step::ArmReadFence(pb::ArmReadFence {}),
@@ -90,6 +91,7 @@ pub fn decode(message: pb::MoveCommand) -> Result<MoveCommand, String> {
             MoveStep::ArmMigration { interval: range(arm.range)?, target: GroupId(arm.target_group_id) }
         }
         Step::ImportChunk(chunk) => MoveStep::ImportChunk(decode_chunk(chunk)?),
+        Step::ImportTable(table) => MoveStep::ImportTable(super::table::decode(table)?),
         Step::ApplyWriteFence(pb::ApplyWriteFence {}) => MoveStep::ApplyWriteFence,
         Step::Seal(pb::SealRange {}) => MoveStep::Seal,
         Step::ArmReadFence(pb::ArmReadFence {}) => MoveStep::ArmReadFence,

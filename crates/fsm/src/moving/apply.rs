@@ -7,6 +7,7 @@ use drover_mvcc::{RawRow, RowChecksum, Tracking};
 
 use super::{
     Activation, Chunk, ChunkRefusal, Fence, ImportJob, ImportPhase, MoveRefusal, MoveStep, Released, SourceJob,
+    TableChunk,
 };
 use crate::codec::command::MoveCommand;
 use crate::state::{GroupState, OwnedInterval};
@@ -63,7 +64,8 @@ impl<E> From<ChunkRefusal> for Stop<E> {
 /// Whether a step changed something.
 type Changed<E> = Result<bool, Stop<E>>;
 
-/// Applies the step at log index `index`. Returns whether it changed anything besides the epoch.
+/// Applies the step at log index `index`. Returns whether it changed anything besides the epoch. If it accepts a
+/// [`MoveStep::ImportTable`], the caller must ingest the file.
 ///
 /// # Errors
 /// If the step is refused, which changes nothing, or the storage fails.
@@ -119,6 +121,7 @@ impl<R: MovedRows> Work<'_, R> {
                 self.arm(SourceJob::armed(job, epoch, interval.clone(), *target, index))
             }
             MoveStep::ImportChunk(chunk) => self.import_chunk(job, epoch, chunk),
+            MoveStep::ImportTable(table) => self.import_table(job, epoch, table),
             MoveStep::ApplyWriteFence => {
                 let mut source = self.source(job, epoch)?;
                 let locked = self.is_locked(&source)?;
@@ -260,6 +263,20 @@ impl<R: MovedRows> Work<'_, R> {
         if let Some(expected) = chunk.close {
             import.close(expected);
         }
+        self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
+        Ok(self.save_import(import, true))
+    }
+
+    /// The rows lie above the cursor, so they replace none.
+    fn import_table(&mut self, job: JobId, epoch: JobEpoch, table: &TableChunk) -> Changed<R::Error> {
+        let mut import = self.import(job, epoch)?;
+        if table.rows.shard != import.shard && guards::on(Guard::TableOfThisShard) {
+            return Err(MoveRefusal::Differs { job }.into());
+        }
+        import.accept(&table.span())?;
+        import.sum = import.sum.plus(table.rows.checksum);
+        import.bytes = import.bytes.saturating_add(table.rows.row_bytes);
+        import.highest = import.highest.max(table.rows.highest);
         self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
         Ok(self.save_import(import, true))
     }

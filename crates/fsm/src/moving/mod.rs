@@ -23,7 +23,7 @@ pub use export::{ExportRequest, ExportRows, Exported};
 pub use facts::{MoveFacts, SourceFacts};
 pub use import::{ChunkRefusal, ImportJob, ImportPhase, Stream};
 pub use source::{Fence, SourceJob};
-pub use step::{Activation, Chunk, ChunkRows, MoveStep};
+pub use step::{Activation, Chunk, ChunkRows, MoveStep, TableChunk};
 
 /// The number of released intervals to remember for routing hints.
 const MAX_RELEASED: usize = 256;

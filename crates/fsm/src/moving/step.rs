@@ -5,7 +5,9 @@ use drover_catalog::RouteMap;
 use drover_catalog::job::SplitJob;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, RouteId, ShardId};
-use drover_mvcc::{RawRow, RowChecksum, RowKind};
+use drover_mvcc::{RawRow, RowChecksum, RowKind, TableId, TableSummary};
+
+use super::Stream;
 
 /// One step of a move. Every step is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -32,6 +34,8 @@ pub enum MoveStep {
     Release { version: CatalogVersion },
     /// Source or target: ends the job in this group without changing ownership. The target deletes its copy.
     Retire,
+    /// Target: imports one chunk of the copy from a table file. Since cluster version 0.4.
+    ImportTable(TableChunk),
 }
 
 impl MoveStep {
@@ -51,6 +55,7 @@ impl MoveStep {
             MoveStep::PrepareMerge { .. } => "prepare-merge",
             MoveStep::ArmMigration { .. } => "arm-migration",
             MoveStep::ImportChunk(_) => "import-chunk",
+            MoveStep::ImportTable(_) => "import-table",
             MoveStep::ApplyWriteFence => "apply-write-fence",
             MoveStep::Seal => "seal",
             MoveStep::ArmReadFence => "arm-read-fence",
@@ -88,6 +93,36 @@ impl ChunkRows {
         match self {
             ChunkRows::Copied { rows, .. } | ChunkRows::Tracked { rows, .. } => rows,
         }
+    }
+}
+
+/// A chunk of versions whose rows are in a table file.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct TableChunk {
+    /// See [`Chunk::armed_at`].
+    pub armed_at: u64,
+    /// The cursor that the chunk continues.
+    pub from: Bytes,
+    /// The progress after the chunk.
+    pub to: Stream,
+    /// The file.
+    pub file: TableId,
+    /// What the file holds.
+    pub rows: TableSummary,
+}
+
+impl TableChunk {
+    /// Creates a chunk from its fields.
+    pub fn new(armed_at: u64, from: Bytes, to: Stream, file: TableId, rows: TableSummary) -> Self {
+        Self { armed_at, from, to, file, rows }
+    }
+
+    /// The chunk that covers the same span without rows.
+    pub(crate) fn span(&self) -> Chunk {
+        let (from, Stream { cursor: to, done }) = (self.from.clone(), self.to.clone());
+        let rows = ChunkRows::Copied { kind: RowKind::Version, from, to, done, rows: Vec::new() };
+        Chunk { armed_at: self.armed_at, rows, close: None }
     }
 }
 

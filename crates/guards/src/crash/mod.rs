@@ -213,6 +213,10 @@ named! {
         LogTruncated: "log.truncated";
         /// A snapshot's files are received and verified but not installed.
         SnapshotReceived: "snapshot.received";
+        /// A move's table file is written but not durable.
+        TableReceived: "table.received";
+        /// A move's table file is part of the store, but its entry does not count as applied.
+        TableIngested: "table.ingested";
         /// A new node has registered, or has decided to found a cluster, but has not written its identity.
         StartDecided: "start.decided";
         /// A new node has written its identity but has not opened its log.

@@ -25,6 +25,7 @@ use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize};
 use crate::projection::{Obstacle, fence_limit};
 use crate::report::Report;
+use crate::tables::{Carrier, CarrierChoice};
 use crate::throttle::{Throttle, WriteLimit};
 
 /// How long a catch-up round runs before the driver checks convergence.
@@ -103,17 +104,30 @@ impl Driver {
         // The closing round ignores lag: a replica without the seal does not export, and a lagging one may now lead.
         let lag = &if close.is_some() { Lag::new() } else { state.lag.clone() };
         let prefer = if close.is_some() || !state.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
-        let DriverState { measures, rate, limit: writers, delay, chunk_size, marks: (_, marks), .. } = state;
-        let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         let limit = Some(job.options.max_bytes_per_second).filter(|rate| *rate > 0);
+        let choice = CarrierChoice {
+            cluster_version: catalog.borrow().meta().and_then(|meta| meta.cluster_version),
+            chunk_bytes: self.options.chunk_bytes as u64,
+            max_bytes_per_second: limit,
+            estimated: size,
+            imported: import.bytes,
+            has_failed: std::mem::take(&mut state.tables_failed),
+        };
+        let carrier = if kind == Some(RowKind::Version) { choice.carrier() } else { Carrier::Log { until: None } };
+        let DriverState { measures, tables_failed, rate, limit: writers, delay, chunk_size, marks: (_, marks), .. } =
+            state;
+        let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         // An operator may have changed the rate.
         rate.take_if(|rate| rate.bytes_per_second() != limit);
         let rate: &RateLimit = rate.get_or_insert_with(|| RateLimit::new(limit));
-        let end = match kind {
-            None if close.is_none() => {
-                RoundEnd { tracked: Some(source.job.tracked_rows), at: Some(Instant::now() + CATCH_UP_ROUND) }
-            }
-            Some(_) | None => RoundEnd::default(),
+        let end = match carrier {
+            _ if kind.is_none() && close.is_none() => RoundEnd {
+                tracked: Some(source.job.tracked_rows),
+                bytes: None,
+                at: Some(Instant::now() + CATCH_UP_ROUND),
+            },
+            Carrier::Log { until } => RoundEnd { bytes: until, ..RoundEnd::default() },
+            Carrier::Tables => RoundEnd::default(),
         };
         let armed_at = source.job.armed_at;
         let limit_of_fence = close.map(|_| {
@@ -130,8 +144,10 @@ impl Driver {
                 board.set(report.during(known, import, *listed.lock()));
             }
         };
-        let copied: BoxFuture<'_, _> =
-            Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress));
+        let copied: BoxFuture<'_, _> = match carrier {
+            Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
+            Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
+        };
         let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &listed));
         // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
         // cancelled.

@@ -145,7 +145,7 @@ impl Driver {
         let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
         if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {
-            // Used only for progress reports and for the disk space that other moves must leave free.
+            // Used for progress reports, the choice of table files, and the disk space that other moves must leave free.
             state.size = self.cluster.size(job.source, &job.interval, Instant::now() + OBSERVE_TIMEOUT).await.ok();
         }
         self.cluster.directory().jobs().set(state.report(job, &self.options).before(&observation, &step, now.into()));

@@ -41,6 +41,8 @@ pub(super) struct DriverState {
     pub(super) chunk_size: Option<ChunkSize>,
     /// The copy's identity (arming index and shard), and the tracked writes that it already covers.
     pub(super) marks: (Option<(u64, ShardId)>, Arc<CopyMarks>),
+    /// Whether the last round copied table files and failed.
+    pub(super) tables_failed: bool,
     /// When commit latency was last probed.
     pub(super) probed_at: Option<Instant>,
     /// How long the next fence has been deferred.

@@ -126,7 +126,7 @@ async fn a_job_reports_that_it_waits_for_its_turn() {
 /// Moves 30 rows, one per chunk, in four streams, and holds the first chunk until `until` returns true. Returns the
 /// finished job and the number of rejected chunks.
 async fn overtaken(until: impl Fn(&LocalService) -> bool) -> (SplitJob, usize) {
-    let fixture = Fixture::new(Duration::ZERO).await;
+    let fixture = Fixture::without_tables(Duration::ZERO).await;
     for n in 0..30 {
         fixture.put(format!("x{n}"), "value").await.unwrap();
     }
@@ -232,7 +232,7 @@ const SLOW: Duration = Duration::from_millis(10);
 /// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outrun_copy_fails_if_throttling_is_disabled() {
-    let fixture = Fixture::new(SLOW).await;
+    let fixture = Fixture::without_tables(SLOW).await;
     let options =
         MigratorOptions { slowest_writers: 0, catch_up: Duration::from_secs(3), ..MigratorOptions::default() };
     let (job, reported_throttle) = outrun(&fixture, options).await;
@@ -244,7 +244,7 @@ async fn an_outrun_copy_fails_if_throttling_is_disabled() {
 /// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
-    let fixture = Fixture::new(SLOW).await;
+    let fixture = Fixture::without_tables(SLOW).await;
     // If throttling is broken, this makes the job fail before the test times out.
     let options = MigratorOptions { catch_up: Duration::from_secs(30), ..MigratorOptions::default() };
     let (job, reported_throttle) = outrun(&fixture, options).await;
@@ -255,7 +255,7 @@ async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_stops_at_the_next_chunk_when_a_node_loses_the_move_capability() {
-    let fixture = Fixture::new(SLOW).await;
+    let fixture = Fixture::without_tables(SLOW).await;
     const ROWS: usize = 200;
     for n in 0..ROWS {
         fixture.put(format!("x{n}"), "value").await.unwrap();
@@ -395,4 +395,24 @@ async fn a_running_copy_adopts_a_new_rate_limit() {
     fixture.send_event(job, JobEvent::Adjust(unlimited)).await;
     let done = fixture.job(job, ended).await;
     assert_eq!((done.phase, done.starts), (JobPhase::Done, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_uses_the_log_in_an_older_cluster_and_if_its_files_do_not_arrive() {
+    for (is_upgraded, held, has_files) in
+        [(true, Held::Nothing, true), (true, Held::Lost, false), (false, Held::Nothing, false)]
+    {
+        let fixture = match is_upgraded {
+            true => Fixture::new(Duration::ZERO).await,
+            false => Fixture::without_tables(Duration::ZERO).await,
+        };
+        for n in 0..10 {
+            fixture.put(format!("x{n}"), vec![b'v'; 1 << 10]).await.unwrap();
+        }
+        fixture.here.held.send_replace(held);
+        let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1 << 10, ..MigratorOptions::default() });
+        let job = fixture.job(fixture.start(range("x", ""), LEFT, generous_budget()).await, ended).await;
+        assert_eq!((job.phase, job.starts), (JobPhase::Done, 1));
+        assert_eq!(!fixture.groups[&LEFT].fsm().tables().is_empty(), has_files, "{held:?}");
+    }
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
-use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, apply_batch};
+use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, TABLES, apply_batch};
 use drover_keys::{GroupId, ReplicaId};
-use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError};
+use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError, TableDir};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio::runtime::Runtime;
@@ -26,6 +26,7 @@ const LOG_COPY: &str = "old-raftlog";
 /// An open copy of a replica.
 pub struct Replayed {
     pub store: Arc<GroupStore>,
+    tables: Arc<TableDir>,
     pub state: Arc<GroupState>,
     pub catalog: Arc<Catalog>,
     pub applied: Applied,
@@ -39,8 +40,14 @@ impl Replayed {
     }
 
     pub fn apply(&mut self, entries: &[DecodedEntry]) -> Result<(), ApplyError> {
-        let committed = apply_batch(&self.store, &self.state, &self.catalog, &self.applied, entries)?.commit()?;
-        (self.state, self.catalog, self.applied) = (committed.state, committed.catalog, committed.applied);
+        for batch in entries.chunk_by(|one, next| !one.names_table() && !next.names_table()) {
+            let mut prepared = apply_batch(&self.store, &self.state, &self.catalog, &self.applied, batch)?;
+            if let Some(table) = prepared.take_table() {
+                self.tables.ingest(table, &self.store)?;
+            }
+            let committed = prepared.commit()?;
+            (self.state, self.catalog, self.applied) = (committed.state, committed.catalog, committed.applied);
+        }
         Ok(())
     }
 }
@@ -90,7 +97,7 @@ impl Replayer {
         let mut replica =
             match self.tolerate(Some(group), &format!("the store of group {group} is unusable"), stored)? {
                 Some(replica) => replica,
-                None => self.empty(group)?,
+                None => self.without_store(group)?,
             };
         if let Some(log) = &self.log {
             let replayed = self.runtime.block_on(catch_up(log, &mut replica));
@@ -106,6 +113,17 @@ impl Replayer {
         self.open_copy(group)
     }
 
+    /// Like [`Self::empty`], but keeps the table files, which belong to the log.
+    fn without_store(&mut self, group: GroupId) -> io::Result<Replayed> {
+        files::remove(&self.copy_of(group))?;
+        let tables = self.root.join(GROUPS).join(group.to_string()).join(TABLES);
+        if tables.is_dir() {
+            let copied = files::checkpoint(&tables, &self.copy_of(group).join(TABLES));
+            self.tolerate(Some(group), &format!("the table files of group {group} are unusable"), copied)?;
+        }
+        self.open_copy(group)
+    }
+
     fn open_copy(&self, group: GroupId) -> io::Result<Replayed> {
         let (_, fsm) = FsmStateMachine::open(self.env.clone(), &self.copy_of(group), group)?;
         let (store, state, catalog) = (fsm.store(), fsm.state(), fsm.catalog().borrow().clone());
@@ -113,7 +131,7 @@ impl Replayer {
         // A digest reads every block, so a corrupt store never becomes the source of all other replicas.
         store.snapshot().digest(&[], &[]).map_err(io::Error::other)?;
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
-        Ok(Replayed { store, state, catalog, applied, complete: false })
+        Ok(Replayed { store, tables: Arc::clone(fsm.tables()), state, catalog, applied, complete: false })
     }
 
     /// Records damage as a fault, and passes on other errors.

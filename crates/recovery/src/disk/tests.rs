@@ -6,11 +6,15 @@ use std::fs;
 use std::time::Duration;
 
 use drover_datadir::DataDir;
-use drover_fsm::{Command, Grant, TimedWrite};
-use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, LogicalKey, NodeId, ReplicaId, RouteId, ShardId};
+use drover_fsm::moving::{MoveStep, Stream, TableChunk};
+use drover_fsm::{Command, Grant, MoveCommand, TABLES, TimedWrite};
+use drover_keys::{
+    CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, LogicalKey, NodeId, ReplicaId, RouteId, ShardId,
+};
 use drover_kv::{
     Attempt, Mutation, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Update, Verdict, WriteKind, WriteOp,
 };
+use drover_mvcc::{ExportBudget, RowKind, TableBuilder, TableDir};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Membership, Node, Payload, decode_log_id};
 use drover_wire::proto::storage::v1 as pb;
@@ -68,11 +72,15 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 
 /// The node has no store, so all of its state comes from the log.
 fn stopped_node() -> TempDir {
+    node_with_log(entries())
+}
+
+fn node_with_log(entries: Vec<Entry>) -> TempDir {
     let dir = TempDir::new().unwrap();
     let data = DataDir::open(dir.path(), OLD, NODE, true).unwrap();
     let log = NodeLog::open(&data.raftlog(), LogOptions::default()).unwrap();
     data.replicas([(GROUP, ReplicaId(1))], LogDir::Nothing).unwrap();
-    block_on(log.group(GROUP).blocking_append(entries())).unwrap();
+    block_on(log.group(GROUP).blocking_append(entries)).unwrap();
     dir
 }
 
@@ -113,6 +121,40 @@ fn the_uncommitted_tail_survives_with_its_locks_resolved_and_no_log_to_replay() 
     assert_eq!(replica.applied.membership.stored().membership().nodes().count(), 1);
     let log = NodeLog::open(&dir.path().join(offline::RAFTLOG), LogOptions::default()).unwrap();
     assert_eq!(block_on(log.group(GROUP).get_log_state()).unwrap().last_purged_log_id, replica.applied.log_id);
+}
+
+#[test]
+fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
+    let (source, shard, all) = (stopped_node(), ShardId(1), Interval::all());
+    let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
+    let versions = |replica: &replay::Replayed| {
+        replica.store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows
+    };
+    let rows = versions(&open(source.path(), GROUP));
+    let builder = TableBuilder::new(shard, all.clone()).unwrap().append(&rows).unwrap();
+    let (id, summary, content) = builder.finish().unwrap().unwrap();
+    let steps = [
+        MoveStep::PrepareImport { interval: all.clone(), shard, source: GroupId(3) },
+        MoveStep::ImportTable(TableChunk::new(1, "".into(), Stream::default(), id, summary)),
+    ];
+    let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job: JobId(1), epoch: JobEpoch(1), step })));
+    let log = (0..).zip([Command::GrantRange(Vec::new())].into_iter().chain(steps)).map(|(index, command)| Entry {
+        log_id: decode_log_id(&pb::LogId { term: 1, index }),
+        payload: Payload::Normal(command.encode(1).unwrap()),
+    });
+    let target = node_with_log(log.collect());
+    let replayed = || {
+        let replica = open(target.path(), GROUP);
+        (replica.position().unwrap().index, replica.complete, versions(&replica))
+    };
+    assert_eq!(replayed(), (1, false, Vec::new()));
+
+    let dir = target.path().join(offline::GROUPS).join(GROUP.to_string());
+    fs::create_dir_all(&dir).unwrap();
+    TableDir::open(dir.join(TABLES)).unwrap().append(id, 0, &content).unwrap();
+    assert_eq!(replayed(), (2, true, rows.clone()));
+    fs::write(dir.join("ACTIVE"), "damaged").unwrap();
+    assert_eq!(replayed(), (2, true, rows), "the log and its files replace a lost store");
 }
 
 /// Hazard H65.

@@ -132,4 +132,6 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Internal/InstallSnapshot", NODE),
     ("/drover.v1.Internal/ExportRangeVersions", NODE),
     ("/drover.v1.Internal/ImportRangeVersions", NODE),
+    ("/drover.v1.Internal/WriteTable", NODE),
+    ("/drover.v1.Internal/ReadTable", NODE),
 ];

@@ -17,19 +17,20 @@ use std::time::Duration;
 use drover_datadir::disk::DiskState;
 use drover_raftgroup::Group;
 use drover_rafttypes::{TypeConfig, Vote};
-use drover_transport::{EndpointError, RaftEndpoint, Snapshot};
+use drover_transport::{EndpointError, PeerPool, RaftEndpoint, Snapshot};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::reversion::Reversion;
+use super::tables::TableFetcher;
 
 /// How long a stopping replica waits for peer RPCs in flight.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,6 +70,7 @@ impl RpcTracker {
 pub struct GuardedRaft {
     inner: Arc<dyn RaftEndpoint>,
     group: Arc<Group>,
+    tables: Arc<TableFetcher>,
     disk: watch::Receiver<DiskState>,
     rpcs: RpcTracker,
     reversion: Reversion,
@@ -76,8 +78,15 @@ pub struct GuardedRaft {
 
 impl GuardedRaft {
     /// Guards the replica of `group`.
-    pub fn new(group: Arc<Group>, disk: watch::Receiver<DiskState>, rpcs: RpcTracker, reversion: Reversion) -> Self {
-        Self { inner: Arc::new(group.raft().clone()), group, disk, rpcs, reversion }
+    pub fn new(
+        group: Arc<Group>,
+        peers: Arc<PeerPool>,
+        disk: watch::Receiver<DiskState>,
+        rpcs: RpcTracker,
+        reversion: Reversion,
+    ) -> Self {
+        let tables = Arc::new(TableFetcher::new(Arc::clone(&group), peers, disk.clone()));
+        Self { inner: Arc::new(group.raft().clone()), group, tables, disk, rpcs, reversion }
     }
 
     fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
@@ -99,8 +108,16 @@ fn no_space() -> EndpointError {
     EndpointError("the disk of this node is too full to accept entries; nothing was appended".to_owned())
 }
 
-fn needs_space(request: &AppendEntriesRequest<TypeConfig>) -> bool {
-    !request.entries.is_empty()
+/// Returns once the request's entries may be appended.
+async fn admit(
+    request: &AppendEntriesRequest<TypeConfig>,
+    disk: &watch::Receiver<DiskState>,
+    tables: &TableFetcher,
+) -> Result<(), EndpointError> {
+    if !request.entries.is_empty() && disk.borrow().exhausted {
+        return Err(no_space());
+    }
+    tables.fetch_for(request).await
 }
 
 #[tonic::async_trait]
@@ -113,24 +130,25 @@ impl RaftEndpoint for GuardedRaft {
             Ok(entered) => entered,
             Err(refusal) => return stream::once(async move { Err(refusal) }).boxed(),
         };
-        let requests = requests.take_until(self.rpcs.stop.clone().cancelled_owned());
-        let disk = self.disk.clone();
-        let stopped = Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let tripped = Arc::clone(&stopped);
-        let admitted = requests.take_while(move |request| {
-            let admit = !(needs_space(request) && disk.borrow().exhausted);
-            if !admit {
-                tripped.store(true, std::sync::atomic::Ordering::SeqCst);
+        let (refuse, mut refused) = oneshot::channel();
+        let state = (requests, self.disk.clone(), Arc::clone(&self.tables), refuse);
+        let admitted = stream::unfold(state, |(mut requests, disk, tables, refuse)| async move {
+            let request = requests.next().await?;
+            if let Err(refusal) = admit(&request, &disk, &tables).await {
+                // The leader may have closed the stream.
+                let _ = refuse.send(refusal);
+                return None;
             }
-            std::future::ready(admit)
+            Some((request, (requests, disk, tables, refuse)))
         });
+        let admitted = admitted.take_until(self.rpcs.stop.clone().cancelled_owned());
         let group = Arc::clone(&self.group);
         let responses = self.inner.stream_append(admitted.boxed()).inspect(move |response| {
             if !matches!(response, Ok(Err(StreamAppendError::HigherVote(_))) | Err(_)) {
                 group.heard_from_leader();
             }
         });
-        let refusal = stream::once(async move { stopped.load(std::sync::atomic::Ordering::SeqCst).then(no_space) });
+        let refusal = stream::once(async move { refused.try_recv().ok() });
         let refusal = refusal.filter_map(|refused| std::future::ready(refused.map(Err)));
         // Hold the token until the last response.
         let responses = responses.chain(refusal).boxed();
@@ -145,9 +163,7 @@ impl RaftEndpoint for GuardedRaft {
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
-        if needs_space(&request) && self.disk.borrow().exhausted {
-            return Err(no_space());
-        }
+        admit(&request, &self.disk, &self.tables).await?;
         // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;

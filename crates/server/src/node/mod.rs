@@ -38,6 +38,7 @@ mod saved_keyspaces;
 mod serve;
 mod stall;
 mod strays;
+mod tables;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -9,15 +9,17 @@ use drover_coordinator::{GroupDirectory, RouteCache, is_misrouted};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_front::budget::Budget;
 use drover_front::disk_full;
+use drover_fsm::codec::table;
 use drover_fsm::{
     decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_response,
 };
 use drover_hlc::{Issued, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, KeyspaceStep, ReadReply, Reason, WriteKind};
+use drover_mvcc::TableId;
 use drover_oracle::{Oracle, OracleNetwork};
 use drover_transport::{Held, NodeService, PeerPool, RaftEndpoint, Sent};
-use drover_wire::proto::v1;
+use drover_wire::proto::{storage, v1};
 use drover_wire::{
     GroupOp, GroupReply, decode_group_request, decode_reservation, encode_group_response, encode_route_delta,
 };
@@ -236,9 +238,27 @@ impl NodeService for PeerService {
         Ok(encode_import_response(&import))
     }
 
+    async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
+        if self.disk.borrow().full {
+            return Err(disk_full());
+        }
+        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
+        Ok(v1::WriteTableResponse { received_bytes: group.write_table(id, request.offset, request.data).await? })
+    }
+
+    async fn read_table(&self, request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
+        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
+        Ok(v1::ReadTableResponse { data: group.read_table(id, request.offset, request.entry_index).await? })
+    }
+
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
         self.snapshots.join(group.to_string())
     }
+}
+
+fn table_id(file: Option<storage::v1::TableId>) -> Result<TableId, Error> {
+    table::decode_id(file)
+        .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))
 }
 
 /// The disk space that a request needs. An undecodable command passes here and is refused later.

@@ -45,6 +45,7 @@ mod move_crashes;
 mod move_failovers;
 mod move_scenarios;
 mod move_shapes;
+mod move_tables;
 mod moves;
 mod moves_serializable;
 mod names;

@@ -7,3 +7,4 @@ mod guards;
 mod move_model;
 mod recovery;
 mod rows;
+mod tables;

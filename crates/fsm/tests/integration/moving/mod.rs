@@ -4,6 +4,7 @@ mod keyspace;
 mod merge;
 mod random;
 mod range;
+mod tables;
 
 use bytes::Bytes;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, Fence, ImportPhase, MoveStep, MovedRows, apply_step};

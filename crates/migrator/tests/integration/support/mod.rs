@@ -12,9 +12,10 @@ use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
 use drover_catalog::keyspace::SERVED_SINCE;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId,
-    Route, RouteMap, RouteState, StartJob,
+    Route, RouteMap, RouteState, StartJob, Version,
 };
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
+use drover_fsm::codec::table::decode_id;
 use drover_fsm::moving::{ChunkRows, MoveStep};
 use drover_fsm::{
     FsmStateMachine, Grant, decode_export, decode_import_request, encode_exported, encode_import_response,
@@ -94,7 +95,7 @@ pub enum Held {
     First,
     /// Backfills and chunks of tracked writes are rejected, as if the disk had filled up.
     Refused,
-    /// Backfills are acknowledged but write nothing.
+    /// Backfills and table files are acknowledged but write nothing.
     Lost,
 }
 
@@ -136,8 +137,10 @@ impl NodeService for LocalService {
         let first = self.received.fetch_add(1, Ordering::SeqCst) == 0;
         let group = self.directory.serving(GroupId(request.group_id))?;
         let command = decode_import_request(request)?;
-        let MoveStep::ImportChunk(chunk) = &command.step else { unreachable!("{:?}", command.step) };
-        let (last, listed) = (chunk.close.is_some(), matches!(chunk.rows, ChunkRows::Tracked { .. }));
+        let (last, listed) = match &command.step {
+            MoveStep::ImportChunk(chunk) => (chunk.close.is_some(), matches!(chunk.rows, ChunkRows::Tracked { .. })),
+            _ => (false, false),
+        };
         let passes = |held: &Held| match held {
             Held::Nothing | Held::Refused | Held::Lost => true,
             Held::Last => !last,
@@ -156,6 +159,14 @@ impl NodeService for LocalService {
         Ok(encode_import_response(&import?))
     }
 
+    async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
+        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, decode_id(request.file).unwrap());
+        if *self.held.borrow() == Held::Lost {
+            return Ok(v1::WriteTableResponse { received_bytes: id.bytes });
+        }
+        Ok(v1::WriteTableResponse { received_bytes: group.write_table(id, request.offset, request.data).await? })
+    }
+
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
         self.dir.join(format!("snapshots-{group}"))
     }
@@ -166,6 +177,7 @@ pub struct Fixture {
     pub groups: BTreeMap<GroupId, Arc<Group>>,
     pub directory: Arc<GroupDirectory>,
     pub here: Arc<LocalService>,
+    version: Version,
     clock: Arc<Clock>,
     cluster: Arc<Cluster>,
     _stop: DropGuard,
@@ -212,6 +224,15 @@ async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers:
 impl Fixture {
     /// Starts a node that delays each import by `import_latency`.
     pub async fn new(import_latency: Duration) -> Self {
+        Self::at(SERVED_SINCE, import_latency).await
+    }
+
+    /// Like [`Fixture::new`], at a cluster version that copies every chunk through the log.
+    pub async fn without_tables(import_latency: Duration) -> Self {
+        Self::at(Version::new(0, 3), import_latency).await
+    }
+
+    async fn at(version: Version, import_latency: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
         let peer_options = PeerOptions::new(ClusterId([1; 16]), ME, StoreId([1; 16]));
@@ -260,7 +281,7 @@ impl Fixture {
             here: Arc::clone(&here) as Arc<dyn NodeService>,
         });
         let (_stop, _log, _dir) = (stop.drop_guard(), log, dir);
-        let fixture = Self { coordinator, groups, directory, here, clock, cluster, _stop, _log, _dir };
+        let fixture = Self { coordinator, groups, directory, here, version, clock, cluster, _stop, _log, _dir };
         fixture.found().await;
         fixture
     }
@@ -285,7 +306,7 @@ impl Fixture {
             store: StoreId([1; 16]),
             address: "a:1".to_owned(),
             admin_address: "a:2".to_owned(),
-            version: SERVED_SINCE,
+            version: self.version,
             capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
         };
         self.catalog(CatalogCommandKind::RegisterNode(register)).await;

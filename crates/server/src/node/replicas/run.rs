@@ -89,8 +89,8 @@ impl Replicas {
             while tasks.join_next().await.is_some() {}
             return;
         }
-        let endpoint =
-            Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), rpcs, self.parts.reversion.clone()));
+        let (peers, reversion) = (Arc::clone(&self.parts.peers), self.parts.reversion.clone());
+        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), peers, self.disk.clone(), rpcs, reversion));
         self.parts.service.deliver(id, record.id, endpoint);
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {

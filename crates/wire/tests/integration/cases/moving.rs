@@ -38,6 +38,7 @@ pub fn cases() -> Vec<Case> {
         txn_horizon: 9,
         record_horizon: 10,
     };
+    let file = Some(stored::TableId { bytes: 9, ..Default::default() });
     vec![
         case("ExportRangeVersionsRequest/versions", export(copied(stored::RowKind::Version.into()))),
         case("ExportRangeVersionsRequest/records", export(copied(stored::RowKind::Record.into()))),
@@ -55,6 +56,10 @@ pub fn cases() -> Vec<Case> {
             ImportRangeVersionsRequest { group_id: 3, timeout_ms: 300, command: None, pass_on: true },
         ),
         case("ImportRangeVersionsResponse/import", ImportRangeVersionsResponse { import: import.clone() }),
+        case("WriteTableRequest/part", WriteTableRequest { group_id: 3, file, offset: 4, data: "d".into() }),
+        case("WriteTableResponse/part", WriteTableResponse { received_bytes: 5 }),
+        case("ReadTableRequest/part", ReadTableRequest { group_id: 3, file, offset: 4, entry_index: 7 }),
+        case("ReadTableResponse/part", ReadTableResponse { data: "d".into() }),
         case("MoveFacts/retired", MoveFacts { retired: true, ..Default::default() }),
         case("MoveFacts/source", MoveFacts { source: Some(source), ..Default::default() }),
         case("MoveFacts/import", MoveFacts { import, ..Default::default() }),

@@ -1,0 +1,140 @@
+//! Moves whose versions travel in table files, while replicas are down, crash or lose those files.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use drover_client::{End, GroupId, Interval, JobId, JobPhase, NodeId};
+use drover_guards::{CrashPoint, Place};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
+use drover_testkit::moves::{Pace, Shuttle};
+use drover_testkit::wait::wait_until;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+const INSTALLED: &str = "snapshot installed";
+
+/// A range that fills about five files.
+struct Fixture {
+    cluster: Cluster,
+    shuttle: Shuttle,
+    rows: BTreeMap<Bytes, Bytes>,
+}
+
+impl Fixture {
+    async fn start(builder: ClusterBuilder) -> Self {
+        let cluster = builder.data_groups(2).set("migration.chunk_bytes", 16 << 10).start().await.unwrap();
+        let (client, mut random) = (cluster.client().await.unwrap(), StdRng::seed_from_u64(1));
+        let mut rows = BTreeMap::new();
+        for n in 0..60 {
+            let key = Bytes::from(format!("d/{}", n % 40));
+            let value: Bytes = (0..10_000).map(|_| random.random::<u8>()).collect();
+            client.put(key.clone(), value.clone()).await.unwrap();
+            rows.insert(key, value);
+        }
+        let interval = Interval::new("c", End::Key("k".into())).unwrap();
+        let shuttle = Shuttle { client, interval, groups: cluster.data_groups().try_into().unwrap() };
+        Self { cluster, shuttle, rows }
+    }
+
+    /// Returns the next target, and the nodes of the driver, the source's leader and the target's leader.
+    async fn spread(&self) -> (GroupId, [NodeId; 3]) {
+        let (source, target) = self.shuttle.direction().await.unwrap();
+        (target, self.cluster.spread_leaders([GroupId::DEFAULT, source, target]).await.unwrap())
+    }
+
+    async fn begin(&self) -> JobId {
+        self.shuttle.begin(Pace::RELAXED).await.unwrap()
+    }
+
+    async fn finish(&self, job: JobId) {
+        assert_eq!(self.shuttle.ended(job, 2 * TIMEOUT).await.unwrap(), JobPhase::Done);
+        assert_eq!(self.shuttle.status(job).await.unwrap().job.unwrap().starts, 1);
+    }
+
+    fn files(&self, node: NodeId, group: GroupId) -> Vec<PathBuf> {
+        let dir = self.cluster.node(node).data_dir().join(format!("groups/{group}/tables"));
+        std::fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+    }
+
+    async fn assert_intact(&self) {
+        self.cluster.wait_ready(TIMEOUT).await.unwrap();
+        self.cluster.wait_no_leftovers(true, TIMEOUT).await.unwrap();
+        self.cluster.assert_replicas_equal().await.unwrap();
+        assert!(self.cluster.rows_through_every_node().await.unwrap() == self.rows);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_was_down_fetches_the_files_or_gets_a_snapshot() {
+    let fixture = Fixture::start(Cluster::builder()).await;
+    for are_lost in [false, true] {
+        let (target, [driver, down, leader]) = fixture.spread().await;
+        let down = fixture.cluster.node(down);
+        down.kill().unwrap();
+        fixture.finish(fixture.begin().await).await;
+        let files = [fixture.files(driver, target), fixture.files(leader, target)].concat();
+        assert!(files.len() > 2, "{files:?}");
+        if are_lost {
+            // A replica that has yet to apply a lost file would stop.
+            fixture.cluster.lead(target, driver, TIMEOUT).await.unwrap();
+            fixture.shuttle.client.get("d/0").await.unwrap();
+            files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+        }
+        down.start().unwrap();
+        fixture.assert_intact().await;
+        assert_eq!(down.log().contains(INSTALLED), are_lost);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_count_towards_the_log_and_are_removed_with_their_entries() {
+    let builder = Cluster::builder().set("raft.log_retention_bytes", 1 << 20).set("storage.flush_interval_ms", 200);
+    let fixture = Fixture::start(builder).await;
+    let (target, nodes) = fixture.spread().await;
+    fixture.finish(fixture.begin().await).await;
+    wait_until("a sixteenth of the log's limit to remain", TIMEOUT, async || {
+        // A purge follows a flush of new entries.
+        fixture.shuttle.client.delete("d/absent").await.map_err(|error| error.to_string())?;
+        let size = |file: &PathBuf| file.metadata().map_or(0, |file| file.len());
+        let bytes = nodes.map(|node| fixture.files(node, target).iter().map(size).sum::<u64>());
+        bytes.iter().all(|bytes| *bytes <= 64 << 10).then_some(()).ok_or(format!("{bytes:?}"))
+    })
+    .await
+    .unwrap();
+    fixture.cluster.kill_all().unwrap();
+    fixture.cluster.start_all(TIMEOUT).await.unwrap();
+    fixture.assert_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_move_survives_a_crash_of_each_node_while_it_receives_or_ingests_a_file() {
+    let fixture = Fixture::start(Cluster::builder()).await;
+    for point in [Place::TableReceived, Place::TableIngested].map(CrashPoint::At) {
+        for role in 0..3 {
+            let victim = fixture.cluster.node(fixture.spread().await.1[role]);
+            victim.arm(Some(point), None).unwrap();
+            let job = fixture.begin().await;
+            victim.wait_crash(point, TIMEOUT).await.unwrap();
+            victim.arm(None, None).unwrap();
+            victim.start().unwrap();
+            fixture.finish(job).await;
+            fixture.assert_intact().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_driver_that_is_cut_off_from_the_target_leader_copies_through_the_log() {
+    let fixture = Fixture::start(Cluster::builder().with_proxies()).await;
+    let (_, [driver, _, leader]) = fixture.spread().await;
+    let shuttle = Shuttle { client: fixture.cluster.client_of(driver).await.unwrap(), ..fixture.shuttle };
+    let fixture = Fixture { shuttle, ..fixture };
+    fixture.cluster.cut_link(driver, leader);
+    fixture.finish(fixture.begin().await).await;
+    fixture.cluster.heal();
+    fixture.assert_intact().await;
+}
