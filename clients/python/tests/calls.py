@@ -1,4 +1,4 @@
-"""Every call, lock and watch, in Python and, through `crates/drover/examples/client_calls.rs`, in Rust.
+"""Every call, lock and watch, in both Python clients and, through `crates/drover/examples/client_calls.rs`, in Rust.
 
 Each has a client that connects before the fault, so that none gains from another's failover. Its key holds `1`.
 """
@@ -7,8 +7,9 @@ import json
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
-import drover
+from bridge import APIS
 from cluster import TIMEOUT
 
 LOCK_TTL = 3000
@@ -59,14 +60,17 @@ SPANNING = {
 }
 
 
-def prepare_python(stack, calls, endpoints, timeout, watches, **credentials):
+def prepare_python(client, stack, calls, endpoints, timeout, watches, **credentials):
     """Returns a function that makes the calls. With idle `watches`, all use one client."""
 
+    # Other nodes would let a client avoid a load balancer instead of dialing it again.
+    discover = len(endpoints) > 1
+
     def connect():
-        return stack.enter_context(drover.connect(endpoints, timeout=TIMEOUT, **credentials))
+        return stack.enter_context(APIS[client].connect(endpoints, timeout=TIMEOUT, discover=discover, **credentials))
 
     def prepare(name):
-        db, key = shared if watches else connect(), f"python/{name}/"
+        db, key = shared if watches else connect(), f"{client}/{name}/"
         if name in SPANNING:
             return SPANNING[name][0](db, key)
         return lambda: CALLS[name][0](db.with_timeout(timeout), key)
@@ -91,4 +95,4 @@ def prepare_rust(stack, **options):
     return lambda: json.loads(process.communicate("\n")[0])
 
 
-CLIENTS = {"python": prepare_python, "rust": prepare_rust}
+CLIENTS = {client: partial(prepare_python, client) for client in APIS} | {"rust": prepare_rust}

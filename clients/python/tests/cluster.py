@@ -5,6 +5,7 @@ import os
 import secrets
 import subprocess
 import time
+from functools import partial
 
 import drover
 
@@ -67,9 +68,17 @@ class Cluster:
         """The index of the node that leads group 1."""
         return wait_for(lambda: json.loads(self.cli("group", "list", "--json"))["groups"][0]["leader"]) - 1
 
-    def connect(self, first=0, **options):
+    def lead_on(self, node, groups="123"):
+        def transfer(group):
+            with self.spawn("group", "transfer-leader", group, f"--to={node + 1}") as process:
+                return process.wait() == 0
+
+        for group in groups:
+            wait_for(partial(transfer, group))
+
+    def connect(self, first=0, api=drover, **options):
         endpoints = self.endpoints[first:] + self.endpoints[:first]
-        return drover.connect(endpoints, **{"timeout": TIMEOUT, "certs_dir": self.certs} | options)
+        return api.connect(endpoints, **{"timeout": TIMEOUT, "certs_dir": self.certs} | options)
 
     def spawn(self, *arguments):
         command = [os.environ["DROVER_BIN"], f"--endpoints={','.join(self.endpoints)}", f"--timeout={TIMEOUT}s"]

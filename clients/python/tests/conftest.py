@@ -1,8 +1,8 @@
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
-import drover
+from bridge import APIS
 from cluster import TIMEOUT, Cluster
 from proxy import Proxy
 
@@ -13,9 +13,33 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.fixture(scope="session")
+def other(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("other")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=APIS)
+def api(request):
+    """Runs a test once with each client."""
+    return APIS[request.param]
+
+
+@pytest.fixture(autouse=True)
+def no_task_fails_unnoticed(caplog):
+    yield
+    assert [record.getMessage() for record in caplog.get_records("call") if record.name == "asyncio"] == []
+
+
 @pytest.fixture
-def db(cluster):
-    with cluster.connect() as db:
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def db(api, cluster):
+    with cluster.connect(api=api) as db:
         db.delete_range("")
         yield db
 
@@ -27,6 +51,6 @@ def proxy(cluster):
 
 
 @pytest.fixture
-def proxied(db, proxy):
-    with drover.connect(proxy.address, timeout=TIMEOUT) as client:
+def proxied(api, db, proxy):
+    with api.connect(proxy.address, timeout=TIMEOUT, discover=False) as client:
         yield client

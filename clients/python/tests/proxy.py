@@ -23,12 +23,16 @@ def lose_response(forward, context):
     lose_request(forward, context)
 
 
-def refuse(reason, certainty="definite"):
+def lack_call(forward, context):
+    context.abort(grpc.StatusCode.UNIMPLEMENTED, "")
+
+
+def refuse(reason, certainty="definite", message="refused"):
     def fault(forward, context):
         status = Status()
         status.details.add().Pack(ErrorInfo(reason=reason, domain="drover.v1", metadata={"certainty": certainty}))
         context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
-        context.abort(grpc.StatusCode.FAILED_PRECONDITION, "refused")
+        context.abort(grpc.StatusCode.FAILED_PRECONDITION, message)
 
     return fault
 

@@ -36,15 +36,15 @@ def test_bad_endpoints_are_refused(endpoints, text):
         _dial.addresses(endpoints, tls=False, token=True)
 
 
-def test_a_certificate_or_a_token_grants_its_users_keys(secure):
+def test_a_certificate_or_a_token_grants_its_users_keys(api, secure):
     for identity in ({"user": "shop"}, {"token": secure.cli("token", "create", "shop") + "\r\n"}):
-        with secure.connect(**identity) as db, db.watch(prefix="orders/") as watch:
+        with secure.connect(api=api, **identity) as db, db.watch(prefix="orders/") as watch:
             assert db.increment("orders/count") == int(next(watch).value)
             with pytest.raises(AccessDeniedError, match="PERMISSION_DENIED"):
                 db.put("salaries/ada", "1")
 
 
-def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
+def test_bad_credentials_are_reported_with_their_cause(api, secure, tmp_path):
     certs, other = secure.certs, Cluster(tmp_path, tls=True).certs
     for options, kind, text in [
         ({"token": "wrong"}, AccessDeniedError, "UNAUTHENTICATED"),
@@ -61,20 +61,20 @@ def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
         ({"certificate": (certs / "client.shop.crt", certs / "client.root.key")}, ValueError, "its unencrypted key"),
     ]:
         with pytest.raises(kind, match=text):
-            secure.connect(**options)
+            secure.connect(api=api, **options)
 
 
-def test_unusable_files_leave_the_last_credentials_in_use(secure, tmp_path, caplog):
+def test_unusable_files_leave_the_last_credentials_in_use(api, secure, tmp_path, caplog):
     token, ca = tmp_path / "token", tmp_path / "ca.crt"
     token.write_text(secure.cli("token", "create", "shop"))
     ca.write_bytes((secure.certs / "ca.crt").read_bytes())
-    with secure.connect(token_file=token, ca_file=ca) as db:
+    with secure.connect(api=api, token_file=token, ca_file=ca) as db:
         token.write_text(token.read_text()[:-1])
         ca.unlink()
         wait_for(lambda: db.put("orders/1", "") and "same user" in caplog.text and "ca.crt" in caplog.text)
 
 
-def test_a_name_may_have_dead_and_silent_addresses(cluster, monkeypatch):
+def test_a_name_may_have_dead_and_silent_addresses(api, cluster, monkeypatch):
     with socket.socket() as dead, socket.create_server((cluster.host, 0)) as silent:
         dead.bind((cluster.host, 0))
         resolved = [f"{cluster.host}:{one.getsockname()[1]}" for one in (dead, silent)] + cluster.endpoints
@@ -82,37 +82,36 @@ def test_a_name_may_have_dead_and_silent_addresses(cluster, monkeypatch):
         monkeypatch.setattr(_node, "_OPTIONS", (*_node._OPTIONS, ("grpc.default_authority", "nodes")))
         # Each dial has its own order.
         for _ in range(4):
-            with drover.connect(resolved[0], timeout=TIMEOUT) as db, db.watch("k") as watch:
+            with api.connect(resolved[0], timeout=TIMEOUT) as db, db.watch("k") as watch:
                 assert db.put("k", "v") == next(watch).commit_ts
 
 
-def test_the_http_port_is_named_as_a_cause(cluster):
+def test_the_http_port_is_named_as_a_cause(api, cluster):
     def message():
         with pytest.raises(DefiniteError) as caught:
-            drover.connect(f"{cluster.host}:9500", timeout=0.3)
+            api.connect(f"{cluster.host}:9500", timeout=0.3)
         return caught.value.message
 
     wait_for(lambda: "HTTP port" in message())
 
 
-def test_a_client_never_fails_over_to_another_cluster(db, cluster, tmp_path):
-    with Cluster(tmp_path) as other:
-        with pytest.raises(DefiniteError, match=r"^WRONG_CLUSTER"):
-            cluster.connect(expect_cluster=other.id)
-        endpoints = cluster.endpoints + other.endpoints
-        with drover.connect(endpoints, timeout=TIMEOUT, expect_cluster=other.id) as client:
-            client.put("k", "other")
-        assert db.get("k") is None
+def test_a_client_never_fails_over_to_another_cluster(api, db, cluster, other):
+    with pytest.raises(DefiniteError, match=r"^WRONG_CLUSTER"):
+        cluster.connect(api=api, expect_cluster=other.id)
+    endpoints = cluster.endpoints + other.endpoints
+    with api.connect(endpoints, timeout=TIMEOUT, expect_cluster=other.id) as client:
+        client.put("k", "other")
+    assert db.get("k") is None
 
-        with drover.connect(endpoints[::-1], timeout=TIMEOUT) as client:
-            # A slow first endpoint may have been skipped.
-            pinned = client.get("k")
-            client._session.pool.leave(client._session.pool._current)
-            assert client.get("k") == pinned
+    with api.connect(endpoints[::-1], timeout=TIMEOUT) as client:
+        # A slow first endpoint may have been skipped.
+        pinned = client.get("k")
+        client._core._session.pool.leave(client._core._session.pool._current)
+        assert client.get("k") == pinned
 
 
-def test_a_grant_that_covers_a_lock_is_enough_to_wait_and_to_lock_again(secure):
-    with secure.connect(user="shop") as db:
+def test_a_grant_that_covers_a_lock_is_enough_to_wait_and_to_lock_again(api, secure):
+    with secure.connect(api=api, user="shop") as db:
         for _ in range(2):
             with db.lock("orders/", ttl=3000), pytest.raises(drover.LockBusyError):
                 db.lock("orders/", wait=0.2)

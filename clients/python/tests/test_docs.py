@@ -12,14 +12,18 @@ from cluster import TIMEOUT
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/using/python.md"])
-def test_the_examples_print_what_their_comments_show(db, cluster, page):
+@pytest.mark.parametrize("page", ["README.md", "docs/using/python.md", "docs/using/asyncio.md"])
+def test_the_examples_print_what_their_comments_show(cluster, page):
+    with cluster.connect() as db:
+        db.delete_range("")
     program = "".join(re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE))
     program, connects = re.subn(r'connect\("[^"]*"', f"connect({cluster.endpoints}, timeout={TIMEOUT}", program)
     shown = re.findall(r"print\(.*\)  # (.*)", program)
     assert connects == program.count("connect(") == 1
     assert shown
-    assert subprocess.check_output([sys.executable, "-c", program], text=True).splitlines() == shown
+    ended = subprocess.run([sys.executable, "-c", program], text=True, capture_output=True)
+    assert (ended.returncode, ended.stdout.splitlines()) == (0, shown), ended.stderr
+    assert "Traceback" not in ended.stderr
 
 
 def test_the_installed_wheel_is_typed_and_has_the_servers_version(cluster):

@@ -1,4 +1,4 @@
-"""One table of faults, for the Python and the Rust client.
+"""One table of faults, for both Python clients and the Rust client.
 
 A fault is a generator. It yields its cluster and the clients' options, and strikes when it is resumed.
 """
@@ -8,7 +8,6 @@ import re
 import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from functools import partial
 
 import pytest
@@ -19,24 +18,9 @@ from cluster import TIMEOUT, Cluster, wait_for
 from relay import Relay, is_from
 
 
-@pytest.fixture
-def stack():
-    with ExitStack() as stack:
-        yield stack
-
-
-def lead_on(node, cluster):
-    def transfer(group):
-        with cluster.spawn("group", "transfer-leader", group, f"--to={node + 1}") as process:
-            return process.wait() == 0
-
-    for group in "123":
-        wait_for(partial(transfer, group))
-
-
 def signalled(number, stack, directory):
     cluster = stack.enter_context(Cluster(directory, size=3))
-    lead_on(0, cluster)
+    cluster.lead_on(0)
     yield cluster, {}
     cluster.nodes[0].send_signal(number)
 
@@ -45,7 +29,7 @@ def cut_off(stack, directory):
     cluster = Cluster(directory, size=3)
     relays = [stack.enter_context(Relay(cluster.host, endpoint)) for endpoint in cluster.endpoints]
     cluster.advertised = [relay.address for relay in relays]
-    lead_on(0, stack.enter_context(cluster))
+    stack.enter_context(cluster).lead_on(0)
     yield cluster, {}
     relays[0].cut(lambda _: True)
     for relay in relays[1:]:
@@ -55,11 +39,11 @@ def cut_off(stack, directory):
 def full_disk(stack, directory):
     cluster = stack.enter_context(Cluster(directory, size=3))
     # If the full node won an election, all nodes would refuse writes until it handed over.
-    lead_on(1, cluster)
+    cluster.lead_on(1)
     cluster.kill(0)
     cluster.start(0, f"--disk-reserve-bytes={shutil.disk_usage(directory).free * 3 // 2}")
     with (
-        drover.connect(cluster.endpoints[0], timeout=TIMEOUT) as db,
+        drover.connect(cluster.endpoints[0], timeout=TIMEOUT, discover=False) as db,
         pytest.raises(drover.DroverError, match="DISK_FULL"),
     ):
         wait_for(lambda: not db.put("k", "v"))
@@ -127,7 +111,7 @@ DEEP_FAULTS = {
 
 
 def prepare(stack, cluster, **options):
-    """Returns a function that makes the calls of both clients, and returns the results by key."""
+    """Returns a function that makes the calls of all clients, and returns the results by key."""
     options = {"endpoints": cluster.endpoints, "timeout": TIMEOUT, "watches": 0, "certs_dir": cluster.certs} | options
     threads = stack.enter_context(ThreadPoolExecutor())
     prepared = {client: start(stack, **options) for client, start in CLIENTS.items()}

@@ -87,14 +87,6 @@ def test_counters_are_shared_with_the_cli(db, cluster):
     assert db.increment("k", -10) == -1
 
 
-@pytest.mark.parametrize("value", ["", " 1", "1\n", "1_000", "1.0", "\u0661", str(2**63 - 1), str(-(2**63) - 1)])
-def test_increment_refuses_other_values_and_overflow(db, value):
-    db.put("k", value)
-    with pytest.raises(DefiniteError, match="FAILED_PRECONDITION"):
-        db.increment("k")
-    assert db.get("k") == value.encode()
-
-
 @pytest.mark.parametrize(
     ("call", "kind", "text"),
     [
@@ -113,12 +105,16 @@ def test_increment_refuses_other_values_and_overflow(db, value):
         (lambda db: db.delete_range(), ValueError, "pass a range"),
         (lambda db: db.delete_range(end=""), DefiniteError, "RANGE_REVERSED"),
         (lambda db: db.update("k", lambda _: None), TypeError, "Edit.DELETE.*Edit.KEEP"),
-        (lambda db: db.update("k", asyncio.sleep), TypeError, "plain function"),
-        (lambda db: db.transaction(asyncio.sleep), TypeError, "plain function"),
-        (lambda db: db.transaction(lambda txn: (yield txn.delete("k"))), TypeError, "plain function"),
+        (lambda db: db.update("k", asyncio.sleep), TypeError, "unfinished"),
+        (lambda db: db.transaction(asyncio.sleep), TypeError, "unfinished"),
+        (lambda db: db.transaction(lambda txn: (yield txn.delete("k"))), TypeError, "unfinished"),
         (lambda db: db.delete_range(start="", end=None), ValueError, "pass a range"),
         (lambda db: db.watch(None), ValueError, 'prefix=""'),
         (lambda db: db.increment("k", 1.5), ValueError, "64-bit integer"),
+        (lambda db: db.append("k", 1), TypeError, "not int"),
+        (lambda db: db.swap("k", "v", ttl=0), ValueError, "ttl must be from"),
+        (lambda db: db.history("k", limit=-1), ValueError, "negative"),
+        (lambda db: db.history(""), DefiniteError, "KEY_EMPTY"),
         (lambda db: db.watch("k", prefix="k"), ValueError, "either a key"),
         (lambda db: db.watch("k", after=2**59), DefiniteError, "TIMESTAMP_IN_FUTURE"),
         (lambda db: db.lock("l", ttl=0.5), ValueError, "ttl must be from 1"),
@@ -143,5 +139,6 @@ def test_other_units_of_time_are_not_timestamps(db, wrong):
 
 
 def test_a_stored_expiry_is_kept_however_late_it_is(db):
-    db.transaction(lambda txn: txn._put_until(b"k", b"1", 2**61))
+    db.transaction(lambda txn: txn._core._put_until(b"k", b"1", 2**61))
     assert (db.increment("k"), db.get_entry("k").expire_at) == (2, 2**61)
+    assert (db.update("k", lambda _: "3"), db.get_entry("k").expire_at) == (b"3", 2**61)

@@ -1,7 +1,6 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import islice
-from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +18,7 @@ def skip(monkeypatch):
     skipped, now = [], _claim.now
     for module in (_claim, _lock):
         monkeypatch.setattr(module, "now", lambda: now() + sum(skipped))
+    monkeypatch.setattr(_claim, "_CLOCK_CHECK", 0.02)
     return skipped.append
 
 
@@ -45,7 +45,7 @@ def test_an_observer_sees_holders_and_vacancies_but_no_renewals(db, skip):
         db.put("l", RECORD, ttl=0.2)
         with db.elect("l", "py thon\n", ttl=TTL) as leader:
             skip(TTL / 2)
-            wait_for(lambda: leader._claim._renewal_due() > _claim.now())
+            wait_for(lambda: leader._core._claim._renewal_due() > _claim.now())
             assert db.get_entry("l").commit_ts > leader.token
             skip(TTL / 4)
         db.put("l", RECORD, ttl=0.01)
@@ -140,9 +140,12 @@ def test_an_interrupted_waiter_warns_and_raises_if_it_cannot_read_the_lock(proxi
 
 
 def test_a_holder_that_locks_again_leaves_a_turn_to_others(db, monkeypatch):
+    async def take_the_turn(_):
+        await db._core.put("l", RECORD)
+
     db.lock("l", ttl=TTL).release()
     monkeypatch.setattr(_turn, "YIELD", TIMEOUT)
-    monkeypatch.setattr(_lock, "time", SimpleNamespace(sleep=lambda _: db.put("l", RECORD)))
+    monkeypatch.setattr(db._core._session.pool.runtime, "sleep", take_the_turn)
     with pytest.raises(LockBusyError, match="went to another client"):
         db.lock("l", ttl=TTL, wait=0)
 
@@ -169,14 +172,16 @@ def test_a_key_that_just_held_another_value_can_be_locked(db):
         assert db.holder("l").token == lock.token
 
 
-def test_an_unreferenced_lock_warns_and_is_still_renewed(db, skip):
-    with pytest.warns(ResourceWarning, match="never released"):
-        token = db.lock("l", ttl=TTL).token
+def test_an_unreferenced_lock_warns_and_is_still_renewed(db, skip, recwarn):
+    token = db.lock("l", ttl=TTL).token
+    wait_for(lambda: recwarn.list)
+    assert "never released" in str(recwarn.pop(ResourceWarning).message)
     skip(TTL / 3)
     wait_for(lambda: db.get_entry("l").commit_ts > token)
 
 
 def test_a_ttl_that_a_failover_can_cut_short_is_logged_once(db, caplog):
+    _lock._warn_once_of_short_ttl.cache_clear()
     db.put("l", RECORD)
     for ttl, warnings in ((9, 0), (8.5, 1), (8.5, 1)):
         with pytest.raises(LockBusyError):

@@ -1,7 +1,6 @@
 """Seeded fuzzing of the parsers. Each input is a valid one with a few random edits."""
 
 import random
-from types import SimpleNamespace
 
 import grpc
 from google.rpc.error_details_pb2 import ErrorInfo
@@ -50,9 +49,7 @@ def test_endpoints_are_refused_or_parse_to_themselves():
 
 
 def failure_with(details):
-    trailers = [SimpleNamespace(key="grpc-status-details-bin", value=details)]
-    error = SimpleNamespace(code=lambda: grpc.StatusCode.UNAVAILABLE, details=str, trailing_metadata=lambda: trailers)
-    return _status.to_failure("node:7400", error)
+    return _status.to_failure("node:7400", _status.RpcStatus(grpc.StatusCode.UNAVAILABLE, "", details))
 
 
 def test_a_damaged_status_is_definite_only_if_it_still_says_so():

@@ -54,7 +54,7 @@ def test_a_write_whose_response_is_lost_applies_once(proxied, proxy):
     proxy.faults["CompareAndSet"] = [lose_response]
     assert proxied.compare_and_set("k", "1", expect=None) == proxied.get_entry("k").commit_ts
     proxy.faults["Commit"] = [lose_response]
-    assert (proxied.increment("k"), proxied.get("k")) == (2, b"2")
+    assert proxied.update("k", lambda entry: entry.value + b"2") == proxied.get("k") == b"12"
     assert [TxnCommitRequest.FromString(sent).attempt for sent in proxy.requests["Commit"][:2]] == [1, 2]
 
 
@@ -67,7 +67,8 @@ def test_a_write_whose_response_is_lost_applies_once(proxied, proxy):
         ("CompareAndSet", 0, lambda db: db.compare_and_set("z", "2", expect="1")),
         ("DeleteRange", 0, lambda db: db.delete_range("z")),
         ("DeleteRange", 1, lambda db: db.delete_range(start="lz", end="zz")),
-        ("Commit", 0, lambda db: db.increment("z")),
+        ("Commit", 0, lambda db: db.update("z", lambda _: "2")),
+        ("Increment", 0, lambda db: db.increment("z")),
     ],
 )
 def test_settle_resolves_an_unknown_outcome(db, proxied, proxy, method, earlier, write, applied):
@@ -90,8 +91,8 @@ def test_a_failed_settle_leaves_the_outcome_unknown(proxied, proxy):
 
 
 def test_a_write_succeeds_after_the_cluster_time_has_jumped(db):
-    timestamp, sampled = db._session.clock.sample
-    db._session.clock.sample = (timestamp - (3_600_000 << 16), sampled)
+    timestamp, sampled = db._core._session.clock.sample
+    db._core._session.clock.sample = (timestamp - (3_600_000 << 16), sampled)
     assert db.put("k", "v") > timestamp
 
 

@@ -42,7 +42,7 @@ def test_an_exception_discards_the_writes_and_causes_no_rerun(db):
 
 def test_a_collected_snapshot_causes_a_rerun(proxied, proxy):
     proxy.faults["BatchGet"] = [refuse("SNAPSHOT_TOO_OLD")]
-    assert proxied.increment("k") == 1
+    assert proxied.update("k", lambda _: "1") == b"1"
 
 
 def test_scans_merge_the_transactions_own_writes(db):

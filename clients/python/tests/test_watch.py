@@ -84,12 +84,12 @@ def test_another_thread_can_close_a_watch_or_its_client(db):
             failed.result()
 
 
-def test_an_abandoned_watch_ends_its_thread(db):
-    watch = db.watch(prefix="")
-    readers = [thread for thread in threading.enumerate() if thread.name == "drover-watch"]
-    assert readers
+def test_an_abandoned_watch_ends_its_stream(proxied):
+    watch = proxied.watch(prefix="")
+    connection = watch._core._stream._connection
+    assert connection.streams == 1
     del watch
-    wait_for(lambda: not any(reader.is_alive() for reader in readers))
+    wait_for(lambda: connection.streams == 0)
 
 
 @pytest.mark.deep

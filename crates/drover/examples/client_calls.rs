@@ -29,7 +29,7 @@ struct Options {
 
 impl Options {
     fn builder(&self) -> ClientBuilder {
-        // The Python client discovers no nodes either.
+        // Other nodes would let the client avoid a load balancer instead of dialing it again.
         let builder = Client::builder().endpoints(&self.endpoints).only_these_endpoints();
         let builder = builder.deadline(SETUP_TIMEOUT).connect_timeout(SETUP_TIMEOUT);
         match (&self.certs_dir, &self.token_file) {

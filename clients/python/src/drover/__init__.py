@@ -1,13 +1,17 @@
-"""A client for Drover, a strictly serializable key-value service. Start with `connect`.
+"""A client for Drover, a strictly serializable key-value service. Start with `connect`, or `aio.connect` for asyncio.
 
 Keys and values are bytes; a `str` argument is encoded as UTF-8. Durations are seconds or `timedelta`s. Timestamps are
 integers that the cluster issues.
 
-`_client` is the interface. `_transaction`, `_watch` and `_lock` build on `_session`, which sends each request through
-`_pool` until `_retry` ends it. `drover.v1` holds the generated messages and stubs.
+The modules in this directory are the core of both clients, which reaches the network only through `_runtime`. `aio`
+runs it on an event loop, and `_blocking` in the caller's thread. `_client` is the interface. `_transaction`, `_watch`
+and `_lock` build on `_session`, which sends each request through `_pool` until `_retry` ends it. `_discovery` tells
+the pool of nodes and leaders. `drover.v1` holds the generated messages and stubs.
 """
 
-from ._client import Client, connect
+from . import aio as aio
+from ._blocking.client import Client, connect
+from ._blocking.handles import Lock, Transaction, Watch
 from ._errors import (
     AccessDeniedError,
     ConflictError,
@@ -19,10 +23,8 @@ from ._errors import (
     UnknownOutcomeError,
 )
 from ._holder import Holder
-from ._lock import Lock
-from ._transaction import Transaction
 from ._types import Edit, Entry, Put
-from ._watch import Event, Watch
+from ._watch import Event
 
 __all__ = [
     "AccessDeniedError",

@@ -43,6 +43,8 @@ class Credentials:
         self._lock = threading.Lock()
 
     def current(self, max_age: float = _MAX_AGE) -> Secrets:
+        if time.monotonic() - self._read_at < max_age:
+            return self._secrets
         with self._lock:
             if time.monotonic() - self._read_at >= max_age:
                 self._reload()

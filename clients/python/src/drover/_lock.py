@@ -11,10 +11,11 @@ import weakref
 from . import _holder, _turn
 from ._claim import Claim, now
 from ._errors import DroverError, LockBusyError
+from ._runtime import Operation
 from ._session import Session
 from ._transaction import Transaction
 from ._types import TICKS_PER_SECOND, Duration, to_seconds
-from ._watch import Watch
+from ._watch import open_watch
 from .v1.watch_pb2 import WatchCreate
 
 _log = logging.getLogger("drover")
@@ -28,7 +29,7 @@ _MAX_JITTER = 0.025
 
 
 class Lock:
-    """An acquired lock, which a thread renews until it is released or lost.
+    """An acquired lock, which is renewed in the background until it is released or lost.
 
     Holders can overlap, for example if a process pauses. Only `token` and `check` are safe against that.
     """
@@ -45,58 +46,58 @@ class Lock:
         """False once the lock is released or lost. It never becomes true again."""
         return self._claim.held
 
-    def wait_lost(self, timeout: Duration | None = None) -> bool:
+    async def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Waits until the lock is no longer held. Returns false if the timeout passes first."""
-        return not self._claim.hold_until(math.inf if timeout is None else now() + to_seconds("timeout", timeout))
+        return not await self._claim.hold_until(math.inf if timeout is None else now() + to_seconds("timeout", timeout))
 
-    def check(self, txn: Transaction) -> None:
+    def check(self, txn: Transaction) -> Operation[None]:
         """Lets `txn` commit only while the cluster records this holder. Raises `LockLostError` if it does not."""
-        self._claim.check(txn)
+        return self._claim.check(txn)
 
-    def release(self) -> None:
+    async def release(self) -> None:
         """Stops the renewals and deletes the key. A second call does nothing.
 
         Raises `LockLostError` if the lock was lost before. After any other error, the lock expires with its TTL.
         """
-        self._claim.release()
+        await self._claim.release()
 
-    def __enter__(self) -> "Lock":
+    async def __aenter__(self) -> "Lock":
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
-            self.release()
+            await self.release()
         except DroverError as error:
             if kind is None:
                 raise
             _log.warning("cannot release the lock %r: %s", self._claim.name, error)
 
 
-def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
+async def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
     if ttl < _FAILOVER_TTL:
         _warn_once_of_short_ttl(ttl)
     deadline = now() + wait
-    (entry,), read_ts = session.get_many([name])
-    if not entry and _turn.must_yield(session, name, read_ts):
-        time.sleep(_turn.YIELD)
+    (entry,), read_ts = await session.get_many([name])
+    if not entry and await _turn.must_yield(session, name, read_ts):
+        await session.pool.runtime.sleep(_turn.YIELD)
     while True:
         holder, is_last = _holder.decode(entry), now() >= deadline
-        if not holder and (claim := Claim(session, name, value, ttl)).try_acquire():
+        if not holder and await (claim := Claim(session, name, value, ttl)).try_acquire():
             return Lock(claim)
         if is_last:
             raise _busy(name, f"is held with token {holder.token}" if holder else "went to another client")
         if entry:
             expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
-            _wait_for_write(session, name, read_ts, min(expires_in, _MAX_POLL, deadline - now()))
-            time.sleep(random.uniform(0, _MAX_JITTER))
-        (entry,), read_ts = session.get_many([name])
+            await _wait_for_write(session, name, read_ts, min(expires_in, _MAX_POLL, deadline - now()))
+            await session.pool.runtime.sleep(random.uniform(0, _MAX_JITTER))
+        (entry,), read_ts = await session.get_many([name])
 
 
-def _wait_for_write(session: Session, name: bytes, after: int, limit: float) -> None:
+async def _wait_for_write(session: Session, name: bytes, after: int, limit: float) -> None:
     """Waits up to `limit` seconds for a write to the key above `after`."""
-    with Watch(session, WatchCreate(key=name, after_ts=after)) as watch:
+    async with await open_watch(session, WatchCreate(key=name, after_ts=after)) as watch:
         until = time.monotonic() + limit
-        while not watch.poll(max(min(until - time.monotonic(), 1), 0.01)):
+        while not await watch.poll(max(min(until - time.monotonic(), 1), 0.01)):
             # A watch reconnects forever, whereas the next request raises if the cluster stays unavailable.
             if watch.interruption or time.monotonic() >= until:
                 return

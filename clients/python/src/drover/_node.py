@@ -1,4 +1,4 @@
-"""The connections to one endpoint.
+"""One address: its health and its connections.
 
 Calls share one connection. Watches have their own, because a node limits the streams of each. A retired connection
 takes no new streams, and closes with its last one.
@@ -8,15 +8,18 @@ import math
 import threading
 import time
 
-import grpc
-
 from ._credentials import Tls
 from ._retry import Failure
+from ._runtime import Channel, Runtime
 
 # The lowest limit on streams that HTTP/2 recommends to servers and proxies.
 _WATCHES_PER_CONNECTION = 100
 # Seconds for which a new connection outlasts failures, so that many of them do not cause as many dials.
 _MIN_AGE = 1
+# Seconds after an outage for which a node is not preferred. One that is cut off or full still responds to probes.
+_AVOID = 5.0
+# The most seconds between two background probes of an unreachable address.
+_MAX_PROBE_INTERVAL = 30.0
 
 _OPTIONS = (
     ("grpc.max_receive_message_length", 256 << 20),
@@ -38,26 +41,43 @@ _OPTIONS = (
 
 
 class Connection:
-    def __init__(self, address: str, tls: Tls | None, for_watches: bool) -> None:
-        self.tls, self.for_watches = tls, for_watches
+    def __init__(self, channel: Channel, tls: Tls | None, for_watches: bool) -> None:
+        self.channel, self.tls, self.for_watches = channel, tls, for_watches
         self.dialed_at = time.monotonic()
         self.streams = 0
         self.retired = False
-        if tls:
-            self.channel = grpc.secure_channel(_target(address), grpc.ssl_channel_credentials(*tls), _OPTIONS)
-        else:
-            self.channel = grpc.insecure_channel(_target(address), _OPTIONS)
 
 
 class Node:
-    def __init__(self, address: str) -> None:
-        self.address = address
-        self.responsive = False
+    def __init__(self, runtime: Runtime, address: str, *, is_endpoint: bool) -> None:
+        self._runtime, self.address, self.is_endpoint = runtime, address, is_endpoint
+        # The node that responded to the last probe, or zero.
+        self.id = 0
+        self.responsive = self.has_responded = False
+        self.failed_at = self.next_probe_at = -math.inf
+        # When the oldest attempt began that was cancelled since the last success.
+        self.stalled_since = math.inf
+        self._probe_interval = 0.0
         # Whether a node advertises the address. Any other may lead to several nodes.
         self.direct = False
         self._connections: list[Connection] = []
         self._closed = False
         self._lock = threading.Lock()
+
+    @property
+    def is_healthy(self) -> bool:
+        return self.responsive and time.monotonic() - self.failed_at >= _AVOID
+
+    def mark_responsive(self, node_id: int) -> None:
+        self.id, self.responsive, self.has_responded = node_id, True, True
+        self.next_probe_at, self._probe_interval = -math.inf, 0
+
+    def mark_unreachable(self) -> None:
+        """Delays the next background probe, and stops gRPC from redialing until then."""
+        self.id, self.responsive = 0, False
+        self._probe_interval = min(2 * self._probe_interval + 1, _MAX_PROBE_INTERVAL)
+        self.next_probe_at = time.monotonic() + self._probe_interval
+        self.disconnect()
 
     def acquire(self, tls: Tls | None, *, for_watch: bool) -> Connection | None:
         """Returns a connection for one more stream, or `None` after `close`."""
@@ -70,7 +90,7 @@ class Node:
                 if not connection.retired and connection.for_watches == for_watch and connection.streams < limit:
                     break
             else:
-                connection = Connection(self.address, tls, for_watch)
+                connection = Connection(self._runtime.dial(_target(self.address), tls, _OPTIONS), tls, for_watch)
                 self._connections.append(connection)
             connection.streams += 1
             return connection
@@ -78,6 +98,18 @@ class Node:
     def release(self, connection: Connection) -> None:
         with self._lock:
             connection.streams -= 1
+        if connection.retired or len(self._connections) > 1:
+            self._close_unused()
+
+    def disconnect(self) -> None:
+        """Retires all connections."""
+        with self._lock:
+            for connection in self._connections:
+                connection.retired = True
+        self._close_unused()
+
+    def _close_unused(self) -> None:
+        with self._lock:
             unused = [one for one in self._connections if one.retired and not one.streams]
             for one in unused:
                 self._connections.remove(one)

@@ -1,69 +1,108 @@
-"""Any node serves any request, so the pool stays with an endpoint until it fails."""
+"""Chooses the node for each attempt, and sends it.
+
+Any node serves any request. A request goes to its key's leader if that is known and healthy, and otherwise to the
+current node, which the pool keeps until it fails. Retries go through the other nodes in turn.
+"""
 
 import logging
+import math
 import random
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TypeVar
+from weakref import WeakSet
 
-import grpc
 from google.protobuf.message import Message
 
 from ._credentials import Credentials, Secrets
 from ._node import Node
 from ._retry import Failure, Retry
-from ._status import to_failure
+from ._routes import Routes
+from ._runtime import Call, M, Runtime, T
+from ._status import RpcStatus, to_failure
 from .v1.cluster_pb2 import GetNodeStatusRequest, GetNodeStatusResponse
-
-T = TypeVar("T")
-M = TypeVar("M", bound=Message)
 
 CLOSED = Failure("FAILED_PRECONDITION", "the client is closed")
 
 _log = logging.getLogger("drover")
 # How many nodes a request expects behind an only endpoint that may be a load balancer.
 _BALANCED_NODES = 3
+# Seconds of cancelled attempts, without a success, that count as an outage.
+_STALL_TIMEOUT = 2.0
+# The most seconds for which `close` waits for background work, whose calls it has cancelled.
+_JOIN_TIMEOUT = 5
 
 
 class Pool:
-    def __init__(self, addresses: list[str], credentials: Credentials, headers: dict[str, str]) -> None:
-        self.nodes = [Node(address) for address in addresses]
-        self.credentials = credentials
+    def __init__(
+        self, runtime: Runtime, addresses: list[str], credentials: Credentials, headers: dict[str, str]
+    ) -> None:
+        self.runtime, self.credentials = runtime, credentials
+        # Replaced, never changed in place, so that threads read it without the lock.
+        self.nodes = [Node(runtime, address, is_endpoint=True) for address in addresses]
+        self.routes = Routes()
+        self.failed_at = -math.inf
         self.closed = False
         # `Client.close` calls each with a timeout, while the channels are still open.
-        self.on_close: set[Callable[[float], None]] = set()
+        self.on_close: set[Callable[[float], Awaitable[None]]] = set()
         self._headers = headers
         self._current = self.nodes[0]
+        # Nodes that have left the cluster, for as long as a call or a watch uses them.
+        self._removed: WeakSet[Node] = WeakSet()
+        self._lock = threading.Lock()
 
-    def metadata(self, secrets: Secrets) -> tuple[tuple[str, str], ...]:
+    def usable(self) -> list[Node]:
+        """The endpoints, and the learned nodes that have ever responded."""
+        return [node for node in self.nodes if node.is_endpoint or node.has_responded]
+
+    def to_call(self, method: str, request: Message, secrets: Secrets) -> Call:
         bearer = {"authorization": f"Bearer {secrets.token}"} if secrets.token else {}
-        return tuple((self._headers | bearer).items())
+        return Call(f"/drover.v1.{method}", request, tuple((self._headers | bearer).items()))
 
-    def failure(self, node: Node, error: grpc.RpcError, sent: Secrets) -> Failure:
+    def failure(self, node: Node, status: RpcStatus, sent: Secrets) -> Failure:
         """A refusal of credentials is transient if their files now hold others."""
-        failure = to_failure(node.address, error)
+        failure = to_failure(node.address, status)
         if (failure.reason == "UNAUTHENTICATED" or failure.bad_endpoint) and self.credentials.current(0) != sent:
             return Failure("UNAVAILABLE", "the credentials were renewed", unknown=failure.unknown)
         return failure
 
-    def run(self, attempt: Callable[[Node, float], T | Failure], timeout: float, *, is_write: bool, slow: bool) -> T:
+    async def run(
+        self,
+        attempt: Callable[[Node, float], Awaitable[T | Failure]],
+        timeout: float,
+        *,
+        leader: int = 0,
+        is_write: bool = False,
+        slow: bool = False,
+    ) -> T:
         """Calls `attempt` with a node and a timeout until it succeeds. A `slow` attempt gets all the remaining time."""
-        choices = len(self.nodes) if len(self.nodes) > 1 or self._current.direct else _BALANCED_NODES
-        deadline, retry, node = time.monotonic() + timeout, Retry(is_write, choices), self._current
+        usable = self.usable()
+        node = next((one for one in usable if leader and one.id == leader and one.is_healthy), self._current)
+        choices = len(usable) if len(usable) > 1 or node.direct else _BALANCED_NODES
+        deadline, retry = time.monotonic() + timeout, Retry(is_write, choices)
         while True:
-            unreachable = self._probe(node, retry.attempt_timeout(deadline - time.monotonic()))
-            remaining = deadline - time.monotonic()
-            result = unreachable or attempt(node, remaining if slow else retry.attempt_timeout(remaining))
+            unreachable, began = None, time.monotonic()
+            try:
+                if retry.attempts or not node.responsive:
+                    unreachable = await self.probe(node, retry.attempt_timeout(deadline - began))
+                remaining = deadline - time.monotonic()
+                result = unreachable or await attempt(node, remaining if slow else retry.attempt_timeout(remaining))
+            except BaseException:
+                self._leave_if_stalled(node, began)
+                raise
             if not isinstance(result, Failure):
+                node.stalled_since = math.inf
                 return result
             _log.debug("an attempt on %s failed: %s", node.address, result)
+            if result.is_outage or result.bad_endpoint or result.is_disk_full:
+                node.failed_at = time.monotonic()
             # Also when the request ends here, so that the next one does not wait for the same node.
             if result.is_transient or result.bad_endpoint or result.is_disk_full:
                 node = self.leave(node)
-            time.sleep(retry.backoff(result, deadline - time.monotonic(), random.random()))
+            await self.runtime.sleep(retry.backoff(result, deadline - time.monotonic(), random.random()))
 
-    def send(self, node: Node, method: str, request: Message, response: type[M], timeout: float) -> M | Failure:
+    async def send(self, node: Node, method: str, request: Message, response: type[M], timeout: float) -> M | Failure:
         """Makes one attempt."""
         if timeout <= 0:
             return Failure("TIMEOUT", "the deadline passed before the request was sent")
@@ -71,42 +110,67 @@ class Pool:
         if not (connection := node.acquire(secrets.tls, for_watch=False)):
             return CLOSED
         try:
-            call = connection.channel.unary_unary(
-                f"/drover.v1.{method}", type(request).SerializeToString, response.FromString
-            )
-            return call(request, timeout=timeout, metadata=self.metadata(secrets))
-        except grpc.RpcError as error:
-            failure = self.failure(node, error, secrets)
+            result = await connection.channel.call(self.to_call(method, request, secrets), response, timeout)
+            if not isinstance(result, RpcStatus):
+                return result
+            failure = self.failure(node, result, secrets)
             node.report(connection, failure)
             return failure
-        except ValueError:
-            if self.closed:
-                return CLOSED
-            raise
         finally:
             node.release(connection)
 
-    def leave(self, node: Node) -> Node:
-        """Moves on from a node that failed, and returns the next."""
-        node.responsive = False
-        following = self.nodes[(self.nodes.index(node) + 1) % len(self.nodes)]
-        if self._current is node:
-            self._current = following
-        return following
-
-    def close(self) -> None:
-        self.closed = True
-        for node in self.nodes:
-            node.close()
-
-    def _probe(self, node: Node, timeout: float) -> Failure | None:
-        """Checks a new or failed node, because a write that is sent to a hung one has an unknown outcome."""
-        if node.responsive:
-            return None
-        status = self.send(node, "Cluster/GetNodeStatus", GetNodeStatusRequest(), GetNodeStatusResponse, timeout)
+    async def probe(self, node: Node, timeout: float) -> Failure | None:
+        """Checks and identifies a node, because a write that is sent to a hung one has an unknown outcome."""
+        status = await self.send(node, "Cluster/GetNodeStatus", GetNodeStatusRequest(), GetNodeStatusResponse, timeout)
         if isinstance(status, Failure):
             return replace(status, unknown=False)
         # From now on, a node of any other cluster refuses this client.
         self._headers.setdefault("drover-cluster", status.cluster_id)
-        node.responsive, node.direct = True, status.node.grpc_address == node.address
+        node.mark_responsive(status.node.node_id)
+        node.direct |= status.node.grpc_address == node.address
         return None
+
+    def leave(self, node: Node) -> Node:
+        """Moves on from a node that failed, and returns the next."""
+        node.responsive, self.failed_at = False, time.monotonic()
+        usable = self.usable()
+        following = usable[(usable.index(node) + 1) % len(usable) if node in usable else 0]
+        if self._current is node:
+            self._current = following
+        return following
+
+    def _leave_if_stalled(self, node: Node, began: float) -> None:
+        """Callers that always cancel before an attempt times out would otherwise stay on a hung node."""
+        node.stalled_since = min(node.stalled_since, began)
+        if time.monotonic() - node.stalled_since >= _STALL_TIMEOUT:
+            node.stalled_since, node.failed_at = math.inf, time.monotonic()
+            self.leave(node)
+            if not node.direct:
+                node.disconnect()
+
+    def learn(self, advertised: dict[str, int]) -> None:
+        """Takes the cluster's node ids by address. Endpoints stay, and a node that one leads to is not dialed again."""
+        with self._lock:
+            if self.closed:
+                return
+            kept = {node.address: node for node in self.nodes if node.is_endpoint or node.address in advertised}
+            removed = [node for node in self.nodes if node.address not in kept]
+            reached = {node.id for node in kept.values()}
+            for address, node_id in advertised.items():
+                if address not in kept and node_id not in reached:
+                    kept[address] = Node(self.runtime, address, is_endpoint=False)
+                if address in kept:
+                    kept[address].direct = True
+            self.nodes = list(kept.values())
+            self._removed.update(removed)
+        for node in removed:
+            self.leave(node)
+            node.disconnect()
+
+    async def close(self) -> None:
+        with self._lock:
+            self.closed = True
+            nodes = [*self.nodes, *self._removed]
+        for node in nodes:
+            node.close()
+        await self.runtime.join(_JOIN_TIMEOUT)

@@ -3,23 +3,29 @@
 import math
 import os
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
+from ._discovery import Discovery
 from ._errors import DefiniteError, DroverError, UnknownOutcomeError
 from ._node import Node
-from ._pool import M, Pool
+from ._pool import Pool
 from ._retry import Failure
-from ._types import TICKS_PER_SECOND, Entry, Span, to_entry
+from ._runtime import M
+from ._status import LACKS_CALL
+from ._types import TICKS_PER_SECOND, Entry, to_entry
 from .v1 import keyspaces_pb2 as keyspaces
 from .v1 import kv_pb2 as kv
 from .v1 import txn_pb2 as txn
+from .v1.history_pb2 import ChangesRequest
 
-_Write = kv.PutRequest | kv.DeleteRequest | kv.CompareAndSetRequest | kv.DeleteRangeRequest
+Atomic = kv.IncrementRequest | kv.AppendValueRequest | kv.SwapRequest
+_KeyWrite = kv.PutRequest | kv.DeleteRequest | kv.CompareAndSetRequest | Atomic
+_Write = _KeyWrite | kv.DeleteRangeRequest
 _Read = kv.GetRequest | kv.LatestCommitTsRequest | kv.BatchGetRequest | kv.ScanRequest
 _WithOptions = _Write | _Read | kv.SettleRequest
 _TxnRequest = kv.TxnCommitRequest | txn.TxnBeginRequest | txn.TxnAbortRequest | txn.ReserveRequest
-_Request = _WithOptions | _TxnRequest | keyspaces.GetKeyspaceRequest
+_Request = _WithOptions | _TxnRequest | keyspaces.GetKeyspaceRequest | ChangesRequest
+_OneKey = _KeyWrite | kv.GetRequest | kv.LatestCommitTsRequest
 
 # Seconds after its timeout for which a write can be settled.
 _SETTLE_WINDOW = 120
@@ -39,80 +45,76 @@ class _Clock:
 @dataclass(frozen=True)
 class Session:
     pool: Pool
+    discovery: Discovery | None
     timeout: float
     keyspace_id: int = 0
     clock: _Clock = field(default_factory=_Clock)
 
     def until(self, deadline: float) -> "Session":
-        return replace(self, timeout=deadline - time.monotonic())
+        return Session(self.pool, self.discovery, deadline - time.monotonic(), self.keyspace_id, self.clock)
 
-    def call(self, method: str, request: _Request, response: type[M]) -> M:
+    async def call(self, method: str, request: _Request, response: type[M]) -> M:
         """Sends a request until it succeeds, is refused or runs out of time."""
         if (size := request.ByteSize()) > _MAX_BYTES:
             message = f"the request is {size} bytes, the limit is {_MAX_BYTES}; nothing was sent"
             raise DefiniteError("BATCH_TOO_LARGE", message)
 
-        def attempt(node: Node, timeout: float) -> M | Failure:
+        async def attempt(node: Node, timeout: float) -> M | Failure:
             options = request.options if isinstance(request, _WithOptions) else request
             options.timeout_ms = max(1, int(timeout * 1000))
             if isinstance(request, kv.TxnCommitRequest):
                 request.attempt += 1
-            return self.pool.send(node, method, request, response, timeout)
+            result = await self.pool.send(node, method, request, response, timeout)
+            if isinstance(result, Failure) and isinstance(request, Atomic) and result.message.endswith(LACKS_CALL):
+                # While one node is too old, the others refuse as well.
+                return replace(result, bad_endpoint=False)
+            return result
 
         slow = size > _LARGE_BYTES or isinstance(request, txn.ReserveRequest)
-        return self.pool.run(
-            attempt, self.timeout, is_write=isinstance(request, _Write | kv.TxnCommitRequest), slow=slow
-        )
+        is_write = isinstance(request, (_Write, kv.TxnCommitRequest))
+        return await self.pool.run(attempt, self.timeout, leader=self._leader(request), is_write=is_write, slow=slow)
 
-    def timestamp(self) -> int:
-        now = self.call("Txn/Begin", txn.TxnBeginRequest(), txn.TxnBeginResponse).start_ts
+    async def timestamp(self) -> int:
+        now = (await self.call("Txn/Begin", txn.TxnBeginRequest(), txn.TxnBeginResponse)).start_ts
         self.clock.sample = (now, time.monotonic())
         return now
 
-    def get(self, key: bytes, at: int = 0) -> Entry | None:
-        response = self.call("Kv/Get", kv.GetRequest(key=key, options=self._options(at)), kv.GetResponse)
+    async def get(self, key: bytes, at: int = 0) -> Entry | None:
+        response = await self.call("Kv/Get", kv.GetRequest(key=key, options=self.options(at)), kv.GetResponse)
         return to_entry(key, response.version) if response.HasField("version") else None
 
-    def latest_commit_ts(self, key: bytes) -> int:
+    async def latest_commit_ts(self, key: bytes) -> int:
         """The timestamp of the key's last write or deletion, or 0 if none is known."""
-        request = kv.LatestCommitTsRequest(key=key, options=self._options(0))
-        return self.call("Kv/LatestCommitTs", request, kv.LatestCommitTsResponse).commit_ts
+        request = kv.LatestCommitTsRequest(key=key, options=self.options(0))
+        return (await self.call("Kv/LatestCommitTs", request, kv.LatestCommitTsResponse)).commit_ts
 
-    def get_many(self, keys: list[bytes], at: int = 0) -> tuple[list[Entry | None], int]:
+    async def get_many(self, keys: list[bytes], at: int = 0) -> tuple[list[Entry | None], int]:
         """Returns the entries and the snapshot timestamp."""
-        request = kv.BatchGetRequest(keys=keys, options=self._options(at))
-        response = self.call("Kv/BatchGet", request, kv.BatchGetResponse)
+        request = kv.BatchGetRequest(keys=keys, options=self.options(at))
+        response = await self.call("Kv/BatchGet", request, kv.BatchGetResponse)
         found = zip(keys, response.versions, strict=True)
         return [to_entry(key, one.version) if one.HasField("version") else None for key, one in found], response.read_ts
 
-    def scan(self, span: Span, at: int, limit: int | None, *, reverse: bool, keys_only: bool) -> Iterator[Entry]:
-        request = kv.ScanRequest(range=span.encode(), reverse=reverse, keys_only=keys_only, options=self._options(at))
-        return (to_entry(row.key, row.version) for page in self._pages(request, limit) for row in page.entries)
-
-    def count(self, span: Span, at: int) -> int:
-        request = kv.ScanRequest(range=span.encode(), count_only=True, options=self._options(at))
-        return sum(page.count for page in self._pages(request, None))
-
-    def write(self, method: str, request: _Write, response: type[M]) -> M:
+    async def write(self, method: str, request: _Write, response: type[M]) -> M:
         deadline = time.monotonic() + self.timeout
         try:
-            return self._write_with_new_key(method, request, response, deadline)
+            return await self._write_with_new_key(method, request, response, deadline)
         except DefiniteError as error:
             if error.reason != "IDEMPOTENCY_EXPIRED":
                 raise
         # The cluster time has jumped, or this machine was suspended.
-        self.until(deadline).timestamp()
-        return self._write_with_new_key(method, request, response, deadline)
+        await self.until(deadline).timestamp()
+        return await self._write_with_new_key(method, request, response, deadline)
 
-    def compare_and_set(self, key: bytes, expect: kv.Expectation, put: kv.PutUpdate | None) -> int | None:
+    async def compare_and_set(self, key: bytes, expect: kv.Expectation, put: kv.PutUpdate | None) -> int | None:
         request = kv.CompareAndSetRequest(key=key, expect=expect, put=put, delete=None if put else kv.DeleteUpdate())
-        response = self.write("Kv/CompareAndSet", request, kv.CompareAndSetResponse)
+        response = await self.write("Kv/CompareAndSet", request, kv.CompareAndSetResponse)
         return response.commit_ts if response.succeeded else None
 
-    def commit(self, request: kv.TxnCommitRequest) -> int:
+    async def commit(self, request: kv.TxnCommitRequest) -> int:
         request.keyspace_id = self.keyspace_id
         try:
-            return self.call("Txn/Commit", request, kv.TxnCommitResponse).commit_ts
+            return (await self.call("Txn/Commit", request, kv.TxnCommitResponse)).commit_ts
         except UnknownOutcomeError as error:
             primary = request.mutations[0].key
             error.request = txn.TxnAbortRequest(
@@ -120,13 +122,13 @@ class Session:
             )
             raise
 
-    def settle(self, request: kv.SettleRequest | txn.TxnAbortRequest) -> int | None:
+    async def settle(self, request: kv.SettleRequest | txn.TxnAbortRequest) -> int | None:
         try:
             if isinstance(request, kv.SettleRequest):
-                response = self.call("Kv/Settle", request, kv.SettleResponse)
+                response = await self.call("Kv/Settle", request, kv.SettleResponse)
                 if response.verdict in (response.VERDICT_APPLIED, response.VERDICT_NEVER):
                     return response.commit_ts if response.succeeded else None
-            elif (state := self.call("Txn/Abort", request, txn.TxnState)).settled:
+            elif (state := await self.call("Txn/Abort", request, txn.TxnState)).settled:
                 return state.commit_ts if state.kind == state.KIND_COMMITTED else None
             error = UnknownOutcomeError("INTERNAL", "the node returned no final outcome; the write may have applied")
         except DroverError as cause:
@@ -134,30 +136,26 @@ class Session:
         error.request = request
         raise error
 
-    def _options(self, at: int) -> kv.Options:
+    def options(self, at: int) -> kv.Options:
         return kv.Options(read_ts=at, keyspace_id=self.keyspace_id)
 
-    def _pages(self, request: kv.ScanRequest, limit: int | None) -> Iterator[kv.ScanResponse]:
-        while limit is None or limit > 0:
-            request.limit_rows = limit or 0
-            page = self.call("Kv/Scan", request, kv.ScanResponse)
-            yield page
-            if not page.cursor:
-                return
-            request.cursor = page.cursor
-            if limit is not None:
-                limit -= page.count
+    def _leader(self, request: _Request) -> int:
+        if not self.discovery:
+            return 0
+        self.discovery.refresh_if_due()
+        key = _routing_key(request)
+        return 0 if key is None else self.pool.routes.leader(self.keyspace_id, key)
 
-    def _write_with_new_key(self, method: str, request: _Write, response: type[M], deadline: float) -> M:
+    async def _write_with_new_key(self, method: str, request: _Write, response: type[M], deadline: float) -> M:
         # The nodes compare `not_after` with the cluster time, so the local wall clock plays no part.
         if time.monotonic() - self.clock.sample[1] > _CLOCK_MAX_AGE:
-            self.until(deadline).timestamp()
+            await self.until(deadline).timestamp()
         timestamp, sampled = self.clock.sample
         request.options.not_after = timestamp + int((deadline + _SETTLE_WINDOW - sampled) * TICKS_PER_SECOND)
         request.options.idempotency_key = os.urandom(16)
         request.options.keyspace_id = self.keyspace_id
         try:
-            return self.until(deadline).call(method, request, response)
+            return await self.until(deadline).call(method, request, response)
         except UnknownOutcomeError as error:
             if isinstance(request, kv.DeleteRangeRequest):
                 key, cursor = b"" if request.cursor else request.range.start, request.cursor
@@ -165,3 +163,19 @@ class Session:
                 key, cursor = request.key, b""
             error.request = kv.SettleRequest(key=key, cursor=cursor, options=request.options)
             raise
+
+
+def _routing_key(request: _Request) -> bytes | None:
+    """The key whose leader does the request's first work. A cursor is opaque, so later pages follow the first."""
+    if isinstance(request, _OneKey):
+        return request.key
+    match request:
+        case kv.BatchGetRequest() if request.keys:
+            return request.keys[0]
+        case kv.TxnCommitRequest():
+            return request.mutations[0].key
+        case kv.ScanRequest(reverse=True) if request.range.end:
+            return request.range.end
+        case kv.ScanRequest() | kv.DeleteRangeRequest() | ChangesRequest():
+            return request.range.start
+    return None

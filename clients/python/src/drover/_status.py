@@ -1,6 +1,8 @@
 """Converts a gRPC status to a `Failure`. The outcome is unknown unless the status proves otherwise."""
 
 from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -8,6 +10,8 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
 from ._retry import Failure
+
+LACKS_CALL = "lacks this call; check its port and version"
 
 # gRPC reports these only as text. If the text changes, the failure counts as unknown, which is safe.
 _NOT_CONNECTED = "failed to connect to all addresses"
@@ -22,9 +26,29 @@ _BAD_TLS = (
 )
 
 
-def to_failure(address: str, error: grpc.RpcError) -> Failure:
-    code, message = error.code(), error.details() or ""
-    if info := _error_info(error):
+@dataclass(frozen=True, slots=True)
+class RpcStatus:
+    """How a call ended. `details` is an encoded `google.rpc.Status`."""
+
+    code: grpc.StatusCode
+    message: str
+    details: bytes = b""
+
+    @staticmethod
+    def of(error: grpc.RpcError) -> "RpcStatus":
+        # Both of gRPC's APIs yield pairs, which their type stubs do not say.
+        trailers: Any = error.trailing_metadata() or ()
+        details = next((value for key, value in trailers if key == "grpc-status-details-bin"), b"")
+        return RpcStatus(error.code(), error.details() or "", details)
+
+
+CANCELLED = RpcStatus(grpc.StatusCode.CANCELLED, "the client closed the call")
+ENDED = RpcStatus(grpc.StatusCode.OK, "the stream ended")
+
+
+def to_failure(address: str, status: RpcStatus) -> Failure:
+    code, message = status.code, status.message
+    if info := _error_info(status.details):
         delay_ms = info.metadata.get("retry_after_ms", "")
         return Failure(
             info.reason,
@@ -34,9 +58,7 @@ def to_failure(address: str, error: grpc.RpcError) -> Failure:
             bad_endpoint=info.reason == "WRONG_CLUSTER",
         )
     if code == grpc.StatusCode.UNIMPLEMENTED:
-        return Failure(
-            "FAILED_PRECONDITION", f"{address} lacks this call; check its port and version", bad_endpoint=True
-        )
+        return Failure("FAILED_PRECONDITION", f"{address} {LACKS_CALL}", bad_endpoint=True)
     if code == grpc.StatusCode.UNAVAILABLE and message.startswith(_NOT_CONNECTED):
         if any(text in message for text in _BAD_TLS):
             message = f"TLS with {address} failed; check both certificates, the CA and that it uses TLS: {message}"
@@ -48,10 +70,9 @@ def to_failure(address: str, error: grpc.RpcError) -> Failure:
     return Failure(reason, f"{address}: {message}", unknown=True)
 
 
-def _error_info(error: grpc.RpcError) -> ErrorInfo | None:
-    trailers = {item.key: item.value for item in error.trailing_metadata() or ()}
+def _error_info(details: bytes) -> ErrorInfo | None:
     with suppress(DecodeError):
-        for detail in Status.FromString(trailers.get("grpc-status-details-bin", b"")).details:
+        for detail in Status.FromString(details).details:
             info = ErrorInfo()
             if detail.Unpack(info) and info.domain == "drover.v1":
                 return info

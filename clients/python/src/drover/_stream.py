@@ -1,45 +1,34 @@
-"""One `WatchOne` call. gRPC has no read with a timeout, so a thread reads one response ahead."""
+"""One streaming call to a node."""
 
-import threading
-import weakref
-from collections.abc import Callable, Iterator
 from functools import partial
-from queue import Empty, SimpleQueue
+from typing import Generic
 
-import grpc
+from google.protobuf.message import Message
 
 from ._node import Node
 from ._pool import CLOSED, Pool
 from ._retry import Failure
-from .v1.watch_pb2 import WatchCreate, WatchResponse
+from ._runtime import M, Reader
+from ._status import RpcStatus
 
-_METHOD = "/drover.v1.Watch/WatchOne"
 
+class Stream(Generic[M]):
+    def __init__(
+        self, pool: Pool, node: Node, method: str, request: Message, response: type[M], *, for_watch: bool
+    ) -> None:
+        self.node, self._pool, self._secrets = node, pool, pool.credentials.current()
+        self._connection = node.acquire(self._secrets.tls, for_watch=for_watch)
+        self._reader: Reader[M] | None = None
+        if self._connection:
+            call = pool.to_call(method, request, self._secrets)
+            self._reader = self._connection.channel.stream(call, response, partial(node.release, self._connection))
 
-class Stream:
-    def __init__(self, pool: Pool, node: Node, request: WatchCreate) -> None:
-        self.node = node
-        self._results: SimpleQueue[WatchResponse | Failure] = SimpleQueue()
-        self._demand: SimpleQueue[bool] = SimpleQueue()
-        secrets, call = pool.credentials.current(), None
-        self._connection = connection = node.acquire(secrets.tls, for_watch=True)
-        try:
-            if connection:
-                method = connection.channel.unary_stream(
-                    _METHOD, WatchCreate.SerializeToString, WatchResponse.FromString
-                )
-                call = method(request, metadata=pool.metadata(secrets))
-        except ValueError:
-            if not pool.closed:
-                raise
-        if connection and call:
-            explain, release = partial(pool.failure, node, sent=secrets), partial(node.release, connection)
-            arguments = (node.address, call, self._results, self._demand, explain, release)
-            threading.Thread(target=_read, args=arguments, name="drover-watch", daemon=True).start()
-        else:
-            self._results.put(CLOSED)
-        # The thread has no reference to the stream, so an abandoned one is closed too.
-        self.close = weakref.finalize(self, _cancel, call, self._demand)
+    async def receive(self, timeout: float) -> M | Failure | None:
+        """Returns `None` after the timeout. A failure is the last result."""
+        if not self._reader:
+            return CLOSED
+        result = await self._reader.receive(max(timeout, 0))
+        return self._pool.failure(self.node, result, self._secrets) if isinstance(result, RpcStatus) else result
 
     def abandon(self, failure: Failure) -> None:
         """Closes a stream that has failed or stalled."""
@@ -47,38 +36,6 @@ class Stream:
             self.node.report(self._connection, failure)
         self.close()
 
-    def receive(self, timeout: float) -> WatchResponse | Failure | None:
-        """Returns `None` after the timeout. A failure is the last result."""
-        try:
-            result = self._results.get(timeout=max(timeout, 0))
-        except Empty:
-            return None
-        self._demand.put(True)
-        return result
-
-
-def _read(
-    address: str,
-    call: Iterator[WatchResponse],
-    results: SimpleQueue[WatchResponse | Failure],
-    demand: SimpleQueue[bool],
-    explain: Callable[[grpc.RpcError], Failure],
-    release: Callable[[], None],
-) -> None:
-    failure = Failure("UNAVAILABLE", f"the watch on {address} ended")
-    try:
-        for response in call:
-            results.put(response)
-            if not demand.get():
-                break
-    except grpc.RpcError as error:
-        failure = explain(error)
-    finally:
-        results.put(failure)
-        release()
-
-
-def _cancel(call: grpc.RpcContext | None, demand: SimpleQueue[bool]) -> None:
-    demand.put(False)
-    if call:
-        call.cancel()
+    def close(self) -> None:
+        if self._reader:
+            self._reader.close()

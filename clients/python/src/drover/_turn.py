@@ -14,13 +14,13 @@ _PERIOD_TICKS = TICKS_PER_SECOND * 400 // 1000
 YIELD = 0.1
 
 
-def must_yield(session: Session, name: bytes, now: int) -> bool:
+async def must_yield(session: Session, name: bytes, now: int) -> bool:
     """Whether a new caller that found the lock vacant at `now` must yield."""
-    released = session.latest_commit_ts(name)
+    released = await session.latest_commit_ts(name)
     if now - released >= YIELD * TICKS_PER_SECOND:
         return False
     try:
-        previous = _holder.decode(session.get(name, released - 1))
+        previous = _holder.decode(await session.get(name, released - 1))
     except DefiniteError as error:
         # A range that has just moved may lack this history, or the deleted value was not a lock.
         if error.reason not in ("SNAPSHOT_TOO_OLD", "FAILED_PRECONDITION"):

@@ -2,7 +2,7 @@
 
 import inspect
 import math
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, auto
@@ -119,16 +119,22 @@ def to_timestamp(name: str, timestamp: int | None) -> int:
     return timestamp
 
 
-def completed(result: T) -> T:
+def completed(result: T, advice: str = "pass a plain function without async or yield") -> T:
     """Returns a callback's result, unless that is code which has yet to run. This also detects wrapped functions."""
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(
             f"the callback returned an unfinished {type(result).__name__}; nothing was written; "
-            "pass a plain function without async or yield, and return a list instead of a generator"
+            f"{advice}, and return a list instead of a generator"
         )
     return result
+
+
+async def awaited(result: Awaitable[T] | T) -> T:
+    """Like `completed`, for a callback that may be asynchronous."""
+    value: T = await result if inspect.isawaitable(result) else result
+    return completed(value, "await each call, do not yield")
 
 
 def check_limit(limit: int | None) -> None:

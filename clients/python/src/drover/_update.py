@@ -1,21 +1,23 @@
 """Read-modify-write of one key, as the body of a transaction. A compare-and-set could not keep the expiry exactly."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from ._errors import DefiniteError
 from ._transaction import Transaction
-from ._types import Data, Duration, Edit, Entry, Put, completed, to_bytes
+from ._types import Data, Duration, Edit, Entry, Put, awaited, to_bytes
 
-Editor = Callable[[Entry | None], Data | Put | Edit]
+Edited = Data | Put | Edit
+Editor = Callable[[Entry | None], Awaitable[Edited] | Edited]
 
 _COUNTER = re.compile(rb"([+-]?)0*([0-9]{1,19})")
-_INT64 = range(-(2**63), 2**63)
+INT64 = range(-(2**63), 2**63)
 
 
-def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
-    entry = txn.get_entry(key)
-    match completed(edit(entry)):
+async def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
+    entry = await txn.get_entry(key)
+    edited: Edited = await awaited(edit(entry))
+    match edited:
         case Edit.KEEP:
             return entry.value if entry else None
         case Edit.DELETE:
@@ -34,21 +36,29 @@ def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
     return to_bytes(value)
 
 
-def increment(txn: Transaction, key: Data, by: int, ttl: Duration | None) -> int:
-    if type(by) is not int or by not in _INT64:
-        raise ValueError(f"by must be a 64-bit integer, not {by!r}")
-    entry = txn.get_entry(key)
+async def increment(txn: Transaction, key: Data, by: int, ttl: Duration | None) -> int:
+    entry = await txn.get_entry(key)
     if entry is None:
         txn.put(key, str(by), ttl=ttl)
         return by
     match = _COUNTER.fullmatch(entry.value)
-    if not match or (count := int(match[1] + match[2])) not in _INT64:
+    if not match or (count := int(match[1] + match[2])) not in INT64:
         message = f"the value of {entry.key!r} is not a decimal 64-bit integer; nothing was changed"
         raise DefiniteError("FAILED_PRECONDITION", message)
-    if count + by not in _INT64:
+    if count + by not in INT64:
         raise DefiniteError("FAILED_PRECONDITION", f"adding {by} to {entry.key!r} would overflow; nothing was changed")
     _put_keeping_expiry(txn, key, str(count + by), entry)
     return count + by
+
+
+async def append(txn: Transaction, key: bytes, value: bytes, ttl: Duration | None) -> int:
+    return len(await update(txn, key, lambda entry: entry.value + value if entry else Put(value, ttl)) or b"")
+
+
+async def swap(txn: Transaction, key: bytes, value: bytes, ttl: Duration | None) -> bytes | None:
+    previous = await txn.get(key)
+    txn.put(key, value, ttl=ttl)
+    return previous
 
 
 def _put_keeping_expiry(txn: Transaction, key: Data, value: Data, entry: Entry | None) -> None:
