@@ -265,7 +265,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant { guards: "AllAreCapable", probes: &["unable"], ..PROBED },
     Mutant { guards: "HighWaterMark", probes: &["old-build"], ..PROBED },
-    Mutant { guards: "LeaseTermsFit", probes: &["short-promise"], ..PROBED },
+    Mutant { guards: "LeaseTermsFit", probes: &["short-promise"], time_s: 25, ..PROBED },
     Mutant { guards: "LiveJobsBounded", probes: &["too-many"], ..PROBED },
     Mutant { guards: "QuorumStays", probes: &["last-majority"], time_s: 45, ..PROBED },
     Mutant {

@@ -25,6 +25,7 @@ mod file;
 pub mod fuzzing;
 mod hosts;
 mod kubernetes;
+mod preset;
 mod read;
 mod redis;
 pub mod render;

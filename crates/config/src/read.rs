@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Origin, Problem};
 use super::kubernetes::is_service_link;
+use super::preset::{PRESET, Preset, TIMERS};
 use super::startup::SHORT_FLAGS;
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
@@ -64,7 +65,23 @@ impl<'i> Reader<'i> {
             let flag = table::find(path).map_or_else(|| (*path).to_owned(), Setting::flag);
             reader.set_flag(path, flag, text);
         }
+        reader.apply_preset();
         reader
+    }
+
+    /// Gives the timers that no source sets the values and the origin of the preset.
+    fn apply_preset(&mut self) {
+        let Preset(values) = self.take(PRESET.path);
+        for (index, path) in TIMERS.into_iter().enumerate() {
+            if self.is_given(path) {
+                continue;
+            }
+            if let Some(values) = values {
+                self.set_raw(path, self.origin(PRESET.path), Raw::Text(values[index].to_owned()));
+            } else if self.is_invalid(PRESET.path) {
+                self.invalid.insert(path);
+            }
+        }
     }
 
     /// Overrides a setting with the value of a flag.

@@ -12,6 +12,7 @@ use drover_keys::{ClusterId, NodeId};
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::etcd::KeyspaceName;
 use super::hosts::HostNames;
+use super::preset::PRESET;
 use super::read::Reader;
 use super::sections::Extensions;
 use super::tls::TlsStage;
@@ -91,7 +92,7 @@ macro_rules! optional {
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])+
-        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? {
+        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? $(after $first:ident)? {
             $(
                 $(#[doc = $doc:literal])+
                 $name:literal => $field:ident: $ty:ty
@@ -122,7 +123,7 @@ macro_rules! settings {
             Section {
                 name: stringify!($section),
                 doc: &[$($section_doc),+],
-                settings: &[$(
+                settings: &[$($first,)? $(
                     Setting {
                         path: concat!(stringify!($section), ".", $name),
                         kind: <$ty as SettingValue>::KIND,
@@ -244,7 +245,7 @@ group = 3
 
     /// Replication. A follower starts an election after `election_max_ms` plus a random election
     /// timeout have passed. With the defaults, that is 900-1,200 ms after the last heartbeat.
-    raft: Raft {
+    raft: Raft after PRESET {
         /// Interval between leader heartbeats.
         "heartbeat_ms" => heartbeat: Duration, default "100ms", range 10..=MINUTE;
         /// Minimum election timeout, counted from `election_max_ms` after a heartbeat. At least two heartbeats.

@@ -87,6 +87,23 @@ fn flags_override_variables_and_variables_override_the_file() {
     }
 }
 
+#[test]
+fn a_preset_supplies_the_timers_that_are_not_set() {
+    let timers = |preset, env: &[(&str, &str)]| {
+        let raft = parse(&render::example(), env, &[("raft.preset", preset)])?.raft;
+        let all = [raft.heartbeat, raft.election_min, raft.election_max, raft.lease_margin];
+        Ok::<_, ConfigError>(all.map(|timer| timer.as_millis()))
+    };
+    assert_eq!(timers("default", &[]), Ok([100, 300, 600, 100]));
+    assert_eq!(timers("zone", &[]), Ok([50, 100, 250, 50]));
+    assert_eq!(timers("regions", &[]), Ok([100, 750, 1_500, 250]));
+    let longer = [("DROVER_RAFT_ELECTION_MIN_MS", "1s")];
+    assert_eq!(timers("regions", &longer), Ok([100, 1_000, 1_500, 250]));
+    assert_eq!(timers("region", &longer).unwrap_err().problems().len(), 1, "errors do not cascade");
+    let conflict = timers("zone", &[("DROVER_RAFT_HEARTBEAT_MS", "100")]).unwrap_err().to_string();
+    assert!(conflict.contains("flag --raft-preset: raft.election_min_ms: 100ms is below twice"), "{conflict}");
+}
+
 /// The example without the line of one field of one section.
 fn without(example: &str, section: &str, field: &str) -> String {
     let mut inside = false;

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine};
@@ -26,7 +26,7 @@ use crate::arrival;
 use crate::contact::Contact;
 use crate::leadership::Leadership;
 use crate::load::Request;
-use crate::network::{AnyNetwork, Sending, Streams};
+use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
 use crate::read::{read_store, scans_before_proposal};
@@ -82,6 +82,7 @@ pub struct Group {
     pub(crate) held_requests: Semaphore,
     proposer: Proposer,
     suspend: SuspendWatch,
+    lease_check: Option<LeaseCheck>,
     /// The term of the last vote before this start; `None` if the replica had neither voted nor logged anything.
     history: Option<u64>,
     /// Term that this replica leads in, set after `leadership`.
@@ -114,7 +115,7 @@ impl Group {
             return Err(OpenError::LogMissing { applied });
         }
         let (sending, streams) = (parts.network.sending(), parts.network.streams());
-        let contact = parts.network.contact();
+        let (contact, lease_check) = (parts.network.contact(), parts.network.lease_check.take());
         let log = parts.log.get_log_reader().await;
         let raft = Raft::build(parts.node.0, config, parts.network, parts.log, parts.state_machine)
             .await
@@ -153,6 +154,7 @@ impl Group {
             held_requests,
             proposer,
             suspend,
+            lease_check,
             history,
             led: watch::Sender::new(None),
             watch: Mutex::new(None),
@@ -298,12 +300,7 @@ impl Group {
     /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
     pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
-        let (trusts_lease, noticed) = self.suspend.check();
-        if noticed {
-            self.stats.suspended();
-            tracing::warn!(group = %self.id, "the machine was suspended; reads contact a quorum until the lease is renewed");
-        }
-        let option = LinearizerOption::new(Some(self.options.lease(trusts_lease)), true);
+        let option = LinearizerOption::new(Some(self.lease()), true);
         let proof = leadership
             .wait(
                 deadline,
@@ -321,6 +318,19 @@ impl Group {
             )
             .await?;
         proof.map(|_| ())
+    }
+
+    /// The lease for a proof that begins now. Zero forces a round trip to a quorum.
+    fn lease(&self) -> Duration {
+        let (trusts_lease, noticed) = self.suspend.check();
+        if noticed {
+            self.stats.suspended();
+            tracing::warn!(group = %self.id, "the machine was suspended; reads contact a quorum until the lease is renewed");
+        }
+        let lease = self.options.lease(trusts_lease);
+        // A voter that connects after this check also acknowledges after the proof began, which needs no promise.
+        let is_too_long = !lease.is_zero() && self.lease_check.as_ref().is_some_and(|check| !check(lease));
+        if is_too_long { Duration::ZERO } else { lease }
     }
 
     fn unproven<E: std::fmt::Display + std::fmt::Debug>(&self, error: &E) -> Error {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
 use openraft::base::{BoxFuture, BoxStream};
@@ -22,6 +23,7 @@ use crate::link::AnyLink;
 
 pub(crate) type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
 pub(crate) type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+pub(crate) type LeaseCheck = Box<dyn Fn(Duration) -> bool + Send + Sync>;
 
 /// A dyn-compatible [`RaftNetworkFactory`].
 trait Network: Send + Sync {
@@ -143,6 +145,7 @@ pub struct AnyNetwork {
     sending: Sending,
     streams: Streams,
     contact: Arc<Contact>,
+    pub(crate) lease_check: Option<LeaseCheck>,
 }
 
 /// Counts the snapshots being sent.
@@ -198,7 +201,15 @@ impl AnyNetwork {
             sending: Sending::default(),
             streams: Streams::default(),
             contact: Arc::default(),
+            lease_check: None,
         }
+    }
+
+    /// Makes a leader use its lease only if `check` confirms that the other voters promise more than that time.
+    /// Without a check, the network must refuse voters that do not.
+    #[must_use]
+    pub fn with_lease_check(self, check: LeaseCheck) -> Self {
+        Self { lease_check: Some(check), ..self }
     }
 
     pub(crate) fn sending(&self) -> Sending {

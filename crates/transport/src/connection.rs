@@ -21,6 +21,7 @@ use crate::identities::PeerIdentities;
 use crate::link::Link;
 use crate::options::{PeerOptions, Tuning};
 use crate::outbox::Frames;
+use crate::promises::{Promise, Promises};
 use crate::sessions;
 use crate::stats::PeerStats;
 
@@ -39,6 +40,7 @@ pub(crate) struct Connection {
     /// Why the connection was lost.
     cause: Arc<Mutex<String>>,
     _readers: [AbortOnDropHandle<()>; 3],
+    _promise: Promise,
 }
 
 impl Connection {
@@ -49,6 +51,7 @@ impl Connection {
         to: NodeId,
         me: &PeerOptions,
         identities: &Arc<PeerIdentities>,
+        promises: &Arc<Promises>,
         stats: &Arc<PeerStats>,
     ) -> Result<Self, Error> {
         let endpoint = endpoint(address, &me.tuning).map_err(|error| {
@@ -58,7 +61,9 @@ impl Connection {
         let dialers = dialer.resolve(address).await.map_err(|error| unavailable(address, &error))?;
         let attempt = |dialer: Dialer| {
             let endpoint = endpoint.clone();
-            async move { Self::establish(connect(&dialer, address, endpoint).await?, to, me, identities, stats).await }
+            async move {
+                Self::establish(connect(&dialer, address, endpoint).await?, to, me, identities, promises, stats).await
+            }
         };
         let attempts = dialers.into_iter().map(attempt).collect();
         race(attempts, |error| error.reason != Reason::Unavailable).await
@@ -70,6 +75,7 @@ impl Connection {
         to: NodeId,
         me: &PeerOptions,
         identities: &Arc<PeerIdentities>,
+        promises: &Arc<Promises>,
         stats: &Arc<PeerStats>,
     ) -> Result<Self, Error> {
         let mut client = InternalClient::new(channel)
@@ -84,6 +90,7 @@ impl Connection {
             .await
             .map_err(|error| Error::definite(Reason::Internal, error.to_string()))??;
 
+        let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));
         let session = response.session;
         let (control, control_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
         let (operations, operation_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
@@ -98,7 +105,7 @@ impl Connection {
             spawn_reader(operations.clone(), operations_in, lost.clone(), Arc::clone(&cause)),
             spawn_reader(bulk.clone(), bulk_in, lost.clone(), Arc::clone(&cause)),
         ];
-        Ok(Self { client, session, control, operations, bulk, lost, cause, _readers: readers })
+        Ok(Self { client, session, control, operations, bulk, lost, cause, _readers: readers, _promise: promise })
     }
 
     /// Returns a client for calls that do not use a link.

@@ -144,8 +144,8 @@ fn lease_terms(me: &PeerOptions, node: u64, promise_ms: u64, trust_ms: u64) -> R
     let message = format!(
         "nodes {} and {node} have incompatible lease settings: leaders trust a lease for {} and {trust_ms} ms, and \
          voters promise {} and {promise_ms} ms; nothing was changed. The lease is raft.election_max_ms minus \
-         raft.lease_margin_ms, and the promise is raft.election_max_ms. Change them one node at a time so \
-         that every lease stays shorter than every promise",
+         raft.lease_margin_ms, and the promise is raft.election_max_ms. Until all nodes run release 0.4 or later, \
+         change them one node at a time so that every lease stays shorter than every promise",
         me.node_id, ours.trust_ms, ours.promise_ms
     );
     Err(Error::definite(Reason::FailedPrecondition, message))

@@ -59,6 +59,7 @@ mod outbox;
 mod peer;
 mod pending;
 mod pool;
+mod promises;
 mod rate;
 mod released;
 mod server;

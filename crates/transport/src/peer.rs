@@ -15,6 +15,8 @@ use crate::backoff::Backoff;
 use crate::connection::Connection;
 use crate::identities::PeerIdentities;
 use crate::options::PeerOptions;
+use crate::pool::PeerPool;
+use crate::promises::Promises;
 use crate::stats::PeerStats;
 
 /// The state of the connection.
@@ -58,14 +60,13 @@ impl Shared {
 impl Peer {
     /// Starts connecting. Must be called inside a tokio runtime.
     pub(crate) fn start(
+        pool: &PeerPool,
         node: NodeId,
         address: String,
         fallbacks: FallbackAddresses,
-        me: Arc<PeerOptions>,
-        identities: Arc<PeerIdentities>,
         stats: Arc<PeerStats>,
-        dialer: Dialer,
     ) -> Self {
+        let me = Arc::clone(&pool.me);
         let append_capacity = Arc::new(Semaphore::new(me.tuning.append_window_bytes.clamp(1, Semaphore::MAX_PERMITS)));
         let shared = Arc::new(Shared {
             address: watch::Sender::new(address),
@@ -74,8 +75,15 @@ impl Peer {
             reconnect_now: Notify::new(),
             stop: CancellationToken::new(),
         });
-        let connector =
-            Connector { node, me, dialer, identities, stats: Arc::clone(&stats), shared: Arc::clone(&shared) };
+        let connector = Connector {
+            node,
+            me,
+            dialer: pool.dialer.clone(),
+            identities: Arc::clone(pool.identities()),
+            promises: Arc::clone(&pool.promises),
+            stats: Arc::clone(&stats),
+            shared: Arc::clone(&shared),
+        };
         let connector = AbortOnDropHandle::new(tokio::spawn(connector.run()));
         Self { node, stats, append_capacity, shared, _connector: connector }
     }
@@ -146,6 +154,7 @@ struct Connector {
     node: NodeId,
     me: Arc<PeerOptions>,
     identities: Arc<PeerIdentities>,
+    promises: Arc<Promises>,
     stats: Arc<PeerStats>,
     shared: Arc<Shared>,
 }
@@ -246,7 +255,8 @@ impl Connector {
 
     async fn attempt(&self, address: &str) -> Result<Connection, Error> {
         let limit = Duration::from_millis(self.me.tuning.connect_timeout_ms);
-        let attempt = Connection::open(&self.dialer, address, self.node, &self.me, &self.identities, &self.stats);
+        let attempt =
+            Connection::open(&self.dialer, address, self.node, &self.me, &self.identities, &self.promises, &self.stats);
         timeout(limit, attempt).await.unwrap_or_else(|_| {
             Err(Error::definite(
                 Reason::Unavailable,

@@ -1,5 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::{GroupId, NodeId};
@@ -22,6 +23,7 @@ use crate::network::GroupNetworkFactory;
 use crate::options::PeerOptions;
 use crate::peer::{FallbackAddresses, Peer};
 use crate::pending::LinkBody;
+use crate::promises::Promises;
 use crate::rate::RateLimit;
 use crate::snapshot::{Outgoing, TransferLocks};
 use crate::stats::{PeerStats, PeerStatsSnapshot};
@@ -31,8 +33,9 @@ const MAX_FALLBACKS: usize = 4;
 
 /// A node's peers: their addresses, one connection to each, and the calls that they serve.
 pub struct PeerPool {
-    me: Arc<PeerOptions>,
-    dialer: Dialer,
+    pub(crate) me: Arc<PeerOptions>,
+    pub(crate) dialer: Dialer,
+    pub(crate) promises: Arc<Promises>,
     identities: Arc<PeerIdentities>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// Fallback addresses, including those of nodes that are not in the address book yet.
@@ -58,6 +61,7 @@ impl PeerPool {
     pub fn with_dialer(options: PeerOptions, identities: PeerIdentities, dialer: Dialer) -> Arc<Self> {
         Arc::new(Self {
             dialer,
+            promises: Arc::default(),
             snapshot_rate: RateLimit::new(options.tuning.snapshot_bytes_per_second),
             transfers: TransferLocks::default(),
             outgoing: Outgoing::default(),
@@ -75,6 +79,13 @@ impl PeerPool {
     /// This node's identity and transport settings.
     pub fn options(&self) -> &PeerOptions {
         &self.me
+    }
+
+    /// Returns a check of whether the peers' promises currently outlast a given lease. A node that runs it before each
+    /// use of a lease can state a [`crate::LeaseTerms::trust_ms`] of zero, which fits any promise.
+    pub fn lease_check(&self) -> Box<dyn Fn(Duration) -> bool + Send + Sync> {
+        let promises = Arc::clone(&self.promises);
+        Box::new(move |lease| promises.outlast(lease, Instant::now()))
     }
 
     /// Watches for a peer's report that this node id belongs to a different data directory. The node must then stop:
@@ -329,9 +340,8 @@ impl PeerPool {
         }
         let mut peers = self.peers.write();
         let peer = peers.entry(node).or_insert_with(|| {
-            let (me, identities) = (Arc::clone(&self.me), Arc::clone(&self.identities));
             let (fallbacks, stats) = (self.fallbacks_of(node), self.stats_of(node));
-            Arc::new(Peer::start(node, address.to_owned(), fallbacks, me, identities, stats, self.dialer.clone()))
+            Arc::new(Peer::start(self, node, address.to_owned(), fallbacks, stats))
         });
         Arc::clone(peer)
     }

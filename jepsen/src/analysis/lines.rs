@@ -32,12 +32,13 @@ const STARTUP_WARNINGS: [&str; 3] = [
 
 /// Expected warnings and errors, each with the faults that cause it (empty for any fault). Any other warning or error
 /// fails the run. So do these in a run without faults, or after recovery.
-const EXPECTED: [(&str, &[Fault]); 16] = [
+const EXPECTED: [(&str, &[Fault]); 17] = [
     // A process that reloads late misses a step of the rotation.
     ("cannot connect with TLS", &[Fault::Certificates]),
     ("refused a connection", &[Fault::Certificates]),
     ("cannot reload a certificate file", &[Fault::Certificates]),
     ("peer cannot be used", &[]),
+    ("a peer has shorter timers", &[]),
     ("handshake refused", &[]),
     ("snapshot was not installed", &[]),
     ("cannot save the node addresses", &[]),

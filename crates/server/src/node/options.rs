@@ -22,7 +22,8 @@ pub(super) fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
         admin_address: config.advertised_admin().as_str().to_owned(),
         lease: LeaseTerms {
             promise_ms: millis(config.raft.election_max),
-            trust_ms: millis(config.raft.election_max.saturating_sub(config.raft.lease_margin)),
+            // Every replica checks the peers' promises before it uses a lease.
+            trust_ms: 0,
         },
         tuning: Tuning {
             keep_alive_interval_ms: millis(server.http2_keepalive_interval),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use drover_client::{GroupId, GroupInfo, NewNode, NodeId, Reason};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -14,15 +14,12 @@ use crate::nemesis::Nemesis;
 use crate::nemesis::act::{ACTOR, other_voters};
 use crate::net::halves;
 
-/// Settings that make a voter's promise expire before the lease of a normally configured leader.
-const SHORT: [&str; 6] =
-    ["--raft-election-min-ms", "200ms", "--raft-election-max-ms", "400ms", "--raft-lease-margin-ms", "50ms"];
-/// The log fragment for rejecting those settings.
-const REFUSED: &str = "have incompatible lease settings";
+/// Settings that make a leader's lease outlast an election among normally configured voters.
+const LONG: [&str; 2] = ["--raft-election-max-ms", "4s"];
 /// How long a node must be silent to count as dead.
 const DEAD: Duration = Duration::from_secs(32);
-/// Time for a node to start and be rejected.
-const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a node to start with [`LONG`] and catch up.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Describes a node that does not exist.
 fn fake_node(rng: &mut StdRng, version: (u16, u16)) -> NewNode {
@@ -92,30 +89,27 @@ impl Nemesis {
         }
     }
 
-    pub(super) async fn short_promise(&self, rng: &mut StdRng) -> ProbeResult {
-        let (node, _) = self.two_nodes(rng)?;
-        let log_offsets =
-            || -> Vec<u64> { self.cluster.nodes().iter().map(|node| self.cluster.log_len(*node)).collect() };
-        let since = log_offsets();
+    pub(super) async fn short_promise(&self) -> ProbeResult {
+        let [node, _] = self.successors(self.leader_of(GroupId::DEFAULT).await?)?;
         self.cluster.kill(node)?;
-        self.cluster.start_node_with(node, &SHORT)?;
-        let refused = || {
-            let nodes = self.cluster.nodes().into_iter().zip(&since);
-            nodes.into_iter().any(|(node, since)| self.cluster.log_since(node, *since).contains(REFUSED))
-        };
-        let until = Instant::now() + REJECT_TIMEOUT;
-        while !refused() && Instant::now() < until {
-            tokio::time::sleep(POLL_INTERVAL * 5).await;
-        }
-        let was_refused = refused();
+        self.cluster.start_node_with(node, &LONG)?;
+        let result = self.depose_restarted(node).await;
         self.cluster.kill(node)?;
         self.cluster.start_node(node)?;
-        match was_refused {
-            true => Ok(None),
-            false if self.is_alone() => {
-                Ok(Some(format!("node {node} was accepted, but its election timeout is shorter than the lease")))
-            }
-            false => bail!("no node logged a rejection of node {node}"),
+        result
+    }
+
+    /// Makes a starting node the default group's leader, isolates it, and checks its timestamps.
+    async fn depose_restarted(&self, node: u64) -> ProbeResult {
+        let until = Instant::now() + REJOIN_TIMEOUT;
+        while let Err(error) = self.lead(GroupId::DEFAULT, node).await {
+            ensure!(Instant::now() < until, "node {node} did not take over: {error}");
+            tokio::time::sleep(POLL_INTERVAL * 5).await;
         }
+        // The oracle needs a ceiling in its own term.
+        required(self.client.batch_get(Vec::new(), None).await)?;
+        let leadership = self.leadership().await?;
+        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[leadership.leader], &leadership.others)))?;
+        leadership.check_deposed().await
     }
 }

@@ -151,7 +151,7 @@ probes! {
     EarlyVote: "early-vote";
     /// A move must be rejected while the cluster can still roll back to a version without moves.
     OldCluster: "old-cluster";
-    /// A node whose election timeout is shorter than the leaders' lease must be rejected.
+    /// A deposed leader whose lease is longer than its voters' promise must not issue stale timestamps.
     ShortPromise: "short-promise";
     /// A transaction must not commit after its read key was deleted and the tombstone collected.
     OldSnapshot: "old-snapshot";
@@ -432,7 +432,7 @@ impl Nemesis {
                 Probe::LostReplica => self.lost_replica(rng).await,
                 Probe::EarlyVote => self.with_members(self.early_vote(rng)).await,
                 Probe::OldCluster => self.old_cluster(rng).await,
-                Probe::ShortPromise => self.short_promise(rng).await,
+                Probe::ShortPromise => self.short_promise().await,
                 Probe::LastMajority => self.last_majority(rng, stop).await,
                 Probe::OldSnapshot => self.old_snapshot(rng).await,
                 Probe::Collected => self.collected(rng, stop).await,

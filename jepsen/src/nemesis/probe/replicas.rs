@@ -125,7 +125,7 @@ impl Nemesis {
     }
 
     /// Returns the default group's two other voters.
-    fn successors(&self, leader: u64) -> Result<[u64; 2]> {
+    pub(super) fn successors(&self, leader: u64) -> Result<[u64; 2]> {
         let voters: Vec<u64> = drivers(&self.cluster).into_iter().filter(|node| *node != leader).collect();
         voters.try_into().ok().context("the default group's leader is not an initial voter")
     }

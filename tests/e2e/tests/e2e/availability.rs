@@ -57,12 +57,10 @@ async fn default_settings_serve_and_fail_over_at_a_round_trip_of_200_ms() {
     assert_serves(&cluster, &[2, 3]).await;
 }
 
-/// The settings are those of `docs/operating/failures.md`.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn longer_timeouts_serve_at_a_round_trip_of_500_ms() {
-    let builder = Cluster::builder().data_groups(2).with_proxies().set("raft.lease_margin_ms", 250);
-    let cluster = builder.set("raft.election_min_ms", 750).set("raft.election_max_ms", 1_500).prepare().unwrap();
+async fn the_regions_preset_serves_at_a_round_trip_of_500_ms() {
+    let cluster = Cluster::builder().data_groups(2).with_proxies().set("raft.preset", "regions").prepare().unwrap();
     cluster.slow_links(&cluster.node_ids(), Duration::from_millis(500));
     cluster.start_all(TIMEOUT).await.unwrap();
     assert_serves(&cluster, &[1, 2, 3]).await;

@@ -67,6 +67,7 @@ mod space;
 mod stale_catalog;
 mod start;
 mod statistics;
+mod timers;
 mod timestamp_step;
 mod tls;
 mod transactions;

@@ -59,7 +59,8 @@ impl Replicas {
             log: self.parts.log.group(id),
             state_machine,
             fsm,
-            network: AnyNetwork::new(self.parts.peers.raft_network(id)),
+            network: AnyNetwork::new(self.parts.peers.raft_network(id))
+                .with_lease_check(self.parts.peers.lease_check()),
             timestamps: Arc::clone(&self.parts.time.timestamps),
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),
