@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use drover_raftlog::GroupLogReader;
 
-/// How much later a follower may learn of a commit.
-const MAX_DELAY: Duration = Duration::from_millis(5);
+/// How much later a follower may learn of a commit. It exceeds the gap between a busy group's entries.
+const MAX_DELAY: Duration = Duration::from_millis(25);
 
 /// Pauses a replication stream that has sent all entries. It does nothing until it is enabled.
 #[derive(Default)]

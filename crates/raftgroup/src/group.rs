@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::WatchChangeHandle;
-use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::raft::linearizable_read::{Linearizer, LinearizerOption};
 use openraft::{Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -30,6 +30,7 @@ use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
 use crate::read::{read_store, scans_before_proposal};
+use crate::shared_proof::SharedProof;
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
@@ -81,6 +82,7 @@ pub struct Group {
     /// Limits the number of requests that wait for a range to be activated here.
     pub(crate) held_requests: Semaphore,
     proposer: Proposer,
+    proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
     lease_check: Option<LeaseCheck>,
     /// The term of the last vote before this start; `None` if the replica had neither voted nor logged anything.
@@ -153,6 +155,7 @@ impl Group {
             log,
             held_requests,
             proposer,
+            proofs: SharedProof::new(),
             suspend,
             lease_check,
             history,
@@ -300,13 +303,17 @@ impl Group {
     /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
     pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
-        let option = LinearizerOption::new(Some(self.lease()), true);
+        let raft = self.raft.clone();
+        let linearizer = self.proofs.join(self.lease(), move |lease| async move {
+            let option = LinearizerOption::new(Some(lease), true);
+            raft.get_read_linearizer(option).await.map_err(|error| error.to_string())
+        });
         let proof = leadership
             .wait(
                 deadline,
                 Box::pin(async {
-                    let linearizer =
-                        self.raft.get_read_linearizer(option).await.map_err(|error| self.unproven(&error))?;
+                    let linearizer = linearizer.await.map_err(|error| self.unproven(&error))?;
+                    let linearizer = linearizer.map_err(|error| self.unproven(&error))?;
                     let term = *linearizer.read_log_id().committed_leader_id();
                     if term != proposer::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
                         return Err(self.not_leader());

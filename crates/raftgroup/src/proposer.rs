@@ -2,7 +2,8 @@
 //!
 //! Each group runs one pipeline task. Writes that arrive while others are in flight are batched into one log entry. The
 //! task starts a new entry when the queue is at least as large as the entries in flight combined. Under light load
-//! writes thus do not wait for each other's fsync, and under heavy load they share entries.
+//! writes thus do not wait for each other's fsync, and under heavy load they share entries. A busy group also
+//! [waits briefly](crate::linger) for more writes.
 //!
 //! Several timestamp requests may be in flight, overlapping the fsync of earlier entries. The task handles their
 //! responses in request order. If a batch gets timestamps below those of an entry already in the log, it requests new
@@ -28,6 +29,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::contact::Contact;
 use crate::group::{GroupRaft, LeadershipCell};
 use crate::leadership::Leadership;
+use crate::linger::Linger;
 use crate::options::GroupOptions;
 use crate::pending::{Footprint, Ticket};
 use crate::stats::GroupStats;
@@ -66,7 +68,9 @@ impl Proposer {
         let max_bytes = parts.options.max_inflight_bytes;
         let capacity = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity(max_bytes) as usize)));
         let contact = Arc::clone(&parts.contact);
-        tokio::spawn(Pipeline { parts, last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming));
+        tokio::spawn(
+            Pipeline { parts, linger: Linger::default(), last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming),
+        );
         Self { queue, capacity, max_bytes, contact }
     }
 
@@ -127,6 +131,7 @@ struct Batch {
     operations: usize,
     writes: Vec<Queued>,
     ticket: Ticket,
+    began: Instant,
 }
 
 impl Batch {
@@ -159,6 +164,7 @@ enum ProposalOutcome {
 
 struct Pipeline {
     parts: ProposerParts,
+    linger: Linger,
     /// Highest timestamp that was put into the log in `last_term`.
     last_ts: Timestamp,
     last_term: u64,
@@ -172,19 +178,17 @@ impl Pipeline {
         let mut requested: FuturesOrdered<TimestampRequest> = FuturesOrdered::new();
         let mut proposed: FuturesUnordered<Proposed> = FuturesUnordered::new();
         let mut queue = Queue::default();
+        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            // The select below prefers other events, and a heartbeat must not stay in the channel meanwhile.
-            queue.arrived.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
-            queue.enqueue_arrived();
-            while queue.may_begin(requested.len(), requested.len() + proposed.len(), &self.parts.options) {
-                if let Some(batch) = self.gather(&mut queue) {
-                    requested.push_back(self.request_timestamps(batch));
-                }
+            let lingers = self.begin_entries(&mut incoming, &mut queue, &mut requested, proposed.len()).await;
+            if let Some(until) = lingers.filter(|until| *until != timer.deadline()) {
+                timer.as_mut().reset(until);
             }
             tokio::select! {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
                     queue.in_flight -= batch.operations;
+                    self.linger.entry_finished(batch.began.elapsed());
                     self.finish(batch, outcome);
                 }
                 Some((batch, issued)) = requested.next() => match issued {
@@ -203,6 +207,7 @@ impl Pipeline {
                         }
                     }
                 },
+                () = &mut timer, if lingers.is_some() => {}
                 received = incoming.recv_many(&mut queue.arrived, usize::MAX) => {
                     if received == 0 {
                         // All senders are gone. Finish the proposed entries.
@@ -214,6 +219,39 @@ impl Pipeline {
                 }
             }
         }
+    }
+
+    /// Begins every entry that is due. If the next one waits for more writes, returns until when.
+    async fn begin_entries(
+        &mut self,
+        incoming: &mut mpsc::UnboundedReceiver<Queued>,
+        queue: &mut Queue,
+        requested: &mut FuturesOrdered<TimestampRequest>,
+        proposed: usize,
+    ) -> Option<tokio::time::Instant> {
+        let mut receive = |queue: &mut Queue| {
+            queue.arrived.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
+            queue.enqueue_arrived();
+        };
+        // The caller prefers other events, and a heartbeat must not stay in the channel meanwhile.
+        receive(queue);
+        let now = tokio::time::Instant::now();
+        self.linger.observe(queue.unfinished(), now);
+        while queue.may_begin(requested.len(), requested.len() + proposed, &self.parts.options) {
+            if self.linger.is_concurrent() && !queue.fills_entry(&self.parts.options) {
+                if let Some(until) = self.linger.wait_until(queue.len(), now) {
+                    return Some(until);
+                }
+                // The first write of a frame wakes this task before the frame's other writes have run.
+                tokio::task::yield_now().await;
+                receive(queue);
+            }
+            if let Some(batch) = self.gather(queue) {
+                requested.push_back(self.request_timestamps(batch));
+            }
+            self.linger.entry_began(queue.unfinished());
+        }
+        None
     }
 
     /// Takes up to one entry's worth of queued writes and registers them.
@@ -232,7 +270,7 @@ impl Pipeline {
         let early = if guards::on(Guard::RegisterFirst) { footprints(&writes) } else { Vec::new() };
         let ticket = leadership.pending.register(early);
         queue.in_flight += writes.len();
-        Some(Batch { leadership, operations: writes.len(), writes, ticket })
+        Some(Batch { leadership, operations: writes.len(), writes, ticket, began: Instant::now() })
     }
 
     /// Requests a batch's timestamps. Its keys must already be registered.

@@ -77,11 +77,16 @@ impl Queue {
         }
     }
 
-    fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.waiting.iter().map(VecDeque::len).sum()
     }
 
-    fn fills_entry(&self, options: &GroupOptions) -> bool {
+    /// The number of writes that are waiting or in flight.
+    pub fn unfinished(&self) -> usize {
+        self.len() + self.in_flight
+    }
+
+    pub fn fills_entry(&self, options: &GroupOptions) -> bool {
         self.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use drover_config::Server;
 use drover_transport::MAX_PENDING_RESETS;
 use futures::FutureExt;
-use futures::future::{BoxFuture, NeverError};
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::{Request, Response};
@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use crate::Outbound;
+use crate::calls::{Call, Calls};
 use crate::cork::Cork;
 
 /// The bytes that open every HTTP/2 connection.
@@ -35,15 +36,18 @@ pub trait Service: Send + 'static {
     fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>>;
 }
 
-struct Adapter(Box<dyn Service>);
+struct Adapter {
+    service: Box<dyn Service>,
+    calls: Calls,
+}
 
 impl hyper::service::Service<Request<Incoming>> for Adapter {
     type Response = Response<Outbound>;
     type Error = Infallible;
-    type Future = NeverError<BoxFuture<'static, Self::Response>>;
+    type Future = Call<Self::Response>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        self.0.call(request).never_error()
+        self.calls.track(self.service.call(request))
     }
 }
 
@@ -110,8 +114,8 @@ pub fn serve_http(
     service: Box<dyn Service>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
-    let cork = Cork::new(stream);
-    let (io, service) = (TokioIo::new(cork.clone()), Adapter(service));
+    let (cork, calls) = (Cork::new(stream), Calls::default());
+    let (io, service) = (TokioIo::new(cork.clone()), Adapter { service, calls: calls.clone() });
     match version {
         Version::Http1 => {
             let mut http1 = http1::Builder::new();
@@ -119,7 +123,9 @@ pub fn serve_http(
             drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed()
         }
         Version::Http2(http2) => {
-            drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed()
+            let connection =
+                drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
+            calls.run_last(connection).boxed()
         }
     }
 }

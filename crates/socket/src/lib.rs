@@ -14,6 +14,7 @@
 //! - Nothing here knows a method, or how a protocol reports an error.
 
 mod acceptor;
+mod calls;
 mod cork;
 mod flow;
 pub mod grpc;
