@@ -33,7 +33,7 @@ pub fn part(bytes: &[u8]) -> bool {
 }
 
 pub fn parts() -> Vec<Vec<u8>> {
-    vec![include_bytes!("format/golden/part-1").to_vec()]
+    vec![include_bytes!("format/golden/part-1").to_vec(), include_bytes!("format/golden/part-encrypted-1").to_vec()]
 }
 
 pub fn manifest(bytes: &[u8]) -> bool {

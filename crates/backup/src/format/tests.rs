@@ -111,6 +111,22 @@ fn a_served_keyspace_has_its_golden_bytes() {
 }
 
 #[test]
+fn the_golden_encrypted_backup_decrypts() {
+    let (file, mut identities) = (&include_bytes!("golden/part-encrypted-1")[..], crate::Identities::default());
+    identities.add(include_str!("golden/identity")).unwrap();
+    let Part { index, entry, .. } = Part::decode(file.into(), &identities).unwrap();
+    let rows = index.blocks[0].decode(&file[entry.index_bytes as usize..], &identities).unwrap();
+    assert_eq!(Vec::from_iter(rows.into_iter().filter_map(|row| row.value)), ["Ada", "Zoe"]);
+    assert_eq!(index.blocks[0].keys.start(), "user/1");
+
+    let file = &include_bytes!("golden/manifest-encrypted-1")[..];
+    let manifest = Manifest::decode(file).unwrap();
+    assert_eq!(manifest.encode(), file);
+    assert_eq!(manifest.parts, [entry]);
+    assert!(manifest.read_settings(&identities).unwrap().unwrap().balance.contains_key("mode"));
+}
+
+#[test]
 fn notes_have_their_golden_bytes() {
     let text = include_str!("golden/notes-1");
     let notes: Vec<super::note::Note> = serde_json::from_str(text).unwrap();
