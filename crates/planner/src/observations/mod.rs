@@ -235,17 +235,14 @@ impl Observations {
 
     /// Whether merging two routes would move load between busy nodes. On small nodes, a low load may need both.
     fn spread_cpu(&self, left: &Route, right: &Route) -> bool {
-        let percent = |route: &Route| {
-            let node = self.leader(route.group).and_then(|node| self.nodes.get(&node));
-            node.and_then(NodeRecord::status).and_then(Cpu::of).map_or(0, Cpu::own_percent)
-        };
+        let leaders: BTreeSet<NodeId> = [left, right].iter().filter_map(|route| self.leader(route.group)).collect();
+        let cpus = leaders.iter().filter_map(|node| Cpu::of(self.nodes.get(node)?.status()?));
+        let percent: u64 = cpus.map(Cpu::own_percent).sum();
         let matters = |route: &Route| {
             let whole = self.groups.get(&route.group).and_then(|group| group.statistics()?.load);
             self.figures(route).load.zip(whole).is_some_and(|(load, whole)| !is_below(load, GAIN_PERCENT, whole.max(1)))
         };
-        left.shard != right.shard
-            && percent(left) + percent(right) >= SPARE_PERCENT
-            && (matters(left) || matters(right))
+        left.shard != right.shard && percent >= SPARE_PERCENT && (matters(left) || matters(right))
     }
 
     fn figures(&self, route: &Route) -> Figures {
