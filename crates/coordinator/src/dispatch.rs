@@ -41,6 +41,11 @@ impl Attempts {
         self.unknown
     }
 
+    /// Whether the last attempt was past its `not_after`. The call's error hides that after an unknown outcome.
+    pub(crate) fn has_expired(&self) -> bool {
+        matches!(&self.last, Some(Failure::Answered(error)) if error.reason == Reason::IdempotencyExpired)
+    }
+
     /// The error to return once the deadline has passed.
     pub fn at_deadline(&self) -> Error {
         at_deadline(self.unknown, self.last.as_ref())

@@ -49,7 +49,7 @@ impl CommitAttempt<'_> {
                     }
                 }
                 // Unlike a single write's record, the transaction's outlives `not_after`, so it can still be settled.
-                Err(CallError::Failed(error)) if error.reason == Reason::IdempotencyExpired => {
+                Err(CallError::Failed(_)) if attempts.has_expired() => {
                     return self.end(too_late(), attempts.is_unknown(), plan).await;
                 }
                 Err(CallError::Failed(error)) => return self.end(error, attempts.is_unknown(), plan).await,
