@@ -10,7 +10,7 @@ withPage(async (page) => {
     .getByRole("row", { name: /^1, 2 2 of 3 Waiting Node 3 is replaced in 5\dm/ })
     .waitFor();
   await card("Nodes")
-    .getByText(/Down · replacement due in 5\d min/)
+    .getByText(/replaced in 5\d min/)
     .waitFor();
   await card("Groups").getByText("Under-replicated · 2 of 3").nth(1).waitFor();
   assert.equal(await card("Groups").getByText("Active").count(), 0);

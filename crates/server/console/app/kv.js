@@ -45,7 +45,7 @@ export function valueText({ value, value_hex = "" }, most) {
     const byte = String.fromCharCode(parseInt(pair, 16));
     return /[ -~]/.test(byte) ? byte.replace("\\", "\\\\") : `\\x${pair}`;
   });
-  return value_hex.length > 2 * most ? `${text}…` : text;
+  return Math.max(text.length, value_hex.length / 2) > most ? `${text.slice(0, most)}…` : text;
 }
 
 /** @param {Version} version */

@@ -107,7 +107,7 @@ function folderPage(prefix) {
             next !== null
               ? "No keys on this page."
               : state.query
-                ? "No key starts with that."
+                ? ["No key starts with that. ", h("a", { href: keysLink(place, { key: wanted }) }, "See its history")]
                 : "There are no keys here.",
           ),
       (state.page > 0 || next !== null) &&

@@ -69,8 +69,12 @@ function replicas({ node_id, report }) {
     .map((id) => ({ id, replica: report?.replicas.find((one) => one.group_id === id) }));
   if (rows.length === 0) return empty(groups.value ? "The node has no replicas." : "Its replicas are not known.");
   return pagedTable(paging, rows, [
-    ["Group", ({ id }) => h("div.row", {}, h("span", {}, groupName(id)), underReplicatedBadge(id))],
-    ["Role", ({ replica }) => [roleBadge(replica?.role), " ", replica?.error], "text"],
+    ["Group", ({ id }) => groupName(id)],
+    [
+      "Role",
+      ({ id, replica }) => [roleBadge(replica?.role), " ", underReplicatedBadge(id), " ", replica?.error],
+      "text",
+    ],
     ["Leader", ({ replica }) => (replica?.leader ? nodeLink(replica.leader) : "–")],
     ["Term", ({ replica }) => number(replica?.term), "figure"],
     ["Committed", ({ replica }) => number(replica?.committed_index), "figure"],

@@ -48,8 +48,8 @@ export function nodeState({ node_id, report, error }) {
   const registered = nodes.value?.nodes.find((node) => node.node_id === node_id);
   if (!report) {
     const left = status.value?.healing.down_nodes.find((node) => node.node_id === node_id)?.replace_in_ms;
-    const due = left == null ? "" : ` · replacement due${left > 0 ? ` in ${countdown(left)}` : ""}`;
-    return h("span", { title: error ?? "" }, badge(`Down${due}`, "bad"));
+    const due = left != null && h("div.muted", {}, left > 0 ? `replaced in ${countdown(left)}` : "replacement due");
+    return h("div", { title: error ?? "" }, badge("Down", "bad"), due);
   }
   if (report.disk_stalled) return badge("Disk stalled", "bad");
   if (report.disk_full) return badge("Disk full", "bad");

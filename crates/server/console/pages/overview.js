@@ -107,7 +107,7 @@ function totals() {
 function trafficCard(title, series, format) {
   const draw = (/** @type {Traffic} */ value) => [
     value.silent_nodes.length > 0 &&
-      notice("warn", `Excludes the nodes that did not report: ${value.silent_nodes.join(", ")}.`),
+      notice("warn", `Excludes node ${value.silent_nodes.join(", node ")}, which did not report.`),
     chart(value, series, format),
   ];
   const isPartial = new Set(traffic.value?.points.map((point) => point.nodes)).size > 1;

@@ -130,7 +130,12 @@ function conflictNotice(edit) {
     : "The key was deleted or has expired.";
   return (
     conflict &&
-    h("div", {}, notice("bad", `Nothing was changed. ${found}`), conflict.version && valueBlock(conflict.version))
+    h(
+      "div",
+      {},
+      notice("bad", `This attempt changed nothing. ${found}`),
+      conflict.version && valueBlock(conflict.version),
+    )
   );
 }
 

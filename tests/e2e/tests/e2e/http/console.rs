@@ -36,7 +36,11 @@ async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
 async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
     let mut cluster = Cluster::builder().start_alone(Some("east")).await.unwrap();
     let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));
-    let run = async |line: &str| cli.text(&format!("{line} --actor olga --timeout 1m")).await;
+    let run = async |line: &str| {
+        // A command that has to wait says so on standard error.
+        let result = cli.run(&format!("{line} --actor olga --timeout 1m")).await;
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+    };
     run("balance set interval 300ms").await;
     for _ in 0..2 {
         cluster.add_node(Some("east")).await.unwrap();
@@ -93,6 +97,7 @@ async fn a_prefix_user_browses_and_edits_their_keys_and_sees_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_browser_follows_the_replacement_of_a_dead_node() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     cluster.add_node(None).await.unwrap();
