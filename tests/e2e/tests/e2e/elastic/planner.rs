@@ -25,7 +25,8 @@ async fn wait_leaders(client: &Client, wanted: [usize; 3], timeout: Duration) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
-    let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let mut cluster =
+        Cluster::builder().nodes(1).data_groups(1).set("statistics.window_ms", 1_000).start().await.unwrap();
     cluster.join().await.unwrap();
     let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
     set_policy(&client, QUICK).await;
@@ -41,6 +42,7 @@ async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
     }
     shows("balance plan", "node 2").await;
     shows("balance why group 2", "pinned").await;
+    shows("balance why node 2", "cores is busy").await;
     assert_eq!(cli.json("balance show").await["paused"], true);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(planner_actions(&client).await, [""; 0]);
