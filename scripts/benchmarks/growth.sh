@@ -64,10 +64,11 @@ measure() {
     done
 }
 
-# Prints the time and then each node's CPU time, in milliseconds, one to a line.
+# Prints the time, the machine's idle time and each node's CPU time, in milliseconds, one to a line.
 cpu_times() {
     local pid
     date +%s%3N
+    awk '/^cpu / { printf "%.0f\n", 10 * ($5 + $6) }' /proc/stat
     for pid in "${PIDS[@]}"; do cpu_ms "$pid"; done
 }
 
@@ -81,7 +82,10 @@ describe_layout() {
     local oracle share
     oracle="$(leader_of 1)"
     paste "$WORK/cpu" <(cpu_times) |
-        awk -v quota="$MILLICORES" 'NR == 1 { ms = $2 - $1; next } { print 1e5 * ($2 - $1) / ms / quota }' >"$WORK/busy"
+        awk -v quota="$MILLICORES" '
+            NR == 1 { ms = $2 - $1 }
+            NR == 2 && $2 - $1 < ms / 5 { print "warning: the machine is full, so the quotas are not the limit" | "cat >&2" }
+            NR > 2 { print 1e5 * ($2 - $1) / ms / quota }' >"$WORK/busy"
     share="$(query ".routes | select(all(.load)) | 100 * (map(select(.leader == $oracle).load) | add // 0) / (map(.load) | add) | round" \
         route hot --limit 1000)" || share=unknown
     printf '%s | %s | %.0f | %s' "$(data_groups)" "$share" "$(sed -n "${oracle}p" "$WORK/busy")" \
@@ -91,11 +95,12 @@ describe_layout() {
 # Adds nodes under a workload, and keeps it running until nothing has changed for REST_SECONDS.
 #   settle ROW NODES
 settle() {
-    local began="$SECONDS" changed="$SECONDS" seen
+    local began="$SECONDS" changed seen
     seen="$(planner_actions | wc -l)"
     exec_load drover "$1" $((SETTLE_SECONDS + 600)) "$2" >/dev/null &
     HELPERS=("$!")
     while ((${#PIDS[@]} < $2)); do add_node; done
+    changed="$SECONDS"
     cpu_times >"$WORK/cpu"
     while ((SECONDS - changed < REST_SECONDS && changed - began <= SETTLE_SECONDS)); do
         sleep 3

@@ -61,7 +61,10 @@ impl Share {
         let excess = level.excess_over(cluster).min(level.excess_over(level.plus(receiver.level())));
         let deficit = cluster.at(receiver.cpu.limit).saturating_sub(receiver.load);
         let wanted = if deficit >= (excess / 2).max(self.load / 8) { excess.min(deficit) } else { excess };
-        wanted.min(self.load_of((receiver.cpu.limit - receiver.cpu.busy) * 3 / 4))
+        // A follower's work shrinks once it has to compete, because entries then grow. That of a leader may not.
+        let Cpu { limit, busy, own } = receiver.cpu;
+        let taken = if receiver.load == 0 { busy.saturating_sub(own) } else { busy };
+        wanted.min(self.load_of((limit - taken) * 3 / 4))
     }
 
     fn surplus_by_cpu(self, receiver: Self) -> Option<u64> {
@@ -88,7 +91,8 @@ mod tests {
             ("one group on three nodes", (400, 0), 300, Some(300)),
             ("on a hundred", (0, 0), 9, Some(450)),
             ("six groups on nine nodes", (0, 0), 600, Some(300)),
-            ("little to spare", (800, 0), 300, Some(135)),
+            ("a busy follower", (800, 0), 300, Some(300)),
+            ("a busy leader", (800, 100), 400, Some(135)),
             ("equal shares", (600, 850), 880, None),
             ("cheaper requests elsewhere", (200, 5_000), 3_000, Some(360)),
         ] {
