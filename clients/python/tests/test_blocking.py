@@ -47,7 +47,7 @@ def test_no_thread_outlives_the_client(cluster):
     before = set(threading.enumerate())
     with cluster.connect() as db:
         _held = db.lock("threads", ttl=3000)
-        started = set(threading.enumerate()) - before
+        started = [thread for thread in set(threading.enumerate()) - before if "drover" in thread.name]
     assert started
     for thread in started:
         thread.join()

@@ -58,8 +58,8 @@ def test_a_prefix_user_follows_the_leaders_and_outlives_its_only_endpoint(stack,
     watches = [stack.enter_context(db.watch("zw")) for db in clients]
 
     def follow(key, group, node, address):
-        cluster.lead_on(node, group)
-        wait_for(lambda: {target(db, key) for db in clients} == {address})
+        # The transfer is repeated, because an election may undo it.
+        wait_for(lambda: cluster.lead_on(node, group) or {target(db, key) for db in clients} == {address})
 
     follow("a", "2", 1, cluster.endpoints[1])
     follow("z", "3", 2, cluster.endpoints[2])
