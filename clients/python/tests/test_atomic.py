@@ -28,6 +28,7 @@ def test_only_swap_replaces_the_expiry(any_version):
     assert [db.get_entry(key).expire_at for key in "nas"] == [*expiries[:2], None]
 
 
+@pytest.mark.parametrize("any_version", [None, lack_call], indirect=True)
 def test_increment_refuses_other_values_and_overflow(any_version):
     for value in ["", " 1", "1\n", "1_000", "1.0", "\u0661", str(2**63 - 1), str(-(2**63) - 1)]:
         any_version.put("k", value)

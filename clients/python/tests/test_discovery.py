@@ -8,7 +8,7 @@ from cluster import TIMEOUT, Cluster, wait_for
 from drover import _discovery, _node, _pool
 from drover._credentials import Secrets
 from drover._routes import Routes
-from drover.v1.cluster_pb2 import Topology
+from drover.v1.cluster_pb2 import GetNodeStatusResponse, Topology
 from drover.v1.distribution_pb2 import ListRoutesResponse
 from proxy import Proxy, lack_call, lose_request
 from relay import Relay
@@ -47,6 +47,7 @@ def advertise(proxy, *addresses):
     proxy.faults["ListRoutes"] = [lambda *_: [routes.SerializeToString()]] * 10_000
 
 
+@pytest.mark.deep
 def test_a_prefix_user_follows_the_leaders_and_outlives_its_only_endpoint(stack, tmp_path, target):
     cluster = stack.enter_context(Cluster(tmp_path, size=3, tls=True))
     cluster.cli("role", "create", "app", *(f"--{right}={key}" for right in ("read", "write") for key in "az"))
@@ -85,13 +86,15 @@ def test_an_address_that_fails_its_probe_gets_no_request(api, stack, cluster, ot
     assert not any(f"an attempt on {one}" in caplog.text for one in addresses)
 
 
-def test_a_node_that_leaves_the_cluster_is_forgotten(api, cluster, proxy):
+def test_a_learned_leader_gets_the_requests_until_it_leaves_the_cluster(api, cluster, proxy, target):
+    status = GetNodeStatusResponse(cluster_id=cluster.id, node={"node_id": 2})
     with closing(Proxy(cluster.endpoints[0])) as second:
+        second.faults["GetNodeStatus"] = [lambda *_: [status.SerializeToString()]] * 10_000
         for one in (proxy, second):
             advertise(one, second.address)
         with api.connect(proxy.address, timeout=TIMEOUT) as db:
             learned = wait_for(lambda: nodes(db).get(second.address))
-            wait_for(lambda: nodes(db) and learned.responsive)
+            wait_for(lambda: target(db, "k") == second.address)
             for one in (proxy, second):
                 advertise(one)
             wait_for(lambda: list(nodes(db)) == [proxy.address] and not learned._connections)
