@@ -14,6 +14,8 @@ use crate::{Cluster, Connection, Existing, Progress, Read, Result, Tally};
 
 const BATCH_KEYS: usize = 1_024;
 const PARALLEL: usize = 4;
+/// How many of the newest audit events are searched for a drop.
+const AUDIT_EVENTS: u32 = 1_000;
 
 /// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
 ///
@@ -43,6 +45,12 @@ impl Revert {
                 "keyspace {name} serves {}, whose rows depend on each other, so it cannot be reverted; nothing was \
                  changed; run `drover backup create REPO --keyspace {name} --at {to}` now, and restore that backup",
                 served.protocol
+            );
+        }
+        if client.keyspace_id() != 0 && was_dropped_since(client, to).await? {
+            refuse!(
+                "keyspace {name} was dropped after {to}, and the one that has its name now has another history; nothing \
+                 was changed; choose a later --to, or restore a backup"
             );
         }
         let now = client.now().await?;
@@ -104,6 +112,17 @@ impl Revert {
         }
         Ok(tally)
     }
+}
+
+/// A keyspace reads as empty before its creation, so a revert past a drop would delete the keys of its successor. Only
+/// the audit log has the time of a drop. Returns false for a user who may not read that.
+async fn was_dropped_since(client: &Client, to: Timestamp) -> Result<bool> {
+    let events = match client.audit_events(AUDIT_EVENTS).await {
+        Err(error) if error.is_permission_denied() => return Ok(false),
+        events => events?,
+    };
+    let (subject, since_ms) = (format!("keyspace {}", client.keyspace_name()), to.physical().unix_ms());
+    Ok(events.iter().any(|one| one.action == "drop-keyspace" && one.subject == subject && one.at_unix_ms >= since_ms))
 }
 
 async fn revert_keys(patcher: Arc<Patcher>, keys: Vec<Bytes>, to: Timestamp, progress: Progress) -> Result<Tally> {

@@ -95,6 +95,19 @@ async fn a_revert_asks_keeps_writes_made_meanwhile_and_says_how_to_undo_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_revert_past_a_drop_does_not_empty_the_keyspace_that_took_the_name() {
+    let site = Site::start(one_node()).await;
+    site.run(&["keyspace create app", "put k old --keyspace app"]).await;
+    let revert = |to: Timestamp| format!("revert --all --keyspace app --yes --to {to}");
+    let before = site.client.now().await.unwrap();
+    site.run(&["keyspace drop app --yes", "keyspace create app", "put k restored --keyspace app"]).await;
+    site.expect(&revert(before), 4, "was dropped after").await;
+    let after = site.client.now().await.unwrap();
+    site.run(&["del k --keyspace app"]).await;
+    site.expect(&revert(after), 0, "1 put back: k").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_user_reads_history_and_resumes_a_revert_that_was_refused() {
     let mut site = Site::start(one_node().with_tls()).await;
     let root = site.client.clone();
