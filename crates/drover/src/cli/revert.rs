@@ -20,6 +20,8 @@ use super::{Global, notice, tally};
 
 /// The lease until the first write, which is all that a killed preview leaves behind.
 const PREVIEW_LEASE: Duration = Duration::from_secs(300);
+/// The default of `--hold`, which printed commands leave out.
+const DEFAULT_HOLD: &str = "1h";
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
@@ -48,7 +50,7 @@ pub struct Args {
     #[arg(long, short)]
     yes: bool,
     /// How long the cluster keeps the history for a resume or an undo
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lease)]
+    #[arg(long, value_name = "DURATION", default_value = DEFAULT_HOLD, value_parser = parse_lease)]
     hold: Duration,
     /// Finish an interrupted revert; its error has the whole command
     #[arg(long, value_name = "ID", requires = "until")]
@@ -268,7 +270,13 @@ impl Job<'_> {
     fn command(&self, flag: &str) -> String {
         let Self { to, until, began, .. } = self;
         let missing_only = if self.args.missing_only { " --missing-only" } else { "" };
-        command(self.global, &self.interval, &format!("--to {to} --until {until}{missing_only} --{flag} {began}"))
+        // Each run sets the hold again, so the default would cut a longer one short.
+        let hold = match parse_lease(DEFAULT_HOLD) == Ok(self.args.hold) {
+            true => String::new(),
+            false => format!(" --hold {}s", self.args.hold.as_secs()),
+        };
+        let rest = format!("--to {to} --until {until}{missing_only}{hold} --{flag} {began}");
+        command(self.global, &self.interval, &rest)
     }
 
     fn lines(&self, tally: &Tally, is_preview: bool) -> Vec<String> {

@@ -108,6 +108,17 @@ async fn a_revert_past_a_drop_does_not_empty_the_keyspace_that_took_the_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_of_an_undo_does_not_shorten_the_hold() {
+    let site = Site::start(one_node()).await;
+    let to = site.client.put("k", "old").await.unwrap();
+    site.client.delete("k").await.unwrap();
+    let output = site.expect(&format!("revert --all --to {to} --hold 24h --yes"), 0, "1 put back").await;
+    let promised = site.client.holds().await.unwrap().holds[0].expires_at;
+    site.expect(&format!("revert {} --dry-run", suggested(&output)), 0, "1 deleted").await;
+    assert!(site.client.holds().await.unwrap().holds[0].expires_at >= promised);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_user_reads_history_and_resumes_a_revert_that_was_refused() {
     let mut site = Site::start(one_node().with_tls()).await;
     let root = site.client.clone();
