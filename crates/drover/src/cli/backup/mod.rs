@@ -154,6 +154,11 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     let existing = args.missing_only.then_some(Existing::Keep).or(args.overwrite.then_some(Existing::Overwrite));
     let runner = args.speed.runner(&repository, &cluster).existing(existing);
     let advice = |id: &Id| match args.read_only {
+        true if args.overwrite => {
+            "the restore is unfinished, and some rows may be written; with --read-only, repeating \
+                                   the command also overwrites what clients have written since this run began"
+                .to_owned()
+        }
         true => "the restore is unfinished, and some rows may be written; repeat the command with --resume".to_owned(),
         false => {
             let rest = format!("{id} --resume{}", args.identities.flags());
