@@ -4,6 +4,7 @@ use futures::{StreamExt, stream};
 use object_store::path::Path;
 
 use crate::format::check;
+use crate::format::encryption::UNDECRYPTABLE;
 use crate::format::manifest::{Manifest, PartEntry};
 use crate::format::part::{self, Part};
 use crate::{Backup, Catalog, Damage, Error, Id, Progress, Repository, Result, State};
@@ -135,6 +136,9 @@ impl Repository {
             self.catalog().await?.usable(Some(&id))?;
         }
         let recorded = catalog.damage(&id);
+        if checksums_only {
+            damage.extend(recorded.iter().copied().filter(|old| old.reason.starts_with(UNDECRYPTABLE)).cloned());
+        }
         let cleared: Vec<_> = recorded.iter().copied().filter(|old| !damage.contains(old)).cloned().collect();
         Ok(Verified {
             is_recorded: cleared.is_empty() && recorded.len() == damage.len(),

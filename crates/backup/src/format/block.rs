@@ -8,7 +8,7 @@ use drover_client::{Interval, Timestamp};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::encryption::{Identities, Recipients};
+use super::encryption::{Identities, Recipients, undecryptable};
 use super::{check, checksum, is_default, text};
 
 /// Higher levels make compression slower than the scan.
@@ -108,10 +108,16 @@ impl Block {
 
     pub fn decode(&self, stored: &[u8], identities: &Identities) -> Result<Vec<Row>, String> {
         check(stored, self.checksum)?;
-        let decrypted = self.encrypted.then(|| identities.decrypt(stored)).transpose()?;
+        match self.encrypted {
+            true => identities.decrypt(stored).and_then(|frame| self.decompress(&frame)).map_err(undecryptable),
+            false => self.decompress(stored),
+        }
+    }
+
+    fn decompress(&self, frame: &[u8]) -> Result<Vec<Row>, String> {
         let limit = u64::from(self.raw_bytes).min(MAX_RAW_BYTES) + 1;
         let mut raw = Vec::with_capacity(limit.min(PREALLOCATED_BYTES) as usize);
-        zstd::Decoder::with_buffer(decrypted.as_deref().unwrap_or(stored))
+        zstd::Decoder::with_buffer(frame)
             .and_then(|decoder| decoder.take(limit).read_to_end(&mut raw))
             .map_err(|error| format!("a block cannot be decompressed: {error}"))?;
         let (raw_bytes, mut raw, mut rows) = (raw.len(), Bytes::from(raw), Vec::new());

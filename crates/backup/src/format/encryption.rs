@@ -15,6 +15,8 @@ use crate::error::refuse;
 use crate::{BackupJob, Error, Result};
 
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
+/// Starts the reason for any damage that only an identity reveals.
+pub const UNDECRYPTABLE: &str = "it cannot be decrypted";
 
 /// The public keys that a backup is encrypted to. Without any, it is plaintext.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +29,10 @@ pub struct Identities(Arc<BTreeMap<String, x25519::Identity>>);
 /// An encrypted JSON document, in base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encrypted(String);
+
+pub fn undecryptable(why: impl std::fmt::Display) -> String {
+    format!("{UNDECRYPTABLE}: {why}")
+}
 
 /// Parses at least one key, each on a line of its own. Skips empty lines and comments.
 fn parse_keys<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Result<Vec<T>> {
@@ -107,7 +113,7 @@ impl Identities {
             .and_then(|decryptor| decryptor.decrypt(identities))
             .map_err(io::Error::other)
             .and_then(|mut reader| reader.read_to_end(&mut plain))
-            .map_err(|why| format!("it cannot be decrypted: {why}"))?;
+            .map_err(|why| why.to_string())?;
         Ok(plain)
     }
 }
@@ -119,8 +125,9 @@ impl Encrypted {
     }
 
     pub fn open<T: DeserializeOwned>(&self, identities: &Identities) -> Result<T, String> {
-        let encrypted = BASE64_STANDARD.decode(&self.0).map_err(|why| format!("it cannot be decrypted: {why}"))?;
-        let json = identities.decrypt(&encrypted)?;
-        serde_json::from_slice(&json).map_err(|why| format!("a newer release may have written it: {why}"))
+        let encrypted = BASE64_STANDARD.decode(&self.0).map_err(undecryptable)?;
+        let json = identities.decrypt(&encrypted).map_err(undecryptable)?;
+        serde_json::from_slice(&json)
+            .map_err(|why| undecryptable(format!("a newer release may have written it: {why}")))
     }
 }

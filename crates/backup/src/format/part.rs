@@ -10,7 +10,7 @@ use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::block::{Block, Cursor, Row, between};
-use super::encryption::{Encrypted, Identities, Recipients};
+use super::encryption::{Encrypted, Identities, Recipients, undecryptable};
 use super::id::Id;
 use super::manifest::PartEntry;
 use super::{check, checksum, envelope, is_default, text};
@@ -67,7 +67,7 @@ impl Index {
         if let Some(bounds) = self.bounds.take() {
             let bounds: Vec<Bounds> = bounds.open(identities)?;
             if bounds.len() != self.blocks.len() {
-                return Err("its bounds disagree with its blocks".to_owned());
+                return Err(undecryptable("its bounds disagree with its blocks"));
             }
             self.blocks.iter_mut().zip(bounds).for_each(|(block, Bounds(keys))| block.keys = keys);
         }

@@ -50,9 +50,30 @@ impl Pieces {
         }
         if let Some(how) = &job.in_place {
             pieces.check(found)?;
+            pieces.check_forwarded(&last.job, job, found)?;
             pieces.keyspaces.retain(|one| !how.keyspaces.contains(&one.name));
         }
         pieces.with_served(catalog, &last.job, job, found)
+    }
+
+    /// Refuses to write keys of `default` under a prefix that the cluster refuses.
+    fn check_forwarded(&self, backup: &BackupJob, job: &RestoreJob, found: &Keyspaces) -> Result<()> {
+        // A backup that saw the same refusals has no such keys.
+        let is_same = backup.cluster == job.cluster && backup.legacy_changes == found.legacy_changes;
+        if is_same && job.keyspace.is_none() && job.range == job.target {
+            return Ok(());
+        }
+        for Keyspace { name, prefix, .. } in found.named.iter().filter(|one| one.refuse) {
+            let refused = Interval::under(prefix);
+            if self.pieces.iter().any(|piece| piece.to_keyspace.is_none() && piece.target.overlaps(&refused)) {
+                refuse!(
+                    "keyspace default refuses the prefix \"{}\" of keyspace {name}; nothing was changed; restore with \
+                     --keyspace {name} or another range, or run `drover keyspace legacy {name} forward` first",
+                    escape(prefix)
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Marks the pieces of served keyspaces, and leaves out those that have no usable state at the job's time.

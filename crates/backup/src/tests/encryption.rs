@@ -75,6 +75,21 @@ async fn verify_finds_a_flipped_bit_with_and_without_an_identity() {
 }
 
 #[tokio::test]
+async fn only_an_identity_clears_damage_that_only_an_identity_reveals() {
+    let (world, (recipients, identities)) = (world(), key_pair());
+    let runner = world.runner(&world.source).await.encrypt_to(recipients);
+    let path = part::path(&runner.create(&full()).await.unwrap().backup.job.id, 0, 0);
+    let failed = runner.repository.clone().decrypt_with(key_pair().1).part(&path).await;
+    let Err(Error::Damaged(damage)) = failed else { panic!("{failed:?}") };
+    runner.repository.update_damage(&[damage], &[]).await.unwrap();
+    for (identities, left) in [(Identities::default(), 1), (identities, 0)] {
+        let repository = runner.repository.clone().decrypt_with(identities);
+        repository.record_verified(&repository.verify(None, &Progress::default()).await.unwrap()).await.unwrap();
+        assert_eq!(repository.catalog().await.unwrap().damage.len(), left);
+    }
+}
+
+#[tokio::test]
 async fn an_encrypted_backup_resumes_from_every_step_with_only_its_recipients() {
     let (recipients, identities) = key_pair();
     for step in 0.. {

@@ -176,6 +176,8 @@ async fn a_restore_in_place_creates_missing_keyspaces_and_keeps_the_forwarding_o
     world.source.drop_keyspace("plain");
     world.source.named("forwarded").delete_all();
     let (before, runner) = (contents(&world.source), world.runner(&world.source).await.existing(Some(Existing::Keep)));
+    assert_fails(runner.restore(&only("default")).await, "refuses the prefix");
+    assert_eq!(world.catalog().await.open_restores().count(), 0);
     assert_eq!(runner.preview_restore(&RestoreOptions::default()).await.unwrap().rows, 2);
     assert_eq!(contents(&world.source), before);
     assert_eq!(runner.restore(&RestoreOptions::default()).await.unwrap().rows, 2);

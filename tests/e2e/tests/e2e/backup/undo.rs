@@ -145,7 +145,7 @@ async fn a_prefix_user_reads_history_and_resumes_a_revert_that_was_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn history_ends_with_the_version_that_was_live_at_the_oldest_snapshot() {
-    let site = Site::start(one_node().set("storage.gc_retention_ms", 1_000)).await;
+    let site = Site::start(one_node().set("storage.gc_retention_ms", 10_000)).await;
     site.client.put("k", "collected").await.unwrap();
     let live = site.client.put("k", "live").await.unwrap();
     site.run(&["hold set test --lease 1h", "put k new"]).await;
