@@ -106,7 +106,7 @@ fn a_range_delete_that_stops_says_how_to_restore_its_earlier_batches() {
     (1..=6).for_each(|key| drop(ok(server, &format!("put k{key} v"))));
     let stopped = run(server, &["del", "a", "z", "--timeout", "5s"]);
     let text = err(&stopped);
-    assert!(code(&stopped) == 3 && text.contains("5 keys were deleted") && text.contains("--at 5.65535"), "{text}");
+    assert!(code(&stopped) == 3 && text.contains("5 keys were deleted") && text.contains("--to 5.65535"), "{text}");
 }
 
 #[test]
