@@ -89,6 +89,7 @@ async fn a_replica_that_was_down_fetches_the_files_or_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn files_count_towards_the_log_and_are_removed_with_their_entries() {
     let builder = Cluster::builder().set("raft.log_retention_bytes", 1 << 20).set("storage.flush_interval_ms", 200);
     let fixture = Fixture::start(builder).await;
