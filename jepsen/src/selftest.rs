@@ -697,6 +697,16 @@ mod tests {
         // No mutant sets a timestamp step.
         Guard::StepInOracle,
         Guard::StepInBatch,
+        // No mutant uses large values, an older release or an adoption.
+        Guard::AtomicBytesReserved,
+        Guard::AtomicWaitsForVersion,
+        Guard::WriteReadsBothSides,
+        // No mutant moves a range that is large enough for table files.
+        Guard::TableBeforeEntry,
+        Guard::TableOutlivesEntry,
+        Guard::TableVerified,
+        Guard::FlushBeforeIngest,
+        Guard::TableOfThisShard,
         // No mutant runs a watch.
         Guard::WatchWaitsForLocks,
         Guard::WatchWaitsForAllParts,
