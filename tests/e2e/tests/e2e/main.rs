@@ -7,6 +7,7 @@ mod adoption_crashes;
 mod atomic;
 mod auth;
 mod availability;
+mod aws;
 mod backup;
 mod bad_input;
 mod bad_start;
