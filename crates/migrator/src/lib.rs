@@ -43,6 +43,7 @@ mod measure;
 mod migrator;
 mod observation;
 mod options;
+mod overrun;
 mod projection;
 mod report;
 mod respawn;

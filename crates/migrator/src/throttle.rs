@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use drover_catalog::job::SplitJob;
 use drover_keys::{GroupId, JobEpoch, JobId};
 use tokio::sync::watch;
 
@@ -24,12 +25,14 @@ pub(crate) struct WriteLimit {
 }
 
 /// The write limit that a job's driver currently requests.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Throttle(watch::Sender<Option<WriteLimit>>);
 
 impl Throttle {
-    /// Sets the write limit. `None` removes it.
-    pub(crate) fn set(&self, wanted: Option<WriteLimit>) {
+    /// Sets the write limit, in bytes per second. `None` removes it.
+    pub(crate) fn set(&self, job: &SplitJob, limit: Option<u64>) {
+        let wanted =
+            limit.map(|bytes_per_second| WriteLimit { source: job.source, epoch: job.epoch, bytes_per_second });
         self.0.send_if_modified(|known| std::mem::replace(known, wanted) != wanted);
     }
 

@@ -19,19 +19,28 @@ use super::state::DriverState;
 use super::{Driver, OBSERVE_TIMEOUT, missing_state, source};
 use crate::chunk_size::ChunkSize;
 use crate::cluster::{Lag, Prefer};
-use crate::convergence::writers_limit;
+use crate::convergence::{RoundOutcome, writers_limit};
 use crate::copy::{Round, RoundEnd, RoundResult, remaining_rows};
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize};
+use crate::overrun::{Overrun, Totals};
 use crate::projection::{Obstacle, fence_limit};
 use crate::report::Report;
 use crate::tables::{Carrier, CarrierChoice};
-use crate::throttle::{Throttle, WriteLimit};
+use crate::throttle::Throttle;
 
 /// How long a catch-up round runs before the driver checks convergence.
 const CATCH_UP_ROUND: Duration = Duration::from_secs(2);
 /// Interval for polling the source's tracker during a copy round.
 const TRACKER_POLL: Duration = Duration::from_secs(1);
+
+/// What a running round shares with the polls beside it.
+struct LiveRound<'a> {
+    listed: TrackerSize,
+    imported_bytes: u64,
+    /// The write limit, in bytes per second.
+    limit: &'a mut Option<u64>,
+}
 
 impl Driver {
     /// Throttles the range's writers until the fence if the copy is not converging.
@@ -40,10 +49,9 @@ impl Driver {
         job: &SplitJob,
         observation: &Observation,
         state: &mut DriverState,
-        throttle: &Throttle,
         now: Instant,
     ) {
-        if job.phase != JobPhase::Backfill || job.paused || job.base.is_none() {
+        if job.phase != JobPhase::Backfill || job.paused {
             (state.limit, state.round, state.falls_behind) = (None, None, false);
         }
         if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
@@ -55,23 +63,23 @@ impl Driver {
             if observation.obstacle(job, &state.measures) == Some(Obstacle::Commits) {
                 state.limit = None;
             } else if round.is_significant() {
-                let limit = writers_limit(state.limit, &round, self.options.slowest_writers);
-                if let Some(limit) = limit.filter(|_| limit != state.limit) {
-                    tracing::info!(
-                        job = %job.id,
-                        written_bytes_per_second = round.written_per_second(),
-                        limit_bytes_per_second = limit,
-                        "the copy is not catching up; throttling writes to the range"
-                    );
-                }
-                state.limit = limit;
+                state.limit = self.next_limit(state.limit, &round);
             }
         }
-        throttle.set(state.limit.map(|bytes_per_second| WriteLimit {
-            source: job.source,
-            epoch: job.epoch,
-            bytes_per_second,
-        }));
+        state.throttle.set(job, state.limit);
+    }
+
+    fn next_limit(&self, current: Option<u64>, round: &RoundOutcome) -> Option<u64> {
+        let limit = writers_limit(current, round, self.options.slowest_writers);
+        if let Some(limit) = limit.filter(|_| limit != current) {
+            tracing::info!(
+                job = %self.job,
+                written_bytes_per_second = round.written_per_second(),
+                limit_bytes_per_second = limit,
+                "the copy is not catching up; throttling writes to the range"
+            );
+        }
+        limit
     }
 
     /// Copies rows of `kind`, or tracked writes, until none are left or the job changes.
@@ -114,8 +122,18 @@ impl Driver {
             has_failed: std::mem::take(&mut state.tables_failed),
         };
         let carrier = if kind == Some(RowKind::Version) { choice.carrier() } else { Carrier::Log { until: None } };
-        let DriverState { measures, tables_failed, rate, limit: writers, delay, chunk_size, marks: (_, marks), .. } =
-            state;
+        let backfill_size = state.size.filter(|_| kind == Some(RowKind::Version));
+        let DriverState {
+            measures,
+            throttle,
+            tables_failed,
+            rate,
+            limit: writers,
+            delay,
+            chunk_size,
+            marks: (_, marks),
+            ..
+        } = state;
         let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         // An operator may have changed the rate.
         rate.take_if(|rate| rate.bytes_per_second() != limit);
@@ -137,18 +155,21 @@ impl Driver {
         let (cluster, options) = (&self.cluster, &self.options);
         let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
         let interrupted = job_changed(job, catalog.clone());
-        let (listed, board) = (Mutex::new(TrackerSize::of(&source.job)), self.cluster.directory().jobs());
+        let (listed, board) = (TrackerSize::of(&source.job), self.cluster.directory().jobs());
+        let live = Mutex::new(LiveRound { listed, imported_bytes: import.bytes, limit: writers });
         let on_progress = |measures: &Measurements, import: &ImportJob| {
-            let report = Report { job, options: &self.options, measures, size, limit: *writers };
+            let mut live = live.lock();
+            live.imported_bytes = import.bytes;
+            let report = Report { job, options: &self.options, measures, size, limit: *live.limit };
             if let Some(known) = board.get(&[self.job]).pop() {
-                board.set(report.during(known, import, *listed.lock()));
+                board.set(report.during(known, import, live.listed));
             }
         };
         let copied: BoxFuture<'_, _> = match carrier {
             Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
             Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
         };
-        let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &listed));
+        let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &live, backfill_size, throttle));
         // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
         // cancelled.
         let is_late = async {
@@ -177,14 +198,28 @@ impl Driver {
         Ok(())
     }
 
-    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile.
+    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile. Given the
+    /// range's size, it also throttles the writers of a backfill that overruns it.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    async fn poll_tracker(&self, job: &SplitJob, listed: &Mutex<TrackerSize>) -> Infallible {
+    async fn poll_tracker(
+        &self,
+        job: &SplitJob,
+        live: &Mutex<LiveRound<'_>>,
+        backfill_size: Option<u64>,
+        throttle: &Throttle,
+    ) -> Infallible {
+        let mut overrun = Overrun::default();
         loop {
             tokio::time::sleep(TRACKER_POLL).await;
             let facts = self.cluster.observe(job.source, job.id, Instant::now() + OBSERVE_TIMEOUT).await;
-            if let Some(source) = facts.ok().and_then(|facts| facts.source) {
-                *listed.lock() = TrackerSize::of(&source.job);
+            let Some(source) = facts.ok().and_then(|facts| facts.source) else { continue };
+            let mut live = live.lock();
+            live.listed = TrackerSize::of(&source.job);
+            let totals =
+                Totals { written_bytes: live.listed.bytes, imported_bytes: live.imported_bytes, at: Instant::now() };
+            if let Some(round) = backfill_size.and_then(|size| overrun.observe(size, totals)) {
+                *live.limit = self.next_limit(*live.limit, &round);
+                throttle.set(job, *live.limit);
             }
         }
     }

@@ -34,7 +34,6 @@ use crate::deferral::{DeferCause, Deferral};
 use crate::observation::Observation;
 use crate::options::MigratorOptions;
 use crate::stall::commits_are_slow;
-use crate::throttle::Throttle;
 
 /// Timeouts for an observation and for a replicated step.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,20 +66,20 @@ enum StepResult {
 impl Driver {
     /// Runs until the job ends. Drop the future when leadership is lost.
     pub(crate) async fn run(self) {
-        let throttle = Throttle::default();
+        let state = DriverState::default();
+        let throttle = state.throttle.clone();
         tokio::select! {
-            () = self.steps(&throttle) => self.cluster.directory().jobs().remove(self.job),
+            () = self.steps(state) => self.cluster.directory().jobs().remove(self.job),
             () = throttle.hold(&self.cluster, self.job) => {}
         }
     }
 
-    async fn steps(&self, throttle: &Throttle) {
-        let mut state = DriverState::default();
+    async fn steps(&self, mut state: DriverState) {
         let mut catalog = self.group.fsm().catalog();
         loop {
             // Mark before observing, so that a change during the observation cuts the following wait short.
             catalog.mark_unchanged();
-            let pause = match self.advance(&mut state, throttle, &catalog).await {
+            let pause = match self.advance(&mut state, &catalog).await {
                 Ok(None) => return,
                 Ok(Some(StepResult::Next)) => {
                     state.failing = None;
@@ -108,7 +107,6 @@ impl Driver {
     async fn advance(
         &self,
         state: &mut DriverState,
-        throttle: &Throttle,
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<Option<StepResult>, Error> {
         // Boxed: the nested borrows are too deep for a spawned task's type.
@@ -141,7 +139,7 @@ impl Driver {
         let observed = observation.observed(job, &state.measures, state.left_before, &self.options, now.into());
         let step = next_step(job, &observed);
         tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "next job step");
-        self.update_throttle(job, &observation, state, throttle, now);
+        self.update_throttle(job, &observation, state, now);
         let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
         if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {

@@ -18,6 +18,7 @@ use crate::observation::{Observation, TrackerProgress};
 use crate::options::MigratorOptions;
 use crate::report::Report;
 use crate::stall::{ProgressSignals, should_fail, stall};
+use crate::throttle::Throttle;
 
 /// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
 /// catch up soon.
@@ -55,6 +56,8 @@ pub(super) struct DriverState {
     pub(super) falls_behind: bool,
     /// The write limit, in bytes per second.
     pub(super) limit: Option<u64>,
+    /// Passes `limit` to the source leader.
+    pub(super) throttle: Throttle,
     /// The range's size in the source's store in bytes, once fetched.
     pub(super) size: Option<u64>,
 }
