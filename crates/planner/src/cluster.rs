@@ -52,6 +52,8 @@ pub(crate) struct Node<'a> {
     /// The load of the groups that the node leads.
     pub load: Option<u64>,
     pub cpu: Option<Cpu>,
+    /// The busiest that the CPU has recently been.
+    pub peak_percent: u64,
     /// How long the node has been short of CPU.
     pub shortage: Duration,
 }
@@ -132,6 +134,7 @@ impl<'a> Cluster<'a> {
             leads: Vec::new(),
             load: status.map(|_| 0),
             cpu: status.and_then(Cpu::of),
+            peak_percent: record.map_or(0, |record| record.peak_percent()),
             shortage: record.map_or(Duration::ZERO, |record| record.shortage),
         });
     }

@@ -1,5 +1,6 @@
 //! What the planner has seen of one node.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use drover_catalog::{NodeEntry, Policy, PolicySetting};
@@ -9,6 +10,8 @@ use crate::cpu::Cpu;
 
 /// The polls in a row that a node must miss before it can be dead, however short `dead_after` is.
 const MIN_MISSED_POLLS: u32 = 3;
+/// The polls in a row at which a node must have had CPU to spare before it takes load.
+const SPARE_POLLS: usize = 4;
 
 /// How long a node must be short of CPU before data moves because of it.
 pub(crate) fn shortage_wait(policy: &Policy) -> Duration {
@@ -25,6 +28,8 @@ pub(crate) struct NodeRecord {
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
     pub shortage: Duration,
+    /// How busy the CPU was at the last polls, oldest first.
+    busy_percents: VecDeque<u64>,
     missed_polls: u32,
     /// The catalog time of the last heartbeat. Only changes count, because catalog time jumps after an outage.
     renewed_ms: Option<u64>,
@@ -51,10 +56,20 @@ impl NodeRecord {
     }
 
     pub(super) fn observe_cpu(&mut self, policy: &Policy, elapsed: Duration) {
-        self.shortage = match self.status().and_then(Cpu::of).is_some_and(Cpu::is_short) {
+        let cpu = self.status().and_then(Cpu::of);
+        self.busy_percents.extend(cpu.map(Cpu::percent));
+        if self.busy_percents.len() > SPARE_POLLS {
+            self.busy_percents.pop_front();
+        }
+        self.shortage = match cpu.is_some_and(Cpu::is_short) {
             true => (self.shortage + elapsed).min(2 * shortage_wait(policy)),
             false => self.shortage.saturating_sub(elapsed),
         };
+    }
+
+    /// The busiest that the CPU was at the last polls.
+    pub fn peak_percent(&self) -> u64 {
+        self.busy_percents.iter().copied().max().unwrap_or(0)
     }
 
     /// The answer to the last poll.

@@ -30,15 +30,15 @@ struct Measured<'a> {
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
     let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none() && !node.is_warming);
-    let mut nodes: Vec<Measured> =
-        fit.filter_map(|node| Some(Measured { node, share: Share { cpu: node.cpu?, load: node.load? } })).collect();
+    let share = |node: &Node| Some(Share { cpu: node.cpu?, peak_percent: node.peak_percent, load: node.load? });
+    let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, share: share(node)? })).collect();
     let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
     nodes.sort_by_key(|one| (one.share.level().at(1_000), one.node.leads.len(), round.usage(one.node).replicas));
     for &donor in nodes.iter().rev().filter(|one| one.share.cpu.is_short()).take(SEARCHES) {
         let spare = nodes.iter().copied().filter(|one| donor.share.is_busier_than(one.share));
         let offers = spare.clone().filter_map(|one| Some((one.node, donor.share.surplus(one.share, level)?)));
         let offers: Vec<_> = offers.take(SEARCHES).collect();
-        let Share { cpu, load } = donor.share;
+        let Share { cpu, load, .. } = donor.share;
         let (rule, proposal) = if !offers.is_empty() && load > 0 {
             (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
         } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
@@ -99,7 +99,7 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
 
 /// Moves a range out of the donor's busiest group that can be divided. `offers` has receivers, with a load for each.
 fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Proposal {
-    let (cluster, Share { cpu, load }) = (round.cluster, donor.share);
+    let (cluster, Share { cpu, load, .. }) = (round.cluster, donor.share);
     if !cpu.is_due_to(load) {
         return Err("that load is too low to be the cause".to_owned());
     }

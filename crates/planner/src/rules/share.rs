@@ -36,6 +36,8 @@ impl Level {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
     pub cpu: Cpu,
+    /// Counts for a receiver, because a saturated node also idles briefly, when its clients wait for another.
+    pub peak_percent: u64,
     pub load: u64,
 }
 
@@ -45,7 +47,7 @@ impl Share {
     }
 
     pub fn is_busier_than(self, other: Self) -> bool {
-        self.cpu.percent() >= other.cpu.percent() + GAP_PERCENT
+        self.cpu.percent() >= other.peak_percent + GAP_PERCENT
     }
 
     /// The load to hand to `receiver`, if that is worth a move. `cluster` is the level of all nodes.
@@ -69,7 +71,7 @@ impl Share {
 
     fn surplus_by_cpu(self, receiver: Self) -> Option<u64> {
         let [busy, idle] = [self.cpu, receiver.cpu].map(|cpu| Level { amount: cpu.busy, limit: cpu.limit });
-        let is_wide = self.cpu.percent() >= receiver.cpu.percent() + WIDE_GAP_PERCENT;
+        let is_wide = self.cpu.percent() >= receiver.peak_percent + WIDE_GAP_PERCENT;
         is_wide.then(|| self.load_of(busy.excess_over(busy.plus(idle))))
     }
 
@@ -85,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_move_aims_at_equal_shares_within_the_receivers_spare_cpu() {
-        let node = |(busy, load)| Share { cpu: Cpu { limit: 1_000, busy, own: busy }, load };
+        let node = |(busy, load)| Share { cpu: Cpu { limit: 1_000, busy, own: busy }, peak_percent: busy / 10, load };
         // Columns: the receiver's millicores and load, the average load, and what leaves a saturated node with 900/s.
         for (name, receiver, average, expected) in [
             ("one group on three nodes", (400, 0), 300, Some(300)),

@@ -89,6 +89,18 @@ fn brief_shortages_move_nothing() {
 }
 
 #[test]
+fn a_node_that_idles_briefly_takes_no_load() {
+    let mut world = cluster(READS, 9_000);
+    for _ in 0..3 {
+        (1..=3).for_each(|node| world.machine(node).edit = Some(nothing_to_spare));
+        world.run(3);
+        world.machine(3).edit = None;
+        world.round();
+    }
+    assert_eq!(world.log, []);
+}
+
+#[test]
 fn a_saturated_cluster_grows_with_its_nodes() {
     (0..2).for_each(grow);
 }
