@@ -16,6 +16,7 @@
 //!   missing, and parsing of the file stops at the first TOML syntax error.
 //! - A loaded [`Config`] is valid: all ranges and constraints between settings hold.
 
+mod aws;
 mod bootstrap;
 mod error;
 mod etcd;

@@ -12,6 +12,7 @@ pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
     etcd(config, reader);
     redis(config, reader);
+    aws(config, reader);
     tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
@@ -38,7 +39,9 @@ fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
 fn addresses(config: &Config, reader: &mut Reader<'_>) {
     let mut ports =
         vec![("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
-    for (setting, listen) in [("etcd.listen", config.etcd.listen), ("redis.listen", config.redis.listen)] {
+    for (setting, listen) in
+        [("etcd.listen", config.etcd.listen), ("redis.listen", config.redis.listen), ("aws.listen", config.aws.listen)]
+    {
         if listen.is_some_and(|listen| listen.port() == 0) {
             reader.refuse(setting, "clients cannot connect to port 0; choose a port");
         }
@@ -67,6 +70,23 @@ fn redis(config: &Config, reader: &mut Reader<'_>) {
     } else if config.etcd.listen.and(config.redis.listen).is_some() && names.iter().any(|name| name == etcd) {
         let message = format!("the etcd port serves the keyspace {etcd:?}; use another name");
         reader.refuse_constraint("redis.keyspace", &["etcd.keyspace"], message);
+    }
+}
+
+fn aws(config: &Config, reader: &mut Reader<'_>) {
+    if config.aws.listen.is_none() {
+        return;
+    }
+    let redis = config.redis.listen.map(|_| config.redis_keyspaces());
+    let mut taken: Vec<_> = redis.iter().flatten().map(|name| ("redis.keyspace", name.as_str())).collect();
+    taken.extend(config.etcd.listen.map(|_| ("etcd.keyspace", config.etcd_keyspace())));
+    for (setting, name) in [("dynamodb.keyspace", config.dynamodb_keyspace()), ("sqs.keyspace", config.sqs_keyspace())]
+    {
+        if let Some(&(other, _)) = taken.iter().find(|(_, used)| *used == name) {
+            let message = format!("the keyspace {name:?} is taken by {other}; use another name");
+            reader.refuse_constraint(setting, &[other], message);
+        }
+        taken.push((setting, name));
     }
 }
 

@@ -53,6 +53,9 @@ sections! {
     Extensions {
         etcd: Etcd,
         redis: Redis,
+        aws: Aws,
+        dynamodb: DynamoDb,
+        sqs: Sqs,
     }
 }
 

@@ -237,6 +237,7 @@ mod tests {
             ("etcd.listen = '127.0.0.1:5'", Some("127.0.0.1:5"), false),
             ("redis.listen = '127.0.0.1:5'", None, false),
             ("redis.listen = '0.0.0.0:5'", None, true),
+            ("aws.listen = '0.0.0.0:5'", None, true),
             ("etcd.listen = '0.0.0.0:5'", Some("a:5"), true),
             ("etcd = { listen = '[::]:5', advertise = 'b:6' }", Some("b:6"), true),
         ] {
@@ -273,6 +274,8 @@ mod tests {
             ("redis.listen = '127.0.0.1:0'", "", "port 0"),
             ("etcd.listen = '[::]:5'\nredis.listen = '127.0.0.1:5'", "", "is taken by etcd.listen"),
             ("etcd = { listen = '[::1]:5', keyspace = 'redis-3' }\nredis.listen = '[::1]:6'", "", "etcd port serves"),
+            ("aws.listen = '127.0.0.1:7400'", "", "is taken by node.grpc_listen"),
+            ("aws.listen = '[::1]:5'\ndynamodb.keyspace = 'sqs'", "", "is taken by dynamodb.keyspace"),
             ("node.id = 1", "join=a:1", "not given: cluster.id"),
             ("cluster.id = '00000000000000000000000000000001'", "join=a:1", "not given: node.id"),
         ];

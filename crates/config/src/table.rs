@@ -483,6 +483,24 @@ group = 3
         "keyspace" => keyspace: Option<KeyspaceName>;
     }
 
+    /// The port for DynamoDB and SQS clients; see `docs/using/aws.md`.
+    aws: Aws {
+        /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.
+        "listen" => listen: Option<SocketAddr>;
+    }
+
+    /// DynamoDB on the AWS port; see `docs/using/dynamodb.md`.
+    dynamodb: DynamoDb {
+        /// Keyspace of all tables; created if the name is free. Defaults to `dynamodb`.
+        "keyspace" => keyspace: Option<KeyspaceName>;
+    }
+
+    /// SQS on the AWS port; see `docs/using/sqs.md`.
+    sqs: Sqs {
+        /// Keyspace of all queues; created if the name is free. Defaults to `sqs`.
+        "keyspace" => keyspace: Option<KeyspaceName>;
+    }
+
     /// Logging to standard error.
     log: Log {
         /// A level (`error`, `warn`, `info`, `debug`, `trace`), or levels per module as in

@@ -49,7 +49,13 @@ impl Config {
 
     /// Whether other hosts can connect to any port.
     pub fn is_exposed(&self) -> bool {
-        let ports = [Some(self.node.grpc_listen), Some(self.node.admin_listen), self.etcd.listen, self.redis.listen];
+        let ports = [
+            Some(self.node.grpc_listen),
+            Some(self.node.admin_listen),
+            self.etcd.listen,
+            self.redis.listen,
+            self.aws.listen,
+        ];
         ports.into_iter().flatten().any(|listen| !listen.ip().to_canonical().is_loopback())
     }
 }

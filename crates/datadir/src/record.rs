@@ -42,6 +42,9 @@ pub struct StartRecord {
     etcd_timestamp_step: Option<u64>,
     redis_listen: Option<SocketAddr>,
     redis_keyspace: Option<KeyspaceName>,
+    aws_listen: Option<SocketAddr>,
+    dynamodb_keyspace: Option<KeyspaceName>,
+    sqs_keyspace: Option<KeyspaceName>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -71,6 +74,9 @@ impl StartRecord {
             etcd_timestamp_step: config.etcd.timestamp_step,
             redis_listen: config.redis.listen,
             redis_keyspace: config.redis.keyspace.clone(),
+            aws_listen: config.aws.listen,
+            dynamodb_keyspace: config.dynamodb.keyspace.clone(),
+            sqs_keyspace: config.sqs.keyspace.clone(),
             certs_dir,
             tls_stage,
             insecure,
@@ -86,10 +92,11 @@ impl StartRecord {
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
         }
-        let Extensions { etcd, redis, .. } = &mut **config;
-        let has_any_address = has_addresses || etcd.listen.or(redis.listen).is_some();
+        let Extensions { etcd, redis, aws, dynamodb, sqs, .. } = &mut **config;
+        let has_any_address = has_addresses || etcd.listen.or(redis.listen).or(aws.listen).is_some();
         if !has_addresses {
             redis.listen = redis.listen.or(self.redis_listen);
+            aws.listen = aws.listen.or(self.aws_listen);
         }
         if !has_addresses && etcd.listen.is_none() {
             (etcd.listen, etcd.advertise) = (self.etcd_listen, etcd.advertise.take().or(self.etcd_advertise));
@@ -98,6 +105,8 @@ impl StartRecord {
         etcd.keyspace = etcd.keyspace.take().or(self.etcd_keyspace);
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
         redis.keyspace = redis.keyspace.take().or(self.redis_keyspace);
+        dynamodb.keyspace = dynamodb.keyspace.take().or(self.dynamodb_keyspace);
+        sqs.keyspace = sqs.keyspace.take().or(self.sqs_keyspace);
         // Only `--insecure` turns TLS off, and new addresses need it again.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
@@ -177,6 +186,21 @@ join = ["a:1", "b:1"]
             StartRecord::new(Role::Founder, &first).restore(&mut next, has_addresses);
             assert_eq!((next.redis.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
             assert_eq!(next.redis_keyspaces()[..2], ["jobs", "jobs-1"]);
+        }
+    }
+
+    #[test]
+    fn the_aws_port_keeps_its_keyspaces_and_a_new_address_needs_insecure_again() {
+        let first = config(&[
+            ("aws.listen", "0.0.0.0:1"),
+            ("dynamodb.keyspace", "a"),
+            ("sqs.keyspace", "b"),
+            ("tls.insecure", "true"),
+        ]);
+        for (mut next, port, insecure) in [(config(&[]), 1, true), (config(&[("aws.listen", "0.0.0.0:2")]), 2, false)] {
+            StartRecord::new(Role::Founder, &first).restore(&mut next, false);
+            assert_eq!((next.aws.listen.unwrap().port(), next.tls.insecure), (port, insecure));
+            assert_eq!((next.dynamodb_keyspace(), next.sqs_keyspace()), ("a", "b"));
         }
     }
 

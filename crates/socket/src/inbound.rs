@@ -120,16 +120,7 @@ impl Inbound {
             let end = end_in(&self.unread)?;
             let part = self.unread.split_to(end.unwrap_or(self.unread.len()));
             let bytes = message.len() + part.len();
-            if bytes > limit {
-                return Err(ReadError::Oversized { bytes, limit }.into());
-            }
-            if bytes > message.capacity() {
-                let capacity = (2 * message.capacity()).clamp(bytes, limit);
-                // A message must not be refused because of its own charge.
-                drop(charge.take());
-                charge = Some(self.flow.memory.receive(capacity).map_err(ReadError::Overloaded)?);
-                message.reserve_exact(capacity - message.len());
-            }
+            self.reserve(&mut message, &mut charge, bytes, limit)?;
             message.extend_from_slice(&part);
             if end.is_some() {
                 return Ok(charge.map(|charge| (message, charge)));
@@ -145,6 +136,54 @@ impl Inbound {
                 }
             }
         }
+    }
+
+    /// Reads the whole body as one message. Returns `None` if it is empty.
+    ///
+    /// # Errors
+    /// The body is then unusable.
+    pub async fn whole(&mut self, limit: usize) -> Result<Option<(Vec<u8>, Received)>, ReadError> {
+        let (mut message, mut charge) = (Vec::new(), None);
+        let declared = self.body.as_ref().map_or(0, |body| body.size_hint().lower());
+        self.reserve(&mut message, &mut charge, usize::try_from(declared).unwrap_or(usize::MAX), limit)?;
+        let (mut due, mut deadline) = (0, Instant::now());
+        loop {
+            if message.len() >= due {
+                (due, deadline) = (message.len() + MIN_PROGRESS_BYTES, Instant::now() + self.flow.slow_client_timeout);
+            }
+            let Ok(has_data) = timeout_at(deadline, self.has_data()).await else {
+                self.tolerate_slowness()?;
+                due = 0;
+                continue;
+            };
+            if !has_data? {
+                return Ok(charge.map(|charge| (message, charge)));
+            }
+            let bytes = message.len() + self.unread.len();
+            self.reserve(&mut message, &mut charge, bytes, limit)?;
+            message.extend_from_slice(&std::mem::take(&mut self.unread));
+        }
+    }
+
+    /// Grows a message's capacity and its charge to at least `bytes`.
+    fn reserve(
+        &self,
+        message: &mut Vec<u8>,
+        charge: &mut Option<Received>,
+        bytes: usize,
+        limit: usize,
+    ) -> Result<(), ReadError> {
+        if bytes > limit {
+            return Err(ReadError::Oversized { bytes, limit });
+        }
+        if bytes > message.capacity() {
+            let capacity = (2 * message.capacity()).clamp(bytes, limit);
+            // A message must not be refused because of its own charge.
+            *charge = None;
+            *charge = Some(self.flow.memory.receive(capacity).map_err(ReadError::Overloaded)?);
+            message.reserve_exact(capacity - message.len());
+        }
+        Ok(())
     }
 
     fn tolerate_slowness(&self) -> Result<(), ReadError> {

@@ -32,6 +32,7 @@ pub struct ClusterBuilder {
     /// If set, all nodes but these have an etcd port.
     pub(super) etcd_except: Option<Vec<NodeId>>,
     pub(super) with_redis: bool,
+    pub(super) with_aws: bool,
     pub(super) first_port: Option<u16>,
 }
 
@@ -48,6 +49,7 @@ impl Default for ClusterBuilder {
             with_tls: false,
             etcd_except: None,
             with_redis: false,
+            with_aws: false,
             first_port: None,
         }
     }
@@ -145,6 +147,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the nodes an AWS port, except those of [`Cluster::join`]; see [`Node::aws_address`].
+    #[must_use]
+    pub fn aws(mut self) -> Self {
+        self.with_aws = true;
+        self
+    }
+
     /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
@@ -216,6 +225,9 @@ impl ClusterBuilder {
         }
         if node.serves_redis() {
             put(&mut root, "redis.listen", node.redis_address().into());
+        }
+        if node.serves_aws() {
+            put(&mut root, "aws.listen", node.aws_address().into());
         }
         let own = self.node_settings.get(&node.id()).into_iter().flatten();
         for (path, value) in self.settings.iter().chain(own) {

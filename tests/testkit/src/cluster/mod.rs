@@ -230,6 +230,7 @@ impl Cluster {
             node.etcd = Some(Port::take()?);
         }
         node.redis = self.builder.with_redis.then(Port::take).transpose()?;
+        node.aws = self.builder.with_aws.then(Port::take).transpose()?;
         if let Some(library) = &self.library {
             node.set_preload(library)?;
         }

@@ -37,6 +37,7 @@ pub struct Node {
     admin: Port,
     pub(super) etcd: Option<Port>,
     pub(super) redis: Option<Port>,
+    pub(super) aws: Option<Port>,
     config_path: PathBuf,
     data_dir: PathBuf,
     log_path: PathBuf,
@@ -76,6 +77,7 @@ impl Node {
             admin,
             etcd: None,
             redis: None,
+            aws: None,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
@@ -164,6 +166,19 @@ impl Node {
     /// Whether the node has a Redis port.
     pub fn serves_redis(&self) -> bool {
         self.redis.is_some()
+    }
+
+    /// The address of the AWS port, as `host:port`.
+    ///
+    /// # Panics
+    /// If the node has none; see [`ClusterBuilder::aws`](super::ClusterBuilder::aws).
+    pub fn aws_address(&self) -> String {
+        self.aws.as_ref().expect("the node was built with an AWS port").address()
+    }
+
+    /// Whether the node has an AWS port.
+    pub fn serves_aws(&self) -> bool {
+        self.aws.is_some()
     }
 
     /// The path of the configuration file.
