@@ -1,1 +1,28 @@
-//! Part of the AWS port.
+//! The HTTP port that DynamoDB and SQS share (`docs/using/aws.md`).
+//!
+//! # Model
+//!
+//! A request is a `POST` of one JSON object, and its `X-Amz-Target` header names an [`Api`] and an operation. Each API has
+//! one served keyspace, and one [`Service`] for as long as that is attached.
+//!
+//! ```text
+//! server ── connection ── head ── authenticate ── json ── Service::call ── response
+//!                         (pure)                  (pure)                   (pure)
+//! ```
+//!
+//! # Invariants
+//!
+//! - The AWS session token is a Drover token. Signatures are ignored.
+//! - The body is read only after authentication. It is charged before it is read, and its tree before it is built.
+//! - An error has a status or a type that SDKs retry only if the request had no effect.
+//! - No web page can use the port.
+//!
+//! This crate knows no operation and no row layout.
+
+mod error;
+mod params;
+mod service;
+
+pub use error::{Error, Result};
+pub use params::Params;
+pub use service::{Api, Call, Dialect, Reply, Service};
