@@ -53,19 +53,41 @@ impl Repository {
         Ok(repaired)
     }
 
-    async fn inspect(&self, id: &Id) -> Result<(BackupJob, Summary, Option<Damage>)> {
+    /// The backups that have an intact manifest but are not in the catalog, oldest first. Writes nothing.
+    pub async fn unlisted(&self) -> Result<Vec<BackupJob>> {
+        // The order is that of a repair.
+        let (stored, catalog, mut jobs) = (self.stored().await?, self.catalog().await?, Vec::new());
+        for id in stored {
+            if catalog.state(&id).is_none() {
+                match self.stored_manifest(&id).await {
+                    Ok((manifest, _)) => jobs.push(manifest.job),
+                    Err(Error::Damaged(_)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        jobs.sort_by_key(|job| job.at);
+        Ok(jobs)
+    }
+
+    async fn stored_manifest(&self, id: &Id) -> Result<(Manifest, Summary)> {
         let path = Manifest::path(id);
         let file = self.get(&path, None).await?;
         let manifest = Manifest::decode(&file).map_err(|reason| Damage::new(&path, reason))?;
         if manifest.job.id != *id {
             return Err(Damage::new(&path, format!("it belongs to backup {}", manifest.job.id)).into());
         }
+        let summary = manifest.summary(&file);
+        Ok((manifest, summary))
+    }
+
+    async fn inspect(&self, id: &Id) -> Result<(BackupJob, Summary, Option<Damage>)> {
+        let (manifest, summary) = self.stored_manifest(id).await?;
         let damage = match self.check_present(id, &part_files(&manifest).collect::<Vec<_>>()).await {
             Ok(()) => None,
             Err(Error::Damaged(damage)) => Some(damage),
             Err(error) => return Err(error),
         };
-        let summary = manifest.summary(&file);
         Ok((manifest.job, summary, damage))
     }
 }

@@ -74,6 +74,9 @@ impl Runner {
         let parent = parent.transpose()?;
         let recipients = self.recipients.names();
         plan::check_recipients(&catalog, &cluster, parent, &recipients)?;
+        if recipients.is_empty() {
+            plan::check_plaintext(self.repository.unlisted().await?.iter(), &cluster)?;
+        }
         if let Some(parent) = parent
             && let Some(damage) = self.repository.find_gap(&catalog, &parent.id).await?
         {

@@ -44,15 +44,22 @@ pub fn check_recipients(
     parent: Option<&BackupJob>,
     recipients: &[String],
 ) -> Result<()> {
-    let is_encrypted = |backup: &&Backup| backup.job.cluster == cluster && !backup.job.recipients.is_empty();
-    if let Some(other) = catalog.complete().find(is_encrypted).filter(|_| recipients.is_empty()) {
-        refuse!(
-            "{}; nothing was changed; pass --recipient, or use another repository for plaintext",
-            encryption(&other.job)
-        );
+    if recipients.is_empty() {
+        check_plaintext(catalog.complete().map(|backup| &backup.job), cluster)?;
     }
     if let Some(parent) = parent.filter(|parent| parent.recipients != recipients) {
         refuse!("{}; nothing was changed; take a full backup to change the recipients", encryption(parent));
+    }
+    Ok(())
+}
+
+/// Refuses a plaintext backup of a cluster that has an encrypted one among `others`.
+pub fn check_plaintext<'a>(mut others: impl Iterator<Item = &'a BackupJob>, cluster: &str) -> Result<()> {
+    if let Some(other) = others.find(|other| other.cluster == cluster && !other.recipients.is_empty()) {
+        refuse!(
+            "{}; nothing was changed; pass --recipient, or use another repository for plaintext",
+            encryption(other)
+        );
     }
     Ok(())
 }

@@ -123,6 +123,8 @@ async fn new_recipients_start_a_new_chain_and_plaintext_does_not_return() {
     let plain = world.runner(&world.source).await;
     assert_fails(plain.create(&full()).await, "pass --recipient");
     assert_fails(plain.due(&schedule).await, "pass --recipient");
+    super::repair::lose_catalog(&world).await;
+    assert_fails(world.runner(&world.source).await.create(&full()).await, "pass --recipient");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::*;
 use crate::format::manifest::Manifest;
 use crate::format::part;
 
-async fn lose_catalog(world: &World) {
+pub async fn lose_catalog(world: &World) {
     for file in world.store.list(Some(&"catalog".into())).try_collect::<Vec<_>>().await.unwrap() {
         world.store.delete(&file.location).await.unwrap();
     }
@@ -20,7 +20,9 @@ async fn a_repair_rebuilds_the_catalog_and_the_chain_continues() {
     let (world, first) = World::changed().await;
     let (second, before) = (world.backup(incremental()).await, world.catalog().await);
     lose_catalog(&world).await;
+    assert_eq!(world.repository().await.unlisted().await.unwrap(), [first.clone(), second.clone()]);
     assert_eq!(repair(&world).await.added, [first.id, second.id]);
+    assert_eq!(world.repository().await.unlisted().await.unwrap(), []);
     assert!(world.catalog().await.backups().eq(before.backups()));
     world.assert_restorable(&world.backup(incremental()).await).await;
     world.prune(Retention::Last(1)).await;

@@ -37,11 +37,11 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match command {
         Command::Create(args) => create(global, args, output).await?,
         Command::List(repository) => {
-            let catalog = repository.open(Access::Read).await?.catalog().await.map_err(classify)?;
+            let catalog = repository.open_and_warn(Access::Read).await?.catalog().await.map_err(classify)?;
             report::list(global, &catalog, output)?;
         }
         Command::Show(BackupArgs { repository, id }) => {
-            let catalog = repository.open(Access::Read).await?.catalog().await.map_err(classify)?;
+            let catalog = repository.open_and_warn(Access::Read).await?.catalog().await.map_err(classify)?;
             let backup = id.map_or_else(|| catalog.usable(None), |id| catalog.backup(&id)).map_err(classify)?;
             report::show(global, &catalog, backup, &catalog.chain(&backup.job.id).map_err(classify)?, output)?;
         }
@@ -78,11 +78,34 @@ impl RepositoryArgs {
         Repository::open(&self.parse()?, access).await.map_err(classify)
     }
 
+    async fn open_and_warn(&self, access: Access) -> anyhow::Result<Repository> {
+        let repository = self.open(access).await?;
+        self.warn_of_unlisted(&repository).await;
+        Ok(repository)
+    }
+
+    /// Never fails: an unreadable file of another backup must not prevent a restore.
+    async fn warn_of_unlisted(&self, repository: &Repository) {
+        match repository.unlisted().await.as_deref() {
+            Ok([]) => {}
+            Ok(all @ [.., newest]) => notice(&format!(
+                "warning: the catalog does not list {} backup(s) in the repository, the newest as of {}; they cannot \
+                 be restored or pruned until you run `drover backup repair {}`",
+                all.len(),
+                moment(newest.at),
+                job::quoted(&self.location)
+            )),
+            Err(error) => notice(&format!("warning: the catalog may not list every backup: {error}")),
+        }
+    }
+
     /// Opens both ends. Creates no repository unless the cluster responds.
     async fn connect(&self, global: &Global, access: Access) -> anyhow::Result<(Repository, Arc<dyn Cluster>)> {
         let location = self.parse()?;
         let cluster = Arc::new(Connection::new(global.connect_cluster().await?, global.actor()));
-        Ok((Repository::open(&location, access).await.map_err(classify)?, cluster))
+        let repository = Repository::open(&location, access).await.map_err(classify)?;
+        self.warn_of_unlisted(&repository).await;
+        Ok((repository, cluster))
     }
 }
 
@@ -203,7 +226,7 @@ async fn verify(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let (repository, progress) =
-        (args.repository.open(Access::Read).await?.decrypt_with(identities), Progress::default());
+        (args.repository.open_and_warn(Access::Read).await?.decrypt_with(identities), Progress::default());
     let work = repository.verify(args.id.as_ref(), &progress);
     let verified = with_bar(&progress, Unit::Bytes, work).await.map_err(classify)?;
     if !verified.is_recorded {
@@ -229,6 +252,13 @@ async fn verify(
                 ));
             }
         }
+        let unchecked = catalog.complete().filter(|other| !verified.chain.contains(&other.job.id)).count();
+        if unchecked > 0 && !global.json {
+            notice(&format!(
+                "checked only the newest chain, and not {unchecked} other backup(s); to check one, add its id from \
+                 `drover backup list`"
+            ));
+        }
     }
     let printed = report::verified(global, &verified, output).and_then(|()| output.flush());
     // A closed pipe must not turn damage into success.
@@ -248,7 +278,7 @@ async fn prune(global: &Global, args: PruneArgs, output: &mut Output) -> anyhow:
     let now_unix_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let by_age = args.keep_for.map(|age| Retention::For { age, now_unix_ms });
     let retention = by_age.or(args.keep_last.map(Retention::Last)).or(args.abandon.map(Retention::Abandon));
-    let repository = args.repository.open(if args.dry_run { Access::Read } else { Access::Write }).await?;
+    let repository = args.repository.open_and_warn(if args.dry_run { Access::Read } else { Access::Write }).await?;
     let pruned = repository.prune(&retention.expect("clap requires one"), None).await.map_err(classify)?;
     close(repository).await;
     Ok(report::pruned(global, &pruned, args.dry_run, output)?)
