@@ -10,11 +10,13 @@ use tokio::task::JoinSet;
 use crate::error::refuse;
 use crate::patch::{Patcher, get_some};
 use crate::plan::patch::Rules;
+use crate::plan::restore::dated;
+use crate::plan::revert::check_existed;
 use crate::{Cluster, Connection, Existing, Progress, Read, Result, Tally};
 
 const BATCH_KEYS: usize = 1_024;
 const PARALLEL: usize = 4;
-/// How many of the newest audit events are searched for a drop.
+/// How many of the newest audit events are searched for the creation of a keyspace.
 const AUDIT_EVENTS: u32 = 1_000;
 
 /// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
@@ -30,44 +32,65 @@ pub struct Revert {
 }
 
 impl Revert {
-    /// Defines a revert in the keyspace of `client`. Refuses a served keyspace, even a detached one.
+    /// Defines a revert in the keyspace of `client`. Refuses a served keyspace, even a detached one, and one that
+    /// is not known to have existed at `to`.
     pub async fn new(
         client: &Client,
         range: Interval,
         (to, until): (Timestamp, Timestamp),
         existing: Existing,
     ) -> Result<Self> {
-        let name = client.keyspace_name();
-        if client.keyspace_id() != 0
-            && let Some(served) = client.keyspace_status(name, false).await?.served
-        {
+        let now = client.now().await?;
+        if to.max(until) > now {
+            let [later, now] = [to.max(until), now].map(dated);
+            refuse!("{later} is in the future: the cluster's time is {now}; nothing was changed");
+        }
+        if to > until {
+            refuse!("--until, {}, is before --to, {}; nothing was changed", dated(until), dated(to));
+        }
+        let cluster = Arc::new(Connection::new(client.clone(), String::new()));
+        let revert = Self { cluster, range, to, until, existing, undo: false };
+        if client.keyspace_id() != 0 {
+            revert.check_keyspace(client).await?;
+        }
+        Ok(revert)
+    }
+
+    /// A keyspace reads as empty, or as its prefix, before its creation. A revert to such a time would delete its keys
+    /// instead of bringing back those that had its name then, so this requires proof that it existed at `to`.
+    async fn check_keyspace(&self, client: &Client) -> Result<()> {
+        let (name, to) = (client.keyspace_name(), self.to);
+        let keyspace = client.keyspace_status(name, false).await?;
+        if let Some(served) = keyspace.served {
             refuse!(
                 "keyspace {name} serves {}, whose rows depend on each other, so it cannot be reverted; nothing was \
                  changed; run `drover backup create REPO --keyspace {name} --at {to}` now, and restore that backup",
                 served.protocol
             );
         }
-        if client.keyspace_id() != 0 && was_dropped_since(client, to).await? {
-            refuse!(
-                "keyspace {name} was dropped after {to}, and the one that has its name now has another history; nothing \
-                 was changed; choose a later --to, or restore a backup"
-            );
+        // Ids are never reused, so an old key is proof, unless it may have come from a prefix.
+        let existed = match keyspace.prefix.is_empty() {
+            true => self.had_keys().await?,
+            false => (1..=to.raw()).contains(&keyspace.switch_ts),
+        };
+        if existed {
+            return Ok(());
         }
-        let now = client.now().await?;
-        if to.max(until) > now {
-            refuse!("{} is in the future: the cluster's time is {now}; nothing was changed", to.max(until));
+        let events = match client.audit_events(AUDIT_EVENTS).await {
+            Err(error) if error.is_permission_denied() => None,
+            events => Some(events?),
+        };
+        check_existed(name, &keyspace.prefix, to, events.as_deref())
+    }
+
+    async fn had_keys(&self) -> Result<bool> {
+        let mut pages = self.cluster.read(Read { interval: self.range.clone(), at: self.to, since: None, after: None });
+        while let Some(page) = pages.try_next().await? {
+            if !page.is_empty() {
+                return Ok(true);
+            }
         }
-        if to > until {
-            refuse!("--until, {until}, is before --to, {to}; nothing was changed");
-        }
-        Ok(Self {
-            cluster: Arc::new(Connection::new(client.clone(), String::new())),
-            range,
-            to,
-            until,
-            existing,
-            undo: false,
-        })
+        Ok(false)
     }
 
     /// Makes a run take back the writes of this revert, except on keys that have changed again since.
@@ -89,7 +112,9 @@ impl Revert {
 
     async fn pass(&self, began: Timestamp, dry_run: bool, progress: &Progress) -> Result<Tally> {
         if !(self.until..=self.cluster.now().await?).contains(&began) {
-            refuse!("this revert cannot have begun at {began}; nothing was changed; use the command that it printed");
+            refuse!(
+                "{began} is not the id of a revert with this --until; nothing was changed; use the command that it printed"
+            );
         }
         let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
         let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, dry_run });
@@ -112,17 +137,6 @@ impl Revert {
         }
         Ok(tally)
     }
-}
-
-/// A keyspace reads as empty before its creation, so a revert past a drop would delete the keys of its successor. Only
-/// the audit log has the time of a drop. Returns false for a user who may not read that.
-async fn was_dropped_since(client: &Client, to: Timestamp) -> Result<bool> {
-    let events = match client.audit_events(AUDIT_EVENTS).await {
-        Err(error) if error.is_permission_denied() => return Ok(false),
-        events => events?,
-    };
-    let (subject, since_ms) = (format!("keyspace {}", client.keyspace_name()), to.physical().unix_ms());
-    Ok(events.iter().any(|one| one.action == "drop-keyspace" && one.subject == subject && one.at_unix_ms >= since_ms))
 }
 
 async fn revert_keys(patcher: Arc<Patcher>, keys: Vec<Bytes>, to: Timestamp, progress: Progress) -> Result<Tally> {

@@ -15,5 +15,6 @@ pub mod patch;
 pub mod pieces;
 pub mod restore;
 pub mod retention;
+pub mod revert;
 pub mod schedule;
 pub mod served;

@@ -104,7 +104,7 @@ fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result
     Ok(())
 }
 
-fn dated(at: Timestamp) -> String {
+pub fn dated(at: Timestamp) -> String {
     let date = DateTime::from_timestamp_millis(at.physical().unix_ms().cast_signed()).expect("48 bits fit");
     format!("{at} ({})", date.to_rfc3339_opts(SecondsFormat::Millis, true))
 }

@@ -70,3 +70,17 @@ async fn a_revert_leaves_locks_alone_and_revives_nothing_that_has_expired() {
     assert_eq!((tally.written(), tally.count(Outcome::Lock)), (0, 2));
     assert_eq!(listed(&cluster), "held=drover-lock/1 b");
 }
+
+#[test]
+fn only_an_audit_log_that_reaches_the_target_shows_that_a_keyspace_existed() {
+    let check = |seq, at_unix_ms, action: &str| {
+        let (action, subject) = (action.to_owned(), "keyspace app".to_owned());
+        let event = drover_client::AuditEvent { seq, at_unix_ms, action, subject, ..Default::default() };
+        plan::revert::check_existed("app", b"app/", ts(100), Some(&[event]))
+    };
+    check(7, 99, "create-keyspace").unwrap();
+    check(1, 101, "adopt-keyspace").unwrap();
+    assert_fails(check(7, 101, "adopt-keyspace"), "does not reach back");
+    assert_fails(check(1, 100, "create-keyspace"), "was created after");
+    assert_fails(plan::revert::check_existed("app", b"", ts(100), None), "needs the monitor role");
+}

@@ -33,7 +33,10 @@ pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -
         }
     }
     if printed == 0 {
-        notice("the key has no retained version; old ones last for storage.gc_retention_ms (10 minutes by default)");
+        notice(
+            "the key has no retained version: it was never written in this keyspace, or has been gone for longer than \
+             storage.gc_retention_ms (10 minutes by default)",
+        );
         return Ok(Exit::No);
     }
     Ok(Exit::Done)

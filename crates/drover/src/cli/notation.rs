@@ -131,6 +131,9 @@ pub fn parse_rate(text: &str) -> Result<bytesize::ByteSize, String> {
     text.strip_suffix("/s").unwrap_or(text).parse().map_err(|_| "expected bytes per second, such as 50MiB".to_owned())
 }
 
+/// A number that parses as an earlier timestamp was meant as something else.
+pub const YEAR_2001_MS: u64 = 1_000_000_000_000;
+
 /// Parses the argument of `--at`: a timestamp, or an RFC 3339 time, which stands for the start of its millisecond.
 pub fn parse_time(text: &str) -> Result<Timestamp, String> {
     let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) else {

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::backup::{classify, moment, parse_lease};
 use super::exit::{Exit, UsageError};
 use super::interrupt::{Signals, interrupted_error};
-use super::notation::{RangeArgs, parse_period, parse_time};
+use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
 use super::output::Output;
 use super::{Global, notice, tally};
 
@@ -67,8 +67,16 @@ enum Moment {
 }
 
 fn parse_moment(text: &str) -> Result<Moment, String> {
-    let at = || parse_time(text).map(Moment::At).map_err(|why| format!("{why}, or an age, such as 5m"));
-    parse_period(text).map(Moment::Ago).or_else(|_| at())
+    const EXPECTED: &str = "expected an age with its unit, such as 5m, a timestamp from `drover history`, such as \
+                            1798459200000.0, or an RFC 3339 time, such as 2026-12-28T14:29:59Z";
+    if let Ok(age) = parse_period(text) {
+        return Ok(Moment::Ago(age));
+    }
+    // Seconds ago, a Unix time and an etcd revision would all parse as a timestamp in 1970.
+    if text.parse::<u64>().is_ok() || text.parse::<Timestamp>().is_ok_and(|at| at.physical().unix_ms() < YEAR_2001_MS) {
+        return Err(format!("a bare number is ambiguous; {EXPECTED}"));
+    }
+    parse_time(text).map(Moment::At).map_err(|_| EXPECTED.to_owned())
 }
 
 impl Moment {
@@ -135,15 +143,17 @@ struct Job<'a> {
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let interval = args.interval(global)?;
     if !(args.yes || args.dry_run || can_ask()) {
-        return Err(
-            UsageError("there is no terminal to ask on; nothing was sent; pass --dry-run or --yes".into()).into()
-        );
+        return Err(UsageError(
+            "there is no terminal to confirm the revert; nothing was sent; pass --dry-run or --yes".into(),
+        )
+        .into());
     }
     let client = global.connect().await?;
     let now = client.now().await?;
     let (to, until) = (args.to.resolve(now), args.until.map_or(now, |until| until.resolve(now)));
     let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };
-    let revert = Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(classify)?;
+    let revert =
+        Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(|error| explain(to, error))?;
     let (revert, earlier) = (revert.undo(args.undo.is_some()), args.resume.or(args.undo));
     let job = Job { global, args, client, interval, to, until, began: earlier.unwrap_or(now), revert };
 
@@ -174,22 +184,7 @@ impl Job<'_> {
                 notice("warning: holds need the backup grant, so --to must stay within storage.gc_retention_ms");
                 Ok(None)
             }
-            Err(error) => Err(self.explain(error.for_read().into())),
-        }
-    }
-
-    fn explain(&self, error: drover_backup::Error) -> anyhow::Error {
-        match error {
-            drover_backup::Error::Cluster(error) if error.reason == Reason::SnapshotTooOld => {
-                let (to, why) = (self.to, &error.message);
-                let message = format!(
-                    "{why}\nthe cluster has no history of this range from {}; choose a later --to, or use a backup: \
-                     `drover restore REPO --at {to}` with the range, and --missing-only or --overwrite",
-                    moment(to)
-                );
-                Error { message, ..error }.into()
-            }
-            other => classify(other),
+            Err(error) => Err(explain(self.to, error.for_read().into())),
         }
     }
 
@@ -198,7 +193,7 @@ impl Job<'_> {
         // Even with --yes, this finds missing history or access before the first write.
         let progress = Progress::default();
         let preview = with_spinner(&progress, "compared", self.revert.preview(self.began, &progress)).await;
-        let preview = preview.map_err(|error| self.explain(error))?;
+        let preview = preview.map_err(|error| explain(self.to, error))?;
         if self.args.dry_run || preview.written() == 0 {
             self.report(&preview, None, output)?;
             return Ok(Some(Exit::Done));
@@ -244,7 +239,7 @@ impl Job<'_> {
         in_flight.clear();
         let tally = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
             let advice = format!("the revert is unfinished, and some keys may be written; continue it with `{again}`");
-            self.explain(error).context(advice)
+            explain(self.to, error).context(advice)
         })?;
         let undo = self.args.undo.is_none().then(|| self.command("undo"));
         let is_held = keeper.is_some();
@@ -282,7 +277,8 @@ impl Job<'_> {
     fn lines(&self, tally: &Tally, is_preview: bool) -> Vec<String> {
         let verb = if is_preview { "would be reverted" } else { "reverted" };
         let target = if self.args.undo.is_some() { self.until } else { self.to };
-        let head = format!("{} keys {verb} to {}", tally.written(), moment(target));
+        let keys = if tally.written() == 1 { "key" } else { "keys" };
+        let head = format!("{} {keys} {verb} to {}", tally.written(), moment(target));
         [head].into_iter().chain(tally::lines(tally, self.global.notation())).collect()
     }
 
@@ -297,6 +293,21 @@ impl Job<'_> {
         object["dry_run"] = self.args.dry_run.into();
         object["undo"] = undo.into();
         output.json(&object)
+    }
+}
+
+fn explain(to: Timestamp, error: drover_backup::Error) -> anyhow::Error {
+    match error {
+        drover_backup::Error::Cluster(error) if error.reason == Reason::SnapshotTooOld => {
+            let message = format!(
+                "the cluster has no history of this range at {}; choose a later --to, or use a backup: \
+                 `drover restore REPO --at {to}` with the range, and --missing-only or --overwrite\ncause: {}",
+                moment(to),
+                error.message
+            );
+            Error { message, ..error }.into()
+        }
+        other => classify(other),
     }
 }
 

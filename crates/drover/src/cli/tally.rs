@@ -11,7 +11,7 @@ const OUTCOMES: [(Outcome, &str, &str); 7] = [
     (Outcome::Replaced, "replaced", "overwritten"),
     (Outcome::Deleted, "deleted", "deleted"),
     (Outcome::Unchanged, "unchanged", "skipped (already equal)"),
-    (Outcome::Kept, "kept", "skipped (not missing)"),
+    (Outcome::Kept, "kept", "skipped (has another value)"),
     (Outcome::Newer, "newer", "skipped (newer write)"),
     (Outcome::Lock, "locks", "skipped (lock)"),
 ];

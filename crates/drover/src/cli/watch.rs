@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::exit::{Exit, UsageError};
 use super::key_names::KeyNames;
 use super::kv::{no_value_json, row_json};
-use super::notation::{Notation, RangeArgs, parse_time};
+use super::notation::{Notation, RangeArgs, YEAR_2001_MS, parse_time};
 use super::output::Output;
 use super::{Global, notice, wildcard};
 
@@ -58,7 +58,6 @@ pub struct Options {
 
 /// Refuses etcd revisions and Unix times, which would be raw timestamps from before 2001.
 fn parse_bound(text: &str) -> Result<Timestamp, String> {
-    const YEAR_2001_MS: u64 = 1_000_000_000_000;
     let at = Some(parse_time(text)?).filter(|at| text.contains(['.', ':']) || at.physical().unix_ms() >= YEAR_2001_MS);
     at.ok_or_else(|| "expected a timestamp such as 1798459200000.0, or an RFC 3339 time".to_owned())
 }

@@ -86,6 +86,8 @@ async fn a_revert_asks_keeps_writes_made_meanwhile_and_says_how_to_undo_it() {
         ("--all --to 1ms --keyspace cache", 4, "serves redis"),
         ("--prefix= --to 1ms", 2, "--all"),
         ("--all --to yesterday", 2, "such as 5m"),
+        ("--all --to 300", 2, "a bare number"),
+        ("--all --to 1798459200.5", 2, "a bare number"),
         ("--all --to 30d", 4, "use a backup"),
         ("--all --to 2999-01-01T00:00:00Z", 4, "in the future"),
         ("--all --to 1s --until 2s", 4, "is before --to"),
@@ -104,7 +106,16 @@ async fn a_revert_past_a_drop_does_not_empty_the_keyspace_that_took_the_name() {
     site.expect(&revert(before), 4, "was dropped after").await;
     let after = site.client.now().await.unwrap();
     site.run(&["del k --keyspace app"]).await;
-    site.expect(&revert(after), 0, "1 put back: k").await;
+    let undo = suggested(&site.expect(&revert(after), 0, "1 put back: k").await);
+
+    site.run(&["keyspace drop app --yes", "put app/k old"]).await;
+    let unnamed = site.client.now().await.unwrap();
+    site.run(&["keyspace create app --from-prefix app/", "get k --keyspace app"]).await;
+    site.expect(&format!("revert {}", undo.replace("--undo", "--resume")), 4, "was dropped after").await;
+    site.expect(&revert(unnamed), 4, "was created after").await;
+    let aliased = site.client.now().await.unwrap();
+    site.run(&["del k --keyspace app", "keyspace adopt app --wait"]).await;
+    site.expect(&revert(aliased), 0, "1 put back: k").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,4 +190,11 @@ async fn an_encrypted_backup_restores_after_its_catalog_was_deleted() {
     site.expect(&format!("{restore} --dry-run"), 0, "2 rows would be restored").await;
     site.expect(restore, 0, "1 overwritten: a").await;
     assert_eq!(site.rows(None).await, before);
+
+    std::fs::remove_dir_all(format!("{}/catalog", site.repository)).unwrap();
+    for line in [create.as_str(), "backup list REPO", restore] {
+        site.expect(line, 0, "until you run `drover backup repair").await;
+    }
+    site.run(&["backup repair REPO"]).await;
+    site.expect("backup verify REPO", 0, "only the newest chain, and not 2 other").await;
 }
