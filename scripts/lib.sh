@@ -70,6 +70,7 @@ REDIS_RELEASE=7.0.15
 VALKEY_RELEASE=9.1.0
 export PATH="$CACHE/redis-$REDIS_RELEASE/bin:$CACHE/valkey-$VALKEY_RELEASE/bin:$PATH"
 export REDIS_CLIENTS="$CACHE/redis-clients"
+export AWS_CLIENTS="$CACHE/aws-clients"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]
