@@ -66,6 +66,13 @@ impl<T> Done<T> {
     }
 }
 
+impl<T> Done<Option<T>> {
+    /// Unwraps an optional output, and keeps its memory charged.
+    pub fn transpose(self) -> Option<Done<T>> {
+        Some(Done::new(self.output?, (self.snapshot, self._charges)))
+    }
+}
+
 /// The snapshot and the memory of a batch that took effect.
 pub(crate) type Receipt = (Timestamp, Arc<[Received]>);
 

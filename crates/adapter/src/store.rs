@@ -124,21 +124,54 @@ impl Store {
         let update: Update = drover_wire::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
         let deadline = Instant::now() + self.attachment.default_timeout();
-        let mut recent = self.blind_snapshot.lock().filter(|(_, taken)| taken.elapsed() < BLIND_SNAPSHOT_AGE);
+        let mut max_age = BLIND_SNAPSHOT_AGE;
         loop {
-            let (start_ts, _) = match recent.take() {
-                Some(recent) => recent,
-                None => {
-                    let fresh = (self.background.timestamp(None).await?, Instant::now());
-                    *self.blind_snapshot.lock().insert(fresh)
-                }
-            };
-            let changes = (vec![mutation.clone()], ReadSet::default());
-            match commit::commit(self, &session, TxnId(rand::random()), start_ts, None, changes).await {
+            match self.commit_blind(&session, mutation.clone(), max_age, None).await {
                 Err(error) if !error.is_unknown() && is_conflict(error.reason) && Instant::now() < deadline => {}
                 result => return result,
             }
+            max_age = Duration::ZERO;
         }
+    }
+
+    /// Like [`Store::put`], but makes one attempt, which commits at or before `not_after`. Returns false if it was too
+    /// late or had a conflict, and so had no effect.
+    ///
+    /// # Errors
+    /// As in [`Store::run`].
+    pub async fn try_put(
+        &self,
+        session: &Session,
+        key: Bytes,
+        value: Bytes,
+        expire_at: Option<Timestamp>,
+        not_after: Timestamp,
+    ) -> Result<bool> {
+        let mutation = Mutation { key, update: drover_wire::checked_put(value, None, expire_at)? };
+        match self.commit_blind(&self.attachment.bind(session), mutation, BLIND_SNAPSHOT_AGE, Some(not_after)).await {
+            Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Commits one mutation, from a snapshot timestamp that is younger than `max_age`.
+    async fn commit_blind(
+        &self,
+        session: &Session,
+        mutation: Mutation,
+        max_age: Duration,
+        not_after: Option<Timestamp>,
+    ) -> Result<()> {
+        let recent = self.blind_snapshot.lock().filter(|(_, taken)| taken.elapsed() < max_age);
+        let (start_ts, _) = match recent {
+            Some(recent) => recent,
+            None => {
+                let fresh = (self.background.timestamp(None).await?, Instant::now());
+                *self.blind_snapshot.lock().insert(fresh)
+            }
+        };
+        let changes = (vec![mutation], ReadSet::default());
+        commit::commit(self, session, TxnId(rand::random()), start_ts, not_after, changes).await
     }
 
     /// Runs a native request in the keyspace. `session` must be bound to the attachment.

@@ -105,6 +105,22 @@ impl Txn {
         Self { now, id: rand::random(), ..Self::default() }
     }
 
+    /// Moves the clock of an [empty](Txn::empty) transaction forward, as if it had committed and a later one had begun.
+    /// A protocol can thus test expiry without a node.
+    pub fn advance(&mut self, now: Timestamp) {
+        assert!(self.snapshot.is_none() && self.now <= now, "only an empty transaction advances, and only forward");
+        let mut later = Self::empty(now);
+        for (key, row) in self.writes.rows() {
+            let Some(row) = row else { continue };
+            let after = |ttl_ms| Timestamp::new(self.now.physical().saturating_add_ms(ttl_ms), 0);
+            let expire_at = row.ttl_ms.map(after).or(row.expire_at);
+            if expire_at.is_none_or(|at| now < at) {
+                later.writes.write(key.clone(), Some(Row { expire_at, ttl_ms: None, ..row.clone() }));
+            }
+        }
+        *self = later;
+    }
+
     /// The timestamp of the snapshot. It is the only clock that a command may use.
     pub fn now(&self) -> Timestamp {
         self.now

@@ -9,9 +9,13 @@ use drover_keys::{End, Interval};
 use futures::future::BoxFuture;
 
 use super::cache::bounds;
+use super::snapshot::PAGE_BYTES;
 use super::writes::Rows;
 use super::{ROW_BYTES, Row, Txn, payload_bytes};
 use crate::Result;
+
+/// The most requests that [`Txn::page`] sends.
+const PAGE_REQUESTS: usize = 4;
 
 /// Sees one row. It continues with the number of bytes that it kept, which are then charged.
 type Visitor<'a> = dyn FnMut(&Bytes, &Row) -> ControlFlow<(), usize> + Send + 'a;
@@ -56,6 +60,30 @@ impl Txn {
         self.collect(range, Walk { reverse, keys_only: false, expected_rows: limit }).await
     }
 
+    /// Returns the first rows, and the part of `range` that is still unread. The page ends at `limit` rows, after 1 MiB, or
+    /// after a few requests. It may thus be empty if many rows are deleted or expired, but the rest always shrinks.
+    pub async fn page(
+        &mut self,
+        range: Interval,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<(Vec<(Bytes, Row)>, Option<Interval>)> {
+        let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut visit = |key: &Bytes, row: &Row| {
+            rows.push((key.clone(), row.clone()));
+            bytes += ROW_BYTES + payload_bytes(key, Some(row));
+            if rows.len() < limit && (bytes as u64) < PAGE_BYTES {
+                return ControlFlow::Continue(0);
+            }
+            last = Some(Interval::point(key.clone()));
+            ControlFlow::Break(())
+        };
+        let walk = Walk { reverse, keys_only: false, expected_rows: limit };
+        let unread = self.visit_within(range.clone(), walk, PAGE_REQUESTS, &mut visit).await?;
+        self.hold(bytes)?;
+        Ok((rows, last.map_or(unread, |last| remainder(&range, &last, reverse))))
+    }
+
     /// Returns the first `limit` keys, without fetching their values.
     pub async fn keys(&mut self, range: Interval, limit: usize) -> Result<Vec<Bytes>> {
         let rows = self.collect(range, Walk { reverse: false, keys_only: true, expected_rows: limit }).await?;
@@ -97,7 +125,18 @@ impl Txn {
         Ok(rows)
     }
 
-    fn visit<'a>(&'a mut self, range: Interval, walk: Walk, visit: &'a mut Visitor<'a>) -> BoxFuture<'a, Result<()>> {
+    async fn visit<'a>(&'a mut self, range: Interval, walk: Walk, visit: &'a mut Visitor<'a>) -> Result<()> {
+        self.visit_within(range, walk, usize::MAX, visit).await.map(drop)
+    }
+
+    /// Returns the unread part of `range` if the `requests` did not suffice.
+    fn visit_within<'a>(
+        &'a mut self,
+        range: Interval,
+        walk: Walk,
+        mut requests: usize,
+        visit: &'a mut Visitor<'a>,
+    ) -> BoxFuture<'a, Result<Option<Interval>>> {
         let Walk { reverse, keys_only, expected_rows } = walk;
         Box::pin(async move {
             self.check_range(&range).await?;
@@ -107,9 +146,11 @@ impl Txn {
                 let (page, part) = match (self.cache.leading_part(&range, reverse), &self.snapshot) {
                     (Some(part), _) => (None, part),
                     (None, None) => (None, range.clone()),
+                    (None, Some(_)) if requests == 0 => return Ok(Some(range)),
                     (None, Some(snapshot)) => {
+                        requests -= 1;
                         let (page, part) = snapshot.page(&range, reverse, keys_only, page_rows).await?;
-                        page_rows = page_rows.saturating_mul(4);
+                        page_rows = page_rows.max(page.len() * 4);
                         (Some(page), part)
                     }
                 };
@@ -122,7 +163,7 @@ impl Txn {
                 }
                 self.hold(kept)?;
             }
-            Ok(())
+            Ok(None)
         })
     }
 
@@ -165,6 +206,7 @@ fn overlay<'a>(
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use proptest::prelude::*;
 
     use super::*;
@@ -175,6 +217,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn pages_return_each_row_once(written in rows(), reverse: bool, limit in 1..4usize) {
+            let (mut txn, mut rest, mut paged) = (Txn::default(), Some(Interval::all()), Vec::new());
+            written.into_iter().for_each(|(key, row)| txn.writes.write(key, row));
+            while let Some(range) = rest {
+                let page = txn.page(range, reverse, limit).now_or_never().unwrap().unwrap();
+                prop_assert!(page.0.len() <= limit);
+                paged.extend(page.0);
+                rest = page.1;
+            }
+            prop_assert_eq!(Ok(paged), txn.scan(Interval::all(), reverse, usize::MAX).now_or_never().unwrap());
+        }
+
         #[test]
         fn a_scan_shows_the_snapshot_with_the_writes_on_top(stored in rows(), written in rows(), reverse: bool) {
             let range = Interval::new("b", End::Key("g".into())).unwrap();

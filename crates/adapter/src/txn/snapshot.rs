@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_coordinator::cursor::Cursor;
 use drover_front::{Answer, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
@@ -17,7 +18,7 @@ use crate::{Result, Store, unexpected};
 
 /// The most rows that one request reads.
 pub(super) const PAGE_ROWS: usize = 4096;
-const PAGE_BYTES: u64 = 1 << 20;
+pub(super) const PAGE_BYTES: u64 = 1 << 20;
 
 pub(super) struct Snapshot {
     pub store: Arc<Store>,
@@ -70,6 +71,7 @@ impl Snapshot {
     }
 
     /// Reads up to `rows` rows from one end of `range`. Returns them, and the part of `range` that has no others.
+    /// A leader skips a limited number of deleted rows, so that part may have no rows at all.
     pub async fn page(
         &self,
         range: &Interval,
@@ -79,17 +81,14 @@ impl Snapshot {
     ) -> Result<(Rows, Interval)> {
         let limits = ScanLimits { rows: rows.clamp(1, PAGE_ROWS) as u64, bytes: PAGE_BYTES };
         let mut request = ScanPageRequest { reverse, keys_only, limits, ..self.scan_of(range) };
-        loop {
-            let (entries, _) = self.advance(&mut request).await?;
-            let part = match entries.last() {
-                _ if request.cursor.is_none() => Ok(range.clone()),
-                None => continue,
-                Some(last) if reverse => Interval::new(last.key.clone(), range.end().clone()),
-                Some(last) => Interval::new(range.start().clone(), End::Key([&last.key[..], &[0]].concat().into())),
-            };
-            let rows = entries.into_iter().map(|entry| (entry.key, Some(entry.version.into()))).collect();
-            return Ok((rows, part.map_err(|_| unexpected())?));
-        }
+        let (entries, _) = self.advance(&mut request).await?;
+        let part = match request.cursor.as_ref().map(Cursor::start_of).transpose()? {
+            None => Ok(range.clone()),
+            Some(next) if reverse => Interval::new(next, range.end().clone()),
+            Some(next) => Interval::new(range.start().clone(), End::Key(next)),
+        };
+        let rows = entries.into_iter().map(|entry| (entry.key, Some(entry.version.into()))).collect();
+        Ok((rows, part.map_err(|_| unexpected())?))
     }
 
     pub async fn count(&self, range: &Interval) -> Result<u64> {
