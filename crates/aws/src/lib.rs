@@ -19,10 +19,22 @@
 //!
 //! This crate knows no operation and no row layout.
 
+mod body;
+mod connection;
 mod error;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
+mod head;
+mod hosted;
+mod json;
 mod params;
+mod response;
+mod server;
 mod service;
+mod tree;
 
 pub use error::{Error, Result};
 pub use params::Params;
+pub use server::{PORT, Server};
 pub use service::{Api, Call, Dialect, Reply, Service};

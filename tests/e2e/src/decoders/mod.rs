@@ -113,6 +113,7 @@ pub const ALL: &[Decoder] = &[
         seeds: recovery::inspections,
     },
     Decoder { name: "recovery_plan", run: recovery::plan, seeds: recovery::plans },
+    Decoder { name: "aws_json", run: drover_aws::fuzzing::body, seeds: drover_aws::fuzzing::bodies },
     Decoder { name: "redis_head", run: drover_redis::fuzzing::head, seeds: drover_redis::fuzzing::heads },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },

@@ -1,0 +1,109 @@
+//! Serves one socket, and takes each request to its service.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use drover_front::{Connection as Slot, Session};
+use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
+use drover_tls::Protocol;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::head::Head;
+use crate::hosted::{Attached, Hosted};
+use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
+
+struct Connection {
+    server: Arc<Server>,
+    slot: Arc<Slot>,
+    flow: Arc<Flow>,
+    info: Arc<ConnectionInfo>,
+    /// A child of the server's token, so that connections share no lock.
+    stopping: CancellationToken,
+}
+
+pub(crate) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot) {
+    let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
+    let serving = pin!(async {
+        let stop = server.stopping.child_token();
+        let opening = timeout(server.http.handshake_timeout, server.acceptor.accept(socket, Protocol::Http));
+        let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
+        let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
+        let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
+        let connection =
+            Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info, stopping: stop.clone() };
+        serve_http(Box::new(stream), Version::Http1, Box::new(Router(Arc::new(connection))), stop).await
+    });
+    flow.supervise(&slot, serving).await;
+}
+
+struct Router(Arc<Connection>);
+
+impl drover_socket::Service for Router {
+    fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>> {
+        let (connection, (head, body)) = (Arc::clone(&self.0), request.into_parts());
+        let mut body = Inbound::new(Arc::clone(&connection.flow), body);
+        body.linger();
+        Box::pin(async move { connection.respond(&Head(head), body).await.map(|text| connection.charge(text)) })
+    }
+}
+
+impl Connection {
+    async fn respond(&self, head: &Head, body: Inbound) -> Response<Vec<u8>> {
+        let (dialect, operation) = match head.target() {
+            Ok(target) => target,
+            Err(_) if head.expects_xml() => return response::refuse_xml(),
+            Err(error) => return response::failure(Dialect::DynamoDb, &error),
+        };
+        let Some(api) = self.server.apis.iter().find(|api| api.dialect == dialect) else {
+            return response::failure(dialect, &Error::unsupported(dialect.protocol()));
+        };
+        let (operation, timer) = api.start(operation, &self.server.metrics);
+        match self.run(api, operation, head, body).await {
+            Ok(reply) => response::success(reply),
+            Err(error) => {
+                timer.fail(error.name(dialect));
+                response::failure(dialect, &error)
+            }
+        }
+    }
+
+    async fn run(&self, api: &Hosted, operation: Result<&'static str>, head: &Head, body: Inbound) -> Result<Reply> {
+        head.refuse_browser()?;
+        let session = self.authenticate(head).await?;
+        let (operation, endpoint) = (operation?, head.endpoint(self.info.is_tls)?);
+        let (body, _charge) = body::read(body, session.memory()).await?;
+        let Attached { attachment, service } = api.attached().await?;
+        let (session, region) = (attachment.bind(&session), head.region().to_owned());
+        service.call(Call { operation, body, session, endpoint, region, stopping: self.stopping.clone() }).await
+    }
+
+    async fn authenticate(&self, head: &Head) -> Result<Session, drover_kv::Error> {
+        self.server
+            .acceptor
+            .check_transport(&self.info, "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE")?;
+        let credentials = match head.token() {
+            Some(token) => self.info.credentials().with_token(token),
+            None => self.info.credentials(),
+        };
+        self.slot.authenticate(credentials).await.map_err(|error| match error.is_unauthenticated() {
+            // The general advice names headers and flags that AWS clients do not have.
+            true => drover_kv::Error::unauthenticated(
+                "the Drover token or certificate is missing, unknown, expired or revoked; nothing was changed; set \
+                 AWS_SESSION_TOKEN to the output of `drover token create`",
+            ),
+            false => error,
+        })
+    }
+
+    /// The call has run, so its response cannot wait for memory. The charge holds back later requests instead.
+    fn charge(&self, text: Vec<u8>) -> Outbound {
+        let charge = self.slot.memory().charge_computed_response(text.capacity());
+        Full::new(self.flow.charge(text.into(), Some(charge))).map_err(|never| match never {}).boxed_unsync()
+    }
+}

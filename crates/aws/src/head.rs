@@ -1,0 +1,107 @@
+//! Reads the head of a request. Does no I/O.
+
+use hyper::Method;
+use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HOST, ORIGIN};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
+
+use crate::{Dialect, Error, Result};
+
+const TARGET: &str = "x-amz-target";
+const DEFAULT_REGION: &str = "us-east-1";
+/// A reply may repeat the region and the host a thousand times.
+const MAX_REGION_BYTES: usize = 32;
+const MAX_HOST_BYTES: usize = 260;
+
+pub(crate) struct Head(pub Parts);
+
+impl Head {
+    fn text(&self, name: impl AsHeaderName) -> Option<&str> {
+        self.0.headers.get(name)?.to_str().ok()
+    }
+
+    /// Whether the client speaks the query protocol, and understands only XML.
+    pub fn expects_xml(&self) -> bool {
+        !self.0.headers.contains_key(TARGET)
+            && (self.text(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("application/x-www-form-urlencoded"))
+                || self.0.uri.query().is_some_and(|query| query.contains("Action=")))
+    }
+
+    /// The service and the operation.
+    pub fn target(&self) -> Result<(Dialect, &str)> {
+        let target = self.text(TARGET).filter(|_| self.0.method == Method::POST);
+        let refusal = match target.and_then(|target| target.split_once('.')) {
+            Some(("DynamoDB_20120810", operation)) => return Ok((Dialect::DynamoDb, operation)),
+            Some(("AmazonSQS", operation)) => return Ok((Dialect::Sqs, operation)),
+            Some((api, _)) => format!("Drover does not support the API {api}; this port serves DynamoDB and SQS"),
+            None => "this port serves DynamoDB and SQS; send a POST with an X-Amz-Target header, or use \
+                     node.admin_listen for the console and for health checks"
+                .to_owned(),
+        };
+        Err(Error::new("UnknownOperationException", refusal))
+    }
+
+    /// A browser lends its place in the network to any page. It marks every `POST` with `Origin`, also that of a page
+    /// which has pointed its own name at this node (DNS rebinding), so the port needs no list of host names.
+    pub fn refuse_browser(&self) -> Result<()> {
+        if self.0.headers.contains_key(ORIGIN) || self.0.headers.contains_key("sec-fetch-site") {
+            let message = "requests from web pages are refused; nothing was changed; omit the Origin and \
+                           Sec-Fetch-Site headers";
+            return Err(Error::from(drover_kv::Error::permission_denied(message)).with_status(403));
+        }
+        Ok(())
+    }
+
+    pub fn token(&self) -> Option<&[u8]> {
+        Some(self.0.headers.get("x-amz-security-token")?.as_bytes()).filter(|token| !token.is_empty())
+    }
+
+    /// The URL of the port, as the client sees it. A proxy may add TLS.
+    pub fn endpoint(&self, is_tls: bool) -> Result<String> {
+        let host = self.text(HOST).filter(|host| host.len() <= MAX_HOST_BYTES && host.parse::<Authority>().is_ok());
+        let host = host.ok_or_else(|| Error::validation("the request needs a valid Host header"))?;
+        let is_https = is_tls || self.text("x-forwarded-proto") == Some("https");
+        Ok([if is_https { "https://" } else { "http://" }, host].concat())
+    }
+
+    /// The region in `Credential=KEY/DATE/REGION/SERVICE/aws4_request`.
+    pub fn region(&self) -> &str {
+        let scope = self.text(AUTHORIZATION).and_then(|header| header.split_once("/aws4_request"));
+        let is_name = |region: &&str| {
+            (1..=MAX_REGION_BYTES).contains(&region.len())
+                && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        scope.and_then(|(scope, _)| scope.rsplit('/').nth(1)).filter(is_name).unwrap_or(DEFAULT_REGION)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(headers: &[(&str, &str)]) -> Head {
+        let request =
+            headers.iter().fold(hyper::Request::post("/"), |request, &(name, value)| request.header(name, value));
+        Head(request.body(()).unwrap().into_parts().0)
+    }
+
+    #[test]
+    fn the_region_comes_from_a_well_formed_signature() {
+        for (scope, region) in
+            [("a/b/20260101/eu-west-1/sqs", "eu-west-1"), ("a/1/x:y/sqs", "us-east-1"), ("", "us-east-1")]
+        {
+            let header = format!("AWS4-HMAC-SHA256 Credential={scope}/aws4_request, SignedHeaders=host, Signature=0");
+            assert_eq!(head(&[("authorization", &header)]).region(), region);
+        }
+    }
+
+    #[test]
+    fn the_endpoint_is_the_one_that_the_client_used() {
+        assert_eq!(head(&[("host", "[::1]:8")]).endpoint(false).unwrap(), "http://[::1]:8");
+        assert_eq!(head(&[("host", "a")]).endpoint(true).unwrap(), "https://a");
+        assert_eq!(head(&[("host", "a"), ("x-forwarded-proto", "https")]).endpoint(false).unwrap(), "https://a");
+        for host in ["", "a/b", &"a".repeat(300)] {
+            assert!(head(&[("host", host)]).endpoint(false).is_err(), "{host}");
+        }
+    }
+}
