@@ -13,16 +13,17 @@ const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
 /// The last row that a restore writes to a keyspace without revisions.
 pub const MARK_KEY: &[u8] = b"\0\0r";
-/// Redis's internal rows. Only its scripts are of use in another cluster or at another time.
+/// A protocol's internal rows. Most are of no use in another cluster or at another time.
 const INTERNAL_PREFIX: &[u8] = b"\0\0";
-const SCRIPT_PREFIX: &[u8] = b"\0\0s";
+/// The exceptions: Redis's scripts, and the progress of DynamoDB's backfills.
+const KEPT_PREFIXES: [(&str, &[u8]); 2] = [("redis", b"\0\0s"), ("dynamodb", b"\0\0t")];
 
 /// A served keyspace to restore.
 #[derive(Debug)]
 pub struct ServedPiece {
     /// The source, under its name in the cluster.
     pub target: Keyspace,
-    /// The source's mapping at the time to restore. Redis has none.
+    /// The source's mapping at the time to restore. Only etcd has one.
     pub revisions: Option<Revisions>,
     /// Every mapping that the repository has under either name. A later one may have reached higher revisions.
     known: Vec<Revisions>,
@@ -58,7 +59,7 @@ impl ServedPiece {
             return Ok(None);
         };
         let (from, protocol, revisions) = (&source.name, &served.protocol, served.revisions);
-        if !matches!((protocol.as_str(), revisions), ("etcd", Some(_)) | ("redis", None)) {
+        if !matches!((protocol.as_str(), revisions), ("etcd", Some(_)) | ("redis" | "dynamodb" | "sqs", None)) {
             refuse!("this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed");
         }
         if piece.stored != Interval::all() || piece.target != Interval::all() {
@@ -79,7 +80,9 @@ impl ServedPiece {
     /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.
     pub fn convert(&self, mut row: Row) -> Option<Row> {
         let Some(revisions) = self.revisions else {
-            return (!row.key.starts_with(INTERNAL_PREFIX) || row.key.starts_with(SCRIPT_PREFIX)).then_some(row);
+            let protocol = self.target.served.as_ref().map(|served| served.protocol.as_str());
+            let is_kept = KEPT_PREFIXES.iter().any(|&(of, prefix)| protocol == Some(of) && row.key.starts_with(prefix));
+            return (!row.key.starts_with(INTERNAL_PREFIX) || is_kept).then_some(row);
         };
         // A native client may have written something else while the keyspace was detached. That stays as it is.
         if let Some((key, envelope)) = user_key(&row.key).zip(Envelope::decode(row.value.clone()?).ok()) {

@@ -1,5 +1,6 @@
 //! Whole backups, restores and prunes in memory, with tiny parts.
 
+mod aws;
 mod create;
 mod damage;
 mod encryption;

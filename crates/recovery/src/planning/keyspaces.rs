@@ -117,6 +117,7 @@ pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planne
             decided.outcome = "it was dropped, or its name and prefix are lost; only its rows survived".to_owned();
         }
         raise_floor(&mut keyspace, &mut decided, ceiling);
+        planned.warnings.extend(detach_if_torn(&mut keyspace, decided.condition));
         planned.warnings.extend(served_warning(&keyspace, &findings, decided.condition));
         planned.warnings.extend(prefix_warning(&keyspace, decided.condition));
         if known.get(id) != Some(&keyspace) {
@@ -217,6 +218,25 @@ fn raise_floor(keyspace: &mut Keyspace, decided: &mut plan::Keyspace, ceiling: T
     if decided.condition == Condition::Damaged {
         decided.outcome += ", and keys whose lease is lost are deleted";
     }
+}
+
+/// Stops serving rows that may be from different times, where clients could not notice it. Returns the warning.
+fn detach_if_torn(keyspace: &mut Keyspace, condition: Condition) -> Option<String> {
+    let is_torn = condition == Condition::Damaged && keyspace.state != Dropping;
+    let served = keyspace.served.as_mut().filter(|served| is_torn && !served.importing)?;
+    let damage = match served.protocol.as_str() {
+        "dynamodb" => "an index may disagree with its table",
+        "sqs" => "a queue may lose, repeat or block messages",
+        _ => return None,
+    };
+    if served.attached {
+        (served.attached, served.epoch) = (false, served.epoch.saturating_add(1));
+    }
+    let name = &keyspace.name;
+    Some(format!(
+        "Keyspace {name} will be detached, because {damage}. Drop it and restore a backup, or accept the damage with \
+         `drover keyspace attach {name}`."
+    ))
 }
 
 fn served_warning(keyspace: &Keyspace, findings: &Findings, condition: Condition) -> Option<String> {

@@ -45,3 +45,14 @@ fn a_redis_database_stays_attached_and_torn_collections_are_reported() {
         assert_eq!((plan.warnings[0].contains("Redis collection"), &recovered), (warns, &served), "{groups}");
     }
 }
+
+#[test]
+fn tables_and_queues_are_detached_only_if_they_may_be_torn() {
+    for protocol in ["dynamodb", "sqs"] {
+        for (groups, is_torn) in [("iiD", true), ("liI", false)] {
+            let (plan, recovered) = recover(&Served::new(protocol.into(), true, None), groups);
+            assert_eq!((recovered.attached, recovered.epoch), (!is_torn, u64::from(is_torn)), "{groups}");
+            assert_eq!(plan.warnings[0].contains("will be detached"), is_torn, "{groups}");
+        }
+    }
+}
