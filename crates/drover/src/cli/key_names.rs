@@ -1,6 +1,6 @@
 //! Translates between the keys that a keyspace stores and the names that its users know.
 //!
-//! They differ only in a Redis keyspace, where each row of a key starts with the memcomparable encoding of its name.
+//! Each row of a Redis key, a DynamoDB table or an SQS queue starts with the memcomparable encoding of its name.
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Keyspace};
@@ -9,19 +9,23 @@ use serde_json::{Map, Value};
 
 use super::notation::Notation;
 
-/// Starts the rows that belong to no Redis key, such as scripts and published messages.
+/// Starts the rows that belong to no name, such as scripts and published messages.
 const INTERNAL: &[u8] = b"\0\0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyNames {
     Plain,
     Redis,
+    Tables,
+    Queues,
 }
 
 impl KeyNames {
     pub fn of(keyspace: &Keyspace) -> Self {
-        match &keyspace.served {
-            Some(served) if served.protocol == "redis" => Self::Redis,
+        match keyspace.served.as_ref().map(|served| served.protocol.as_str()) {
+            Some("redis") => Self::Redis,
+            Some("dynamodb") => Self::Tables,
+            Some("sqs") => Self::Queues,
             _ => Self::Plain,
         }
     }
@@ -31,6 +35,16 @@ impl KeyNames {
         match client.keyspace_id() {
             0 => Ok(Self::Plain),
             _ => Ok(Self::of(&client.keyspace_status(client.keyspace_name(), false).await?)),
+        }
+    }
+
+    /// Explains why `drover get` finds no key of a name.
+    pub fn hint(self) -> Option<&'static str> {
+        match self {
+            Self::Plain => None,
+            Self::Redis => Some("this keyspace stores Redis keys under encoded names; read them with redis-cli"),
+            Self::Tables => Some("this keyspace stores tables as encoded rows; read them with a DynamoDB client"),
+            Self::Queues => Some("this keyspace stores queues as encoded rows; read them with an SQS client"),
         }
     }
 
@@ -56,9 +70,9 @@ impl KeyNames {
         key.into()
     }
 
-    /// The Redis key that a row belongs to, and the rest of the row's key.
+    /// The name that a row belongs to, and the rest of the row's key.
     fn decode(self, key: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-        let (name, length) = (self == Self::Redis).then(|| memcomparable::decode(key))?.ok()?;
+        let (name, length) = (self != Self::Plain).then(|| memcomparable::decode(key))?.ok()?;
         Some((name, &key[length..]))
     }
 
@@ -66,15 +80,21 @@ impl KeyNames {
         match self.decode(key) {
             Some((name, [])) => notation.format(&name),
             Some((name, rest)) => format!("{} (row {})", notation.format(&name), notation.format(rest)),
-            None if self == Self::Redis && key.starts_with(INTERNAL) => format!("{} (internal)", notation.format(key)),
+            None if self != Self::Plain && key.starts_with(INTERNAL) => format!("{} (internal)", notation.format(key)),
             None => notation.format(key),
         }
     }
 
-    /// Adds `redis_key` if the row belongs to one.
+    /// Adds the name that the row belongs to, if any.
     pub fn add_json(self, notation: Notation, object: &mut Map<String, Value>, key: &[u8]) {
+        let member = match self {
+            Self::Plain => return,
+            Self::Redis => "redis_key",
+            Self::Tables => "table",
+            Self::Queues => "queue",
+        };
         if let Some((name, _)) = self.decode(key) {
-            notation.add_json(object, "redis_key", &name);
+            notation.add_json(object, member, &name);
         }
     }
 }

@@ -262,8 +262,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             if found.is_none() {
                 wildcard::check_key(&text);
                 // Only a hint, so it must not delay or fail the read.
-                if KeyNames::fetch(&client.with_deadline(Duration::from_secs(1))).await == Ok(KeyNames::Redis) {
-                    notice("this keyspace stores Redis keys under encoded names; read them with redis-cli");
+                let names = KeyNames::fetch(&client.with_deadline(Duration::from_secs(1))).await;
+                if let Ok(Some(hint)) = names.map(KeyNames::hint) {
+                    notice(hint);
                 }
             }
             print_found(global, output, &key, found)

@@ -4,6 +4,8 @@ import { keyspaces } from "./data.js";
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\\": "\\", n: "\n", r: "\r", t: "\t", 0: "\0" };
+/** The protocols whose rows start with an encoded name. */
+const NAMED_ROWS = new Set(["redis", "dynamodb", "sqs"]);
 const encoder = new TextEncoder();
 
 /** One character for each byte of the key. @param {string} key */
@@ -53,8 +55,8 @@ function successor(prefix) {
   return raw(prefix).replace(/([^\xff])\xff*$/, (_, last) => String.fromCharCode(last.charCodeAt(0) + 1));
 }
 
-/** The name of the Redis key that a row belongs to, as the CLI prints it. @param {string} row */
-function redisLabel(row) {
+/** The Redis key, table or queue that a row belongs to, as the CLI prints it. @param {string} row */
+function rowLabel(row) {
   const [, name, rest] = /^((?:\\x00\\xff|(?!\\x00)\\.|[^\\])*)\\x00\\x01(.*)$/.exec(row) ?? [];
   if (name === undefined) return row.startsWith("\\x00\\x00") ? `${row} (internal)` : row;
   return name.replace(/(\\\\)|(\\x00)\\xff/g, "$1$2") + (rest && ` (row ${rest})`);
@@ -66,7 +68,7 @@ export function keyLabel(key) {
   const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
   const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
   const stored = key.slice(owner?.route_prefix?.length);
-  if (owner) return `[${owner.name}]${owner.served?.protocol === "redis" ? redisLabel(stored) : stored}`;
+  if (owner) return `[${owner.name}]${NAMED_ROWS.has(owner.served?.protocol ?? "") ? rowLabel(stored) : stored}`;
   const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
   return ended ? `[end of ${ended.name}]` : key;
 }

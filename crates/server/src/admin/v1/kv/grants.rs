@@ -20,7 +20,7 @@ pub struct Grants {
 #[derive(Serialize, ToSchema)]
 struct KeyspaceGrants {
     name: String,
-    /// `etcd` or `redis` if the keyspace holds that protocol's rows.
+    /// `etcd`, `redis`, `dynamodb` or `sqs` if the keyspace holds that protocol's rows.
     protocol: Option<String>,
     readable: Vec<KeyRange>,
     writable: Vec<KeyRange>,
