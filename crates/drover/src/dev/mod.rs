@@ -65,19 +65,30 @@ struct ProtocolPorts {
     /// Serve Redis clients, node N on this port plus N - 1 [default: 6379]. Give it on every start.
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "6379")]
     redis: Option<u16>,
+    /// Serve DynamoDB and SQS, node N on this port plus N - 1 [default: 8000]. Give it on every start.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8000")]
+    aws: Option<u16>,
 }
 
 impl ProtocolPorts {
     /// The listen settings of a node.
     fn settings(&self, plan: &Plan, id: NodeId) -> Result<Vec<(&'static str, String)>, UsageError> {
-        if self.etcd.zip(self.redis).is_some_and(|(etcd, redis)| u64::from(etcd.abs_diff(redis)) < plan.nodes) {
-            return Err(UsageError(format!("--etcd and --redis overlap; choose ports at least {} apart", plan.nodes)));
-        }
+        let all = [
+            ("etcd.listen", "--etcd", self.etcd),
+            ("redis.listen", "--redis", self.redis),
+            ("aws.listen", "--aws", self.aws),
+        ];
         let mut settings = Vec::new();
-        for (setting, flag, port) in [("etcd.listen", "--etcd", self.etcd), ("redis.listen", "--redis", self.redis)] {
-            if let Some(port) = port {
-                settings.push((setting, plan.protocol_address(flag, port, id)?));
+        for (index, (setting, flag, port)) in all.into_iter().enumerate() {
+            let Some(port) = port else { continue };
+            let overlaps = |other: u16| u64::from(other.abs_diff(port)) < plan.nodes;
+            if let Some((_, other, _)) = all[..index].iter().find(|(_, _, other)| other.is_some_and(overlaps)) {
+                return Err(UsageError(format!(
+                    "{other} and {flag} overlap; choose ports at least {} apart",
+                    plan.nodes
+                )));
             }
+            settings.push((setting, plan.protocol_address(flag, port, id)?));
         }
         Ok(settings)
     }
@@ -108,6 +119,7 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
         ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
         ready::ensure_ports_free(node.id, node.etcd.as_ref().as_slice(), "--etcd PORT")?;
         ready::ensure_ports_free(node.id, node.redis.as_ref().as_slice(), "--redis PORT")?;
+        ready::ensure_ports_free(node.id, node.aws.as_ref().as_slice(), "--aws PORT")?;
     }
     let options = Options {
         restart: args.restart,
@@ -169,6 +181,7 @@ fn prepare_nodes(
             admin: config.advertised_admin(),
             etcd: config.etcd.listen.map(Into::into),
             redis: config.redis.listen.map(Into::into),
+            aws: config.aws.listen.map(Into::into),
             config: file,
             certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
@@ -185,11 +198,11 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     if let Some(dir) = &node.certs_dir {
         command.arg("--certs-dir").arg(dir);
     }
-    if let Some(address) = &node.etcd {
-        command.args(["--etcd-listen", address.as_str()]);
-    }
-    if let Some(address) = &node.redis {
-        command.args(["--redis-listen", address.as_str()]);
+    for (flag, address) in [("--etcd-listen", &node.etcd), ("--redis-listen", &node.redis), ("--aws-listen", &node.aws)]
+    {
+        if let Some(address) = address {
+            command.args([flag, address.as_str()]);
+        }
     }
     Ok(command)
 }
@@ -211,6 +224,7 @@ impl Announce for ClusterRecord<'_> {
                     "admin": node.admin,
                     "etcd": node.etcd,
                     "redis": node.redis,
+                    "aws": node.aws,
                     "pid": pid,
                     "config": node.config,
                     "log": node.log,

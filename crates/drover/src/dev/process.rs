@@ -25,6 +25,8 @@ pub struct NodeSpec {
     pub etcd: Option<Address>,
     /// The listen address of the Redis port.
     pub redis: Option<Address>,
+    /// The listen address of the AWS port.
+    pub aws: Option<Address>,
     pub config: PathBuf,
     pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,

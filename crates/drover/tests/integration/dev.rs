@@ -37,6 +37,7 @@ fn invalid_options_are_usage_errors_and_leave_no_files() {
         (&["--etcd", "65535"], "node 2 cannot use port 65536"),
         (&["--redis", "7401"], "--redis 7401: node 1 cannot use port 7401"),
         (&["--etcd", "6381", "--redis"], "at least 3 apart"),
+        (&["--etcd", "8002", "--aws"], "--etcd and --aws overlap"),
     ];
     for (args, why) in table {
         let (code, stderr) = refused(dev(&data, args));

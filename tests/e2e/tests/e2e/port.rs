@@ -1,4 +1,4 @@
-//! What the tests of the etcd and Redis ports share.
+//! What the tests of the etcd, Redis and AWS ports share.
 
 use std::marker::PhantomData;
 

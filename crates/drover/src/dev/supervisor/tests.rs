@@ -36,6 +36,7 @@ fn specs(dir: &Path) -> Vec<NodeSpec> {
             admin,
             etcd: None,
             redis: None,
+            aws: None,
             config: home.join("role"),
             certs_dir: None,
             log: home.join("log"),
