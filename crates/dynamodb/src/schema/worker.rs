@@ -1,0 +1,123 @@
+//! Finishes the changes that this node has begun, and those that a client or another node has abandoned.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_adapter::Job;
+use drover_aws::Result;
+use drover_keys::Interval;
+use drover_kv::Reason;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::Effect;
+use super::backfill::{self, Progress, STEP_ITEMS, Step};
+use super::change::Change;
+use crate::database::Database;
+use crate::rows::TASKS;
+use crate::table::Table;
+
+/// A task that has not changed between two polls is abandoned. This is the shortest time between them.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The tables that a node works on concurrently.
+const MAX_TABLES: usize = 4;
+
+/// The tables that wait for this node's worker.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    names: Mutex<BTreeSet<String>>,
+    pushed: Notify,
+}
+
+impl Backlog {
+    pub(super) fn push(&self, name: String) {
+        self.names.lock().insert(name);
+        self.pushed.notify_one();
+    }
+
+    fn pop_except(&self, active: &HashSet<String>) -> Option<String> {
+        let mut names = self.names.lock();
+        let name = names.iter().find(|name| !active.contains(*name))?.clone();
+        names.take(&name)
+    }
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn finish_changes(db: &Database) {
+    tokio::join!(find_abandoned(db), work(db));
+}
+
+async fn find_abandoned(db: &Database) {
+    let mut previous = HashSet::new();
+    loop {
+        match tasks(db).await {
+            Ok(current) => {
+                for (key, _) in current.intersection(&previous) {
+                    db.backlog.push(String::from_utf8_lossy(&key[TASKS.len()..]).into());
+                }
+                previous = current;
+            }
+            Err(error) => tracing::debug!(%error, "failed to list the unfinished table changes"),
+        }
+        sleep(POLL_INTERVAL.mul_f64(rand::random_range(1.0..1.5))).await;
+    }
+}
+
+async fn tasks(db: &Database) -> Result<HashSet<(Bytes, Bytes)>> {
+    let job =
+        Job::from_fn(Vec::new(), Vec::new(), |txn| Box::pin(txn.scan(Interval::prefix(TASKS), false, usize::MAX)));
+    let rows = db.store.run_one(&db.store.attachment().background(), job).await?.output;
+    Ok(rows.into_iter().map(|(key, row)| (key, row.value)).collect())
+}
+
+async fn work(db: &Database) {
+    let (mut running, mut active) = (FuturesUnordered::new(), HashSet::new());
+    loop {
+        while active.len() < MAX_TABLES
+            && let Some(name) = db.backlog.pop_except(&active)
+        {
+            active.insert(name.clone());
+            running.push(async move { (finish(db, &name).await, name) });
+        }
+        let (result, table) = tokio::select! {
+            () = db.backlog.pushed.notified() => continue,
+            Some(ended) = running.next() => ended,
+        };
+        active.remove(&table);
+        if let Err(error) = result {
+            tracing::info!(table, %error, "a table's change was interrupted; any remaining work will be retried");
+        }
+    }
+}
+
+async fn finish(db: &Database, name: &str) -> Result<()> {
+    let session = db.store.attachment().background();
+    let resume_leases = |table: &mut Table| {
+        table.suspension = None;
+        Ok(Effect::Settings)
+    };
+    Change { name: name.into(), edit: Arc::new(resume_leases), waited: None }.drive(db, &session).await?;
+    let mut step = Step::first(name);
+    loop {
+        let started = Instant::now();
+        match step.commit(db).await {
+            Ok(Progress::More(stamp)) => {
+                (step.after, step.max_items) = (Some(stamp), STEP_ITEMS.min(step.max_items * 2));
+                // This leaves the groups to the clients half of the time, without looking abandoned.
+                sleep(started.elapsed().min(POLL_INTERVAL / 4)).await;
+            }
+            Ok(Progress::Complete(table)) => return backfill::completion(*table).drive(db, &session).await.map(drop),
+            Ok(Progress::Stopped) => return Ok(()),
+            // Fewer items have fewer conflicts, and fit lower limits.
+            Err(error) if step.max_items > 1 && matches!(error.reason, Reason::Timeout | Reason::BatchTooLarge) => {
+                step.max_items = step.max_items.div_ceil(8);
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
