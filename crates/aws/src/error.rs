@@ -6,7 +6,7 @@
 use std::fmt;
 
 use drover_kv::Reason;
-use serde_json::{Map, Value};
+use serde::Serialize;
 
 use crate::Dialect;
 
@@ -26,7 +26,7 @@ struct Details {
     message: String,
     status: Option<u16>,
     query_code: Option<&'static str>,
-    members: Map<String, Value>,
+    members: Vec<u8>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +43,7 @@ impl Error {
         if message.len() > MAX_MESSAGE_BYTES {
             message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
         }
-        Self(Box::new(Details { kind, message, status: None, query_code: None, members: Map::new() }))
+        Self(Box::new(Details { kind, message, status: None, query_code: None, members: Vec::new() }))
     }
 
     /// An error of an AWS type, such as `ResourceNotFoundException`, with status 400.
@@ -73,8 +73,10 @@ impl Error {
 
     /// Adds a member to the response, such as `CancellationReasons`.
     #[must_use]
-    pub fn with(mut self, name: &str, value: Value) -> Self {
-        self.0.members.insert(name.into(), value);
+    pub fn with(mut self, name: &'static str, value: &impl Serialize) -> Self {
+        self.0.members.extend(format!("\"{name}\":").bytes());
+        serde_json::to_writer(&mut self.0.members, value).expect("all maps have string keys");
+        self.0.members.push(b',');
         self
     }
 
@@ -117,8 +119,8 @@ impl Error {
         &self.0.message
     }
 
-    /// The further members of the response.
-    pub fn members(&self) -> &Map<String, Value> {
+    /// The further members of the response as JSON text, each with a comma after it. A tree would be far larger.
+    pub fn members(&self) -> &[u8] {
         &self.0.members
     }
 

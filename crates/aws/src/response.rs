@@ -24,10 +24,9 @@ pub(crate) fn failure(dialect: Dialect, error: &Error) -> Response<Vec<u8>> {
         let fault = if status < 500 { "Sender" } else { "Receiver" };
         head = head.header("x-amzn-query-error", format!("{};{fault}", error.query_code()));
     }
-    let mut members = error.members().clone();
-    members.insert("__type".into(), format!("{}#{name}", namespace(dialect, name)).into());
-    members.insert(message_member(name).into(), error.message().into());
-    finish(head, JSON, Reply::from(Value::Object(members)).0)
+    let (namespace, member, message) = (namespace(dialect, name), message_member(name), Value::from(error.message()));
+    let last = format!(r#""__type":"{namespace}#{name}","{member}":{message}"#);
+    finish(head, JSON, [b"{", error.members(), last.as_bytes(), b"}"].concat())
 }
 
 pub(crate) fn refuse_xml() -> Response<Vec<u8>> {
@@ -70,7 +69,7 @@ mod tests {
 
     #[test]
     fn only_an_sqs_error_has_a_query_code() {
-        let error = Error::new("Gone", "why").with_query_code("AWS.Gone").with("Item", 1.into());
+        let error = Error::new("Gone", "why").with_query_code("AWS.Gone").with("Item", &1);
         let response = failure(Dialect::Sqs, &error);
         assert_eq!(response.headers()["x-amzn-query-error"], "AWS.Gone;Sender");
         assert_eq!(response.body(), br#"{"Item":1,"__type":"com.amazonaws.sqs#Gone","message":"why"}"#);

@@ -1,5 +1,9 @@
 //! The AWS port, and what its tests share.
 
+mod import;
+mod items;
+mod tables;
+
 use std::error::Error;
 
 pub use drover_awsclient::Client;

@@ -1,0 +1,69 @@
+//! `LastEvaluatedKey` and `ExclusiveStartKey`.
+//!
+//! A cursor names a row, so it stays valid on any node, across splits, and after its item is deleted. The row of an index
+//! ends with a hash of the primary key, which orders equal index keys.
+//!
+//! A page that meets only deleted or expired rows has no item to name, and a row's hash cannot be turned back into a key.
+//! Its cursor is the single attribute [`POSITION`]: a list of the bound of the unread rows, without the table's prefix. No
+//! key attribute can be a list.
+
+use bytes::Bytes;
+use drover_aws::{Error, Result};
+use drover_dynamotypes::{Item, Value};
+use drover_keys::{End, Interval};
+
+use super::key::MISMATCH;
+use crate::table::{Index, Table};
+
+const POSITION: &str = "drover:position";
+
+/// An order in which to read a table or an index.
+#[derive(Clone, Copy)]
+pub(super) struct Order<'a> {
+    pub table: &'a Table,
+    pub index: Option<&'a Index>,
+    pub reverse: bool,
+}
+
+impl Order<'_> {
+    pub fn cursor_after(self, mut item: Item) -> Item {
+        item.retain(|name, _| self.is_key(name));
+        item
+    }
+
+    pub fn cursor_before(self, unread: &Interval) -> Item {
+        let bound = if self.reverse { unread.end().as_key().expect("a query is bounded") } else { unread.start() };
+        let position = Value::B(bound[self.table.prefix(self.index).len()..].to_vec());
+        [(POSITION.into(), Value::L(vec![position]))].into()
+    }
+
+    /// The part of `range` that follows `cursor`. `outside` is the error for a cursor of another range.
+    pub fn resume(self, range: &Interval, cursor: &Item, outside: &str) -> Result<Option<Interval>> {
+        let position = self.position(cursor);
+        let row = position.clone().or_else(|| self.row(cursor));
+        let row = row.ok_or_else(|| Error::validation(format!("The provided starting key is invalid: {MISMATCH}")))?;
+        if !range.contains(&row) {
+            return Err(Error::validation(outside));
+        }
+        let rest = match position {
+            _ if self.reverse => Interval::new(range.start().clone(), End::Key(row)),
+            Some(position) => Interval::new(position, range.end().clone()),
+            None => Interval::new([&row[..], &[0]].concat(), range.end().clone()),
+        };
+        Ok(rest.ok())
+    }
+
+    fn position(self, cursor: &Item) -> Option<Bytes> {
+        let Value::L(list) = cursor.get(POSITION).filter(|_| cursor.len() == 1)? else { return None };
+        let [Value::B(position)] = &list[..] else { return None };
+        Some([&self.table.prefix(self.index)[..], position].concat().into())
+    }
+
+    fn row(self, cursor: &Item) -> Option<Bytes> {
+        self.table.row(self.index, cursor).filter(|_| cursor.keys().all(|name| self.is_key(name)))
+    }
+
+    fn is_key(self, name: &str) -> bool {
+        self.table.key.contains(name) || self.table.schema(self.index).contains(name)
+    }
+}

@@ -1,0 +1,164 @@
+//! `Query` and `Scan`. Each selects one interval of rows, and reads a page of it.
+
+use std::time::Duration;
+
+use drover_aws::{Call, Error, Params, Reply, Result};
+use drover_dynamotypes::{KeyCondition, Placeholders, Value, item_from_json};
+use drover_keys::{End, Interval};
+
+use super::capacity::{Meter, read_rate};
+use super::cursor::Order;
+use super::key::{check_not_empty, check_sizes};
+use super::page::PageRead;
+use super::request::{Expressions, integer};
+use super::selection::Selection;
+use crate::database::{Access, Database};
+use crate::errors::{invalid, of_types};
+use crate::lease::Lease;
+use crate::names::check_name;
+use crate::table::{Index, Table};
+
+const MAX_SEGMENTS: u32 = 1_000_000;
+const OUTSIDE_QUERY: &str = "The provided starting key is outside query boundaries based on provided conditions";
+const OUTSIDE_SEGMENT: &str = "The provided starting key is invalid: it belongs to a different Segment";
+
+pub(crate) async fn query(db: &Database, call: &Call) -> Result<Reply> {
+    read(db, call, Search::query(call.params())?).await
+}
+
+pub(crate) async fn scan(db: &Database, call: &Call) -> Result<Reply> {
+    read(db, call, Search::scan(call.params())?).await
+}
+
+async fn read(db: &Database, call: &Call, search: Search) -> Result<Reply> {
+    let table = db.table(call, call.params().required_string("TableName")?, Access::Read).await?;
+    let read = search.plan(call.params(), table.clone(), db.store.attachment().default_timeout() / 4)?;
+    Ok(db.run(call, &[table], Vec::new(), Vec::new(), read).await?.output)
+}
+
+/// A request before its table is known.
+pub(super) struct Search {
+    scope: Scope,
+    selection: Selection,
+    reverse: bool,
+}
+
+enum Scope {
+    Partition(KeyCondition),
+    Segment { segment: u32, total: u32 },
+}
+
+impl Search {
+    pub fn query(params: Params<'_>) -> Result<Self> {
+        let mut expressions = Expressions::of(params)?;
+        let selection = Selection::parse(params, &mut expressions)?;
+        let condition = expressions.parse("KeyConditionExpression", Placeholders::key_condition)?;
+        let scope = Scope::Partition(condition.ok_or_else(|| Error::missing("KeyConditionExpression"))?);
+        expressions.finish()?;
+        Ok(Self { scope, selection, reverse: params.boolean("ScanIndexForward")? == Some(false) })
+    }
+
+    pub fn scan(params: Params<'_>) -> Result<Self> {
+        let mut expressions = Expressions::of(params)?;
+        let selection = Selection::parse(params, &mut expressions)?;
+        expressions.finish()?;
+        let segment = integer(params, "Segment", 0..=MAX_SEGMENTS - 1)?;
+        let scope = match (segment, integer(params, "TotalSegments", 1..=MAX_SEGMENTS)?) {
+            (None, None) => Ok(Scope::Segment { segment: 0, total: 1 }),
+            (Some(segment), Some(total)) if segment < total => Ok(Scope::Segment { segment, total }),
+            (Some(_), Some(_)) => {
+                Err("The Segment parameter is zero-based and must be less than parameter TotalSegments")
+            }
+            (Some(_), None) => Err("The TotalSegments parameter is required but was not present in the request when \
+                                    Segment parameter is present"),
+            (None, Some(_)) => Err("The Segment parameter is required but was not present in the request when \
+                                    parameter TotalSegments is present"),
+        };
+        Ok(Self { scope: scope.map_err(Error::validation)?, selection, reverse: false })
+    }
+
+    pub fn plan(self, params: Params<'_>, table: Lease, max_time: Duration) -> Result<PageRead> {
+        let Self { scope, selection, reverse } = self;
+        let index = readable_index(params, &table)?;
+        let (mut range, outside) = match scope {
+            Scope::Partition(condition) => {
+                check_filter(&table, index, &selection)?;
+                (partition_rows(&table, index, &condition)?, OUTSIDE_QUERY)
+            }
+            Scope::Segment { segment, total } => {
+                (Some(segment_rows(table.prefix(index), segment, total)), OUTSIDE_SEGMENT)
+            }
+        };
+        if let Some(cursor) = params.get("ExclusiveStartKey") {
+            let (whole, cursor) =
+                (range.ok_or_else(|| Error::validation(outside))?, item_from_json(cursor).map_err(of_types)?);
+            range = Order { table: &table, index, reverse }.resume(&whole, &cursor, outside)?;
+        }
+        Ok(PageRead {
+            limit: integer(params, "Limit", 1..=u32::MAX)?.unwrap_or(u32::MAX) as usize,
+            fetches: index.map_or(Ok(false), |index| selection.needs_fetch(&table, index))?,
+            meter: Meter::new(params)?,
+            rate: read_rate(params)?,
+            index: index.cloned(),
+            table,
+            range,
+            reverse,
+            selection,
+            max_time,
+        })
+    }
+}
+
+fn readable_index<'a>(params: Params<'_>, table: &'a Table) -> Result<Option<&'a Index>> {
+    let Some(name) = params.string("IndexName")? else { return Ok(None) };
+    let message = match table.index(check_name(name, "indexName")?) {
+        None => format!("The table does not have the specified index: {name}"),
+        Some(index) if index.is_backfilling => format!("Cannot read from backfilling global secondary index: {name}"),
+        // The read would be consistent, but a program that sends the flag would not run on DynamoDB.
+        Some(index) if index.is_global && params.boolean("ConsistentRead")? == Some(true) => {
+            "Consistent reads are not supported on global secondary indexes".into()
+        }
+        index => return Ok(index),
+    };
+    Err(Error::validation(message))
+}
+
+fn check_filter(table: &Table, index: Option<&Index>, selection: &Selection) -> Result<()> {
+    let mut tested = selection.filter.iter().flat_map(|filter| filter.attributes());
+    let Some(key) = tested.find(|name| table.schema(index).contains(name)) else { return Ok(()) };
+    Err(Error::validation(format!(
+        "Filter Expression can only contain non-primary key attributes: Primary key attribute: {key}"
+    )))
+}
+
+/// The rows that match a key condition. `None` if no key can.
+fn partition_rows(table: &Table, index: Option<&Index>, condition: &KeyCondition) -> Result<Option<Interval>> {
+    let schema = table.schema(index);
+    let [partition, sort] =
+        [&schema.partition, &schema.sort].map(|part| Vec::from_iter(part.iter().map(|key| &*key.name)));
+    let query = condition.resolve(&partition, &sort).map_err(of_types)?;
+    let bounds =
+        schema.sort.iter().zip(&query.sort).flat_map(|(key, test)| test.values().map(move |value| (key, value)));
+    for (key, value) in schema.partition.iter().zip(&query.partition).chain(bounds) {
+        if value.type_name() != key.type_name {
+            return Err(invalid("Condition parameter type does not match schema type"));
+        }
+        check_not_empty(&key.name, value)?;
+    }
+    let sort_bytes = query.sort.iter().filter_map(|test| test.values().map(Value::size).max()).sum();
+    check_sizes(query.partition.iter().map(Value::size).sum(), sort_bytes)?;
+    let prefix = table.partition_prefix(index, &query.partition).expect("the values have the types of keys");
+    let (start, end) = query.bounds(&prefix).map_err(of_types)?;
+    Ok(Interval::new(start, End::Key(end.into())).ok())
+}
+
+/// Divides the hashes that follow `prefix` evenly.
+fn segment_rows(prefix: Vec<u8>, segment: u32, total: u32) -> Interval {
+    let start_of =
+        |segment: u32| [&prefix[..], &(u64::MAX / u64::from(total) * u64::from(segment)).to_be_bytes()].concat();
+    let end = match segment + 1 {
+        next if next < total => End::Key(start_of(next).into()),
+        _ => Interval::prefix(prefix.clone()).end().clone(),
+    };
+    Interval::new(start_of(segment), end).expect("there are more hashes than segments")
+}

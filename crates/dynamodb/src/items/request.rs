@@ -1,0 +1,113 @@
+//! Reads the parameters that several operations share.
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use drover_aws::{Dialect, Error, Params, Result};
+use drover_dynamotypes::{Item, Placeholders, Projection, item_from_json};
+
+use crate::errors::{constraint, of_types};
+
+/// The parameters that predate expressions, and what replaces each.
+const LEGACY: [(&str, &str); 7] = [
+    ("AttributesToGet", "ProjectionExpression"),
+    ("AttributeUpdates", "UpdateExpression"),
+    ("Expected", "ConditionExpression"),
+    ("KeyConditions", "KeyConditionExpression"),
+    ("QueryFilter", "FilterExpression"),
+    ("ScanFilter", "FilterExpression"),
+    ("ConditionalOperator", "an expression"),
+];
+
+/// The expressions of one request, which share their placeholders.
+pub(super) struct Expressions<'a> {
+    params: Params<'a>,
+    placeholders: Placeholders,
+}
+
+impl<'a> Expressions<'a> {
+    pub fn of(params: Params<'a>) -> Result<Self> {
+        if let Some((legacy, successor)) = LEGACY.iter().find(|(legacy, _)| params.get(legacy).is_some()) {
+            return Err(Error::unsupported(format_args!("the parameter {legacy} (use {successor})")));
+        }
+        let (names, values) = (params.get("ExpressionAttributeNames"), params.get("ExpressionAttributeValues"));
+        Ok(Self { params, placeholders: Placeholders::new(names, values).map_err(of_types)? })
+    }
+
+    /// Parses the parameter `name`, if it is present.
+    pub fn parse<T>(
+        &mut self,
+        name: &str,
+        parser: fn(&mut Placeholders, &str) -> Result<T, drover_dynamotypes::Error>,
+    ) -> Result<Option<T>> {
+        self.params.string(name)?.map(|text| parser(&mut self.placeholders, text).map_err(of_types)).transpose()
+    }
+
+    /// Refuses unused placeholders.
+    pub fn finish(self) -> Result<()> {
+        self.placeholders.finish().map_err(of_types)
+    }
+}
+
+/// The projection of a request that has no other expression.
+pub(super) fn projection(params: Params<'_>) -> Result<Option<Projection>> {
+    let mut expressions = Expressions::of(params)?;
+    let projection = expressions.parse("ProjectionExpression", Placeholders::projection)?;
+    expressions.finish().map(|()| projection)
+}
+
+/// A required item or key.
+pub(super) fn item(params: Params<'_>, name: &str) -> Result<Item> {
+    item_from_json(params.get(name).ok_or_else(|| Error::missing(name))?).map_err(of_types)
+}
+
+/// An enumeration. The error lists `options` in their order.
+pub(super) fn choice<T: Copy>(params: Params<'_>, name: &str, options: &[(&str, T)]) -> Result<Option<T>> {
+    let Some(text) = params.string(name)? else { return Ok(None) };
+    options.iter().find(|option| option.0 == text).map(|option| Some(option.1)).ok_or_else(|| {
+        let names: Vec<_> = options.iter().map(|option| option.0).collect();
+        constraint(text, &path_of(name), format_args!("satisfy enum value set: [{}]", names.join(", ")))
+    })
+}
+
+pub(super) fn integer(params: Params<'_>, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
+    let Some(value) = params.integer(name)? else { return Ok(None) };
+    let (relation, bound) = match u32::try_from(value) {
+        Ok(value) if range.contains(&value) => return Ok(Some(value)),
+        _ if value < i64::from(*range.start()) => ("greater", range.start()),
+        _ => ("less", range.end()),
+    };
+    Err(constraint(value, &path_of(name), format_args!("have value {relation} than or equal to {bound}")))
+}
+
+/// Refuses a list or a map that is empty or has more than `max` members.
+pub(super) fn check_count(count: usize, path: &str, max: usize) -> Result<()> {
+    let (relation, bound) = match count {
+        0 => ("greater", 1),
+        _ if count > max => ("less", max),
+        _ => return Ok(()),
+    };
+    Err(numbered(Error::validation(format!(
+        "Value at '{path}' failed to satisfy constraint: Member must have length {relation} than or equal to {bound}"
+    ))))
+}
+
+pub(super) fn check_distinct<'a>(mut rows: impl Iterator<Item = &'a Bytes>, message: &str) -> Result<()> {
+    let mut seen = HashSet::new();
+    if rows.all(|row| seen.insert(row)) { Ok(()) } else { Err(Error::validation(message)) }
+}
+
+/// Adds the prefix that some of DynamoDB's operations give a validation error.
+pub(super) fn numbered(error: Error) -> Error {
+    const PREFIX: &str = "1 validation error detected: ";
+    if error.name(Dialect::DynamoDb) != "ValidationException" || error.message().starts_with(PREFIX) {
+        return error;
+    }
+    Error::validation(format!("{PREFIX}{error}"))
+}
+
+/// How DynamoDB's errors spell a parameter.
+fn path_of(name: &str) -> String {
+    name[..1].to_ascii_lowercase() + &name[1..]
+}
