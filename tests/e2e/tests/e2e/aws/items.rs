@@ -163,7 +163,7 @@ async fn pages_neither_skip_nor_repeat_items_while_ranges_split_and_move() {
 #[ignore = "deep tier"]
 async fn a_transaction_applies_once_whichever_nodes_receive_its_token() {
     const TOKENS: usize = 20;
-    let mut aws = Aws::start(Cluster::builder().nodes(3).data_groups(2)).await;
+    let aws = Aws::start(Cluster::builder().nodes(3).data_groups(2)).await;
     let clients = [1, 2, 3].map(|node| aws.client(node));
     create_orders(&clients[0]).await;
     fill(&clients[0], 2, 1).await;
@@ -178,7 +178,7 @@ async fn a_transaction_applies_once_whichever_nodes_receive_its_token() {
         join_all(clients.iter().map(|client| send(client, token))).await;
     }
     send(&clients[0], TOKENS).await;
-    aws.cluster.kill(NodeId(1)).await.unwrap();
+    aws.cluster.node(NodeId(1)).kill().unwrap();
     for token in 0..=TOKENS {
         send(&clients[1], token).await;
     }
