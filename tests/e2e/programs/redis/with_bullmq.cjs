@@ -1,5 +1,5 @@
 // `work` runs a BullMQ worker. `produce` enqueues the jobs and checks their results.
-// redis/programs/workers.rs describes the files.
+// ../../tests/e2e/programs/jobs.rs describes the files.
 
 const assert = require("node:assert/strict");
 const { appendFileSync, existsSync } = require("node:fs");

@@ -1,7 +1,10 @@
-//! Runs the foreign programs that test the etcd and Redis ports.
+//! Runs the foreign programs that test the etcd, Redis and AWS ports.
 
+pub mod balancer;
+pub mod jobs;
 mod process;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,6 +15,11 @@ pub use self::process::{Process, command};
 /// A file in `tests/e2e/programs`.
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("programs").join(name)
+}
+
+/// The `PYTHONPATH` of the scripts in a directory of `tests/e2e/programs`.
+pub fn python_path(directory: &str) -> OsString {
+    std::env::join_paths([script(directory), script("")]).unwrap()
 }
 
 /// Runs `test` in namespaces where it reaches only its own loopback and its own processes, which all end with it.

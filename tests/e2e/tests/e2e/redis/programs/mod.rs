@@ -1,7 +1,6 @@
 //! Unmodified programs on the Redis port. `scripts/setup --tests` installs them, and `tests/e2e/programs` has their
 //! scripts and expected results.
 
-mod balancer;
 mod suites;
 mod tools;
 mod workers;

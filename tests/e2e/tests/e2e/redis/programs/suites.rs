@@ -8,8 +8,8 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
 
-use super::{balancer, installed};
-use crate::programs::{Process, command, confined, script};
+use super::installed;
+use crate::programs::{Process, balancer, command, confined, script};
 use crate::redis::{Redis, head_key, text};
 
 /// `splits` lie among the keys that the suite uses in `database`.

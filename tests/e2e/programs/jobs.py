@@ -1,11 +1,11 @@
-"""The job that the Python workers run. redis/programs/workers.rs describes its files."""
+"""The job that the Python workers run. ../tests/e2e/programs/jobs.rs describes its files."""
 
 import os
 import time
 from pathlib import Path
 
 JOBS = int(os.environ["JOBS"])
-URL = f"redis://127.0.0.1:{os.environ['PORT']}"
+PORT = int(os.environ["PORT"])
 
 
 def square(number: int) -> int:

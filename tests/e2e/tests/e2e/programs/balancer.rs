@@ -1,16 +1,17 @@
-//! A TCP load balancer, because a Redis client takes only one address.
+//! A TCP load balancer, because a Redis or AWS client takes only one address.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::redis::Redis;
+use crate::port::{Protocol, Serving};
 
 /// Gives each connection to the first of `nodes` that accepts it, until the test ends. Returns the port, which is a free
 /// one if `port` is 0.
-pub async fn start(redis: &Redis, port: u16, nodes: &[u64]) -> u16 {
+pub async fn start(serving: &Serving<impl Protocol>, port: u16, nodes: &[u64]) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let addresses: Vec<std::net::SocketAddr> = nodes.iter().map(|node| redis.address(*node).parse().unwrap()).collect();
+    let addresses: Vec<std::net::SocketAddr> =
+        nodes.iter().map(|node| serving.address(*node).parse().unwrap()).collect();
     tokio::spawn(async move {
         loop {
             let (mut client, _) = listener.accept().await.unwrap();
