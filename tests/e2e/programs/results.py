@@ -34,3 +34,9 @@ def differences(suite: dict[str, Any], passed: list[str], errors: dict[str, str]
     passes = sum(not matches(timed, test) for test in passed)
     if passes != suite["passes"]:
         yield f"{passes} tests passed instead of {suite['passes']}"
+
+
+def unexcused(suite: dict[str, Any], tests: Iterable[str]) -> Iterator[str]:
+    """`tests` have the suite's `required` marker, but failed or were skipped."""
+    excused = [name for failure in suite.get("failures", []) if failure.get("unsupported") for name in failure["tests"]]
+    return (f"{test} is {suite['required']} and must pass" for test in sorted(tests) if not matches(excused, test))

@@ -1,0 +1,150 @@
+//! Unmodified programs on the AWS port. `scripts/setup --aws` installs them, and `tests/e2e/programs` has their scripts
+//! and expected results.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_client::{Grant, Interval, ScanQuery};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::moves::Churn;
+use drover_testkit::wait::wait_until;
+use futures::TryStreamExt;
+use serde_json::json;
+
+use super::{Aws, sqs};
+use crate::programs::jobs::{self, JOBS};
+use crate::programs::{Process, balancer, command, confined, python_path, script};
+
+/// The pause after each move and merge.
+const REST: Duration = Duration::from_millis(500);
+
+/// A program that `scripts/setup` has installed.
+fn installed(program: &str) -> PathBuf {
+    Path::new(&std::env::var_os("AWS_CLIENTS").expect("scripts/test sets AWS_CLIENTS")).join("python/bin").join(program)
+}
+
+/// A command whose SDK finds no other endpoint, and no real credentials.
+fn client(program: PathBuf, endpoint: &str) -> Command {
+    let mut client = command(program);
+    client.env("PYTHONPATH", python_path("aws")).envs([
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_ACCESS_KEY_ID", "dummy"),
+        ("AWS_SECRET_ACCESS_KEY", "dummy"),
+        ("AWS_DEFAULT_REGION", "us-east-1"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_CONFIG_FILE", "/dev/null"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+    ]);
+    client
+}
+
+fn python(aws: &Aws, module: &str) -> Command {
+    let mut python = client(installed("python"), &format!("http://{}", aws.address(1)));
+    python.arg("-m").args(module.split(' '));
+    python
+}
+
+/// The keys of a table's or a queue's rows.
+async fn rows(churn: &Churn, name: &'static str) -> Vec<Bytes> {
+    let entries = churn.client.scan(ScanQuery::new(Interval::prefix(name))).into_stream();
+    entries.map_ok(|entry| entry.key).try_collect().await.unwrap()
+}
+
+/// `splits` lie among the random names that the suite uses.
+async fn run_moto(service: &str, splits: &[&str]) {
+    let aws = Aws::start(Cluster::builder().data_groups(2)).await;
+    let native = aws.native().await.keyspace(service).await.unwrap();
+    let churn = Churn { client: native, groups: aws.cluster.data_groups() }.start_paced(splits, REST);
+    let port = balancer::start(&aws, 5000, &[1]).await.to_string();
+    let mut suite = client(installed("python"), &format!("http://localhost:{port}"));
+    suite.args([script("suite.py"), script("aws/suites.toml")]).args([service, &port]);
+    Process::start(suite, aws.cluster.dir().join("suite.log")).succeeds(18 * TIMEOUT).await;
+    eprintln!("the suite overlapped {} moves", churn.moves());
+    assert!(churn.moves() >= splits.len());
+    churn.finish().await;
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn moto_passes_its_dynamodb_tests_as_root() {
+    confined(run_moto("dynamodb", &["T", "T8"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn moto_passes_its_sqs_tests_as_root() {
+    confined(run_moto("sqs", &["0", "a"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn pynamodb_keeps_a_bank_and_its_indexes_consistent_as_root() {
+    confined(async {
+        let aws = Aws::start(Cluster::builder().data_groups(2)).await;
+        let (dir, churn) = (aws.cluster.dir(), aws.churn().await);
+        Process::start(python(&aws, "with_pynamodb create"), dir.join("create.log")).succeeds(3 * TIMEOUT).await;
+        // One key divides the items, and the other their index.
+        let rows = rows(&churn, "accounts").await;
+        let splits = [&rows[rows.len() / 4], &rows[rows.len() * 3 / 4]];
+
+        let mut bank = Process::start(python(&aws, "with_pynamodb use"), dir.join("use.log"));
+        let poll = async || {
+            bank.assert_running();
+            dir.join("busy").metadata()
+        };
+        wait_until("the first transfer", 3 * TIMEOUT, poll).await.unwrap();
+        let churn = churn.start_paced(&splits, REST);
+        churn.wait_moves(2 * splits.len()).await;
+        std::fs::write(dir.join("stop"), "").unwrap();
+        bank.succeeds(5 * TIMEOUT).await;
+        churn.finish().await;
+    });
+}
+
+/// Creates Celery's queue, and returns a key between its message bodies and its due rows.
+async fn create_queue(aws: &Aws, churn: &Churn) -> Bytes {
+    let client = aws.client(1);
+    let queue = json!({"QueueName": "celery", "Attributes": {"VisibilityTimeout": "1800"}});
+    let url = &sqs(&client, "CreateQueue", queue).await["QueueUrl"];
+    sqs(&client, "SendMessage", json!({"QueueUrl": url, "MessageBody": "probe"})).await;
+    // It follows the queue's head and the body.
+    let due = rows(churn, "celery").await.remove(2);
+    let message = &sqs(&client, "ReceiveMessage", json!({"QueueUrl": url})).await["Messages"][0];
+    sqs(&client, "DeleteMessage", json!({"QueueUrl": url, "ReceiptHandle": message["ReceiptHandle"]})).await;
+    due
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn celery_runs_every_job_once_as_root() {
+    confined(async {
+        let aws = Aws::start(Cluster::builder().data_groups(2)).await;
+        let churn = aws.churn_sqs().await;
+        let splits = [Bytes::from("celery"), create_queue(&aws, &churn).await];
+        let worker = |_| python(&aws, "celery --app with_celery worker --concurrency 2");
+        let done = jobs::run(&aws, churn.start_paced(&splits, REST), python(&aws, "with_celery"), worker, &[1]).await;
+        assert_eq!(done, Vec::from_iter(0..JOBS));
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn the_cli_works_over_tls_with_a_token_as_root() {
+    confined(async {
+        let aws = Aws::start(Cluster::builder().nodes(1).with_tls()).await;
+        let root = aws.native().await;
+        let grants = [("dynamodb", "orders"), ("sqs", "jobs")].map(|(keyspace, name)| {
+            [Grant::ReadIn(keyspace.into(), name.into()), Grant::WriteIn(keyspace.into(), name.into())]
+        });
+        root.create_role("shop", grants.as_flattened()).await.unwrap();
+        root.create_user("shop", &["shop"]).await.unwrap();
+        let token = root.create_token("shop", 20 * TIMEOUT).await.unwrap();
+        let mut cli = client(script("awscli.sh"), &format!("https://{}", aws.address(1)));
+        cli.arg(installed("aws")).env("AWS_SESSION_TOKEN", token.token);
+        cli.env("AWS_CA_BUNDLE", aws.cluster.certs_dir().unwrap().join("ca.crt"));
+        Process::start(cli, aws.cluster.dir().join("cli.log")).succeeds(10 * TIMEOUT).await;
+    });
+}
