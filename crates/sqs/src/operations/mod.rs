@@ -1,0 +1,133 @@
+//! The table of operations. Each is a function of a transaction that returns the request's next [`Step`].
+
+mod batch;
+mod listing;
+mod queues;
+mod receipts;
+mod receive;
+mod send;
+mod tags;
+
+use drover_adapter::Txn;
+use drover_aws::Result;
+use futures::future::BoxFuture;
+use listing::Listing;
+pub(crate) use receipts::delivery_keys;
+use serde_json::{Map, Value};
+
+use crate::queue::Census;
+use crate::request::Request;
+
+/// The grants that an operation needs on its queue.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Grants {
+    /// The operation names no queue.
+    None,
+    Either,
+    Read,
+    Write,
+    Both,
+}
+
+/// Whose rights apply to the rows, once the grants are checked.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Actor {
+    User,
+    /// For operations that reach other queues: to move dead letters, or to find what the user may list.
+    Node,
+}
+
+/// What the earlier transactions of a request have found.
+#[derive(Clone)]
+pub(crate) enum Progress {
+    Start,
+    Counting(Census),
+    Listing(Listing),
+    /// A long poll has waited without getting a message.
+    Idle,
+}
+
+pub(crate) enum Step {
+    Reply(Value),
+    Continue(Progress),
+    /// A receive has no message yet, but more rows to look at.
+    Skipped,
+    /// Nothing is due. The receive may last `wait_ms` in all, and should try again in `retry_ms`.
+    Empty {
+        wait_ms: u64,
+        retry_ms: u64,
+    },
+}
+
+impl Step {
+    fn done() -> Self {
+        Self::Reply(Map::new().into())
+    }
+}
+
+pub(crate) struct Operation {
+    pub name: &'static str,
+    pub grants: Grants,
+    pub actor: Actor,
+    run: for<'a> fn(&'a mut Txn, &'a Request, &'a Progress) -> BoxFuture<'a, Result<Step>>,
+}
+
+macro_rules! operations {
+    ($($name:ident $grants:ident $actor:ident $run:path;)+) => {
+        &[$(Operation {
+            name: stringify!($name),
+            grants: Grants::$grants,
+            actor: Actor::$actor,
+            run: |txn, request, progress| Box::pin($run(txn, request, progress)),
+        }),+]
+    };
+}
+
+pub(crate) static OPERATIONS: &[Operation] = operations! {
+    SendMessage                   Write   User  send::one;
+    SendMessageBatch              Write   User  send::many;
+    ReceiveMessage                Both    Node  receive::run;
+    DeleteMessage                 Both    User  receipts::delete;
+    DeleteMessageBatch            Both    User  receipts::delete_many;
+    ChangeMessageVisibility       Both    User  receipts::change;
+    ChangeMessageVisibilityBatch  Both    User  receipts::change_many;
+    CreateQueue                   Write   User  queues::create;
+    DeleteQueue                   Write   User  queues::delete;
+    PurgeQueue                    Write   User  queues::purge;
+    GetQueueUrl                   Either  User  queues::url;
+    GetQueueAttributes            Read    User  queues::attributes;
+    SetQueueAttributes            Write   User  queues::set_attributes;
+    ListQueues                    None    Node  listing::queues;
+    ListDeadLetterSourceQueues    Read    Node  listing::sources;
+    TagQueue                      Write   User  tags::add;
+    UntagQueue                    Write   User  tags::remove;
+    ListQueueTags                 Read    User  tags::list;
+};
+
+pub(crate) fn find(name: &str) -> Option<&'static Operation> {
+    OPERATIONS.iter().find(|operation| operation.name == name)
+}
+
+/// Runs one step. A step that fails has no effect.
+pub(crate) async fn step(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
+    let savepoint = txn.savepoint();
+    let result = (request.operation.run)(txn, request, progress).await;
+    // Otherwise the savepoint ends with the job's, and the memory of the reply stays charged.
+    if result.is_err() {
+        txn.rollback(savepoint);
+    }
+    result
+}
+
+/// Adds a map to a response. SQS omits empty ones.
+fn add_map(response: &mut Value, name: &str, members: Map<String, Value>) {
+    if !members.is_empty() {
+        response[name] = members.into();
+    }
+}
+
+/// The attributes that have a value and are among `names`.
+fn select(attributes: Vec<(&str, Option<String>)>, names: &[&str]) -> Map<String, Value> {
+    let wanted = attributes.into_iter().filter(|(name, _)| names.contains(&"All") || names.contains(name));
+    wanted.filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect()
+}

@@ -1,0 +1,78 @@
+//! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
+
+use bytes::Bytes;
+use drover_adapter::Txn;
+use drover_aws::{Error, Params, Result};
+use serde_json::json;
+
+use super::batch::{self, MAX_ENTRIES, Results};
+use super::{Progress, Step};
+use crate::error;
+use crate::name::Name;
+use crate::queue::Queue;
+use crate::receipt::Receipt;
+use crate::request::{Request, bounded};
+use crate::rows::Keys;
+use crate::settings::VISIBILITY_S;
+
+#[derive(Clone, Copy)]
+enum Action {
+    Delete,
+    Change,
+}
+
+pub(super) async fn delete(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    Action::Delete.one(txn, request).await
+}
+
+pub(super) async fn delete_many(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    Action::Delete.many(txn, request).await
+}
+
+pub(super) async fn change(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    Action::Change.one(txn, request).await
+}
+
+pub(super) async fn change_many(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    Action::Change.many(txn, request).await
+}
+
+/// The rows that a request's receipts name, so that its batch can fetch them with the head.
+pub(crate) fn delivery_keys(request: &Request, queue: &Name) -> Vec<Bytes> {
+    let entries = request.body.get("Entries").and_then(|entries| entries.as_array()).into_iter().flatten();
+    let handles =
+        entries.take(MAX_ENTRIES).map(|entry| &entry["ReceiptHandle"]).chain(request.body.get("ReceiptHandle"));
+    let receipts = handles.filter_map(|handle| Receipt::parse(handle.as_str()?, queue));
+    receipts.map(|receipt| Keys::new(queue, receipt.generation).delivery(receipt.sequence)).collect()
+}
+
+impl Action {
+    async fn one(self, txn: &mut Txn, request: &Request) -> Result<Step> {
+        let mut queue = Queue::open(txn, request.queue()?).await?;
+        self.apply(txn, &mut queue, request.params()).await?;
+        queue.save(txn)?;
+        Ok(Step::done())
+    }
+
+    async fn many(self, txn: &mut Txn, request: &Request) -> Result<Step> {
+        let mut queue = Queue::open(txn, request.queue()?).await?;
+        let mut results = Results::default();
+        for (id, entry) in batch::entries(request)? {
+            results.add(id, self.apply(txn, &mut queue, entry).await.map(|()| json!({})))?;
+        }
+        queue.save(txn)?;
+        Ok(results.reply())
+    }
+
+    async fn apply(self, txn: &mut Txn, queue: &mut Queue, params: Params<'_>) -> Result<()> {
+        let handle = params.required_string("ReceiptHandle")?;
+        let receipt = Receipt::parse(handle, &queue.name).ok_or_else(|| error::invalid_receipt(handle))?;
+        match self {
+            Self::Delete => queue.delete(txn, receipt).await,
+            Self::Change => match bounded(params, "VisibilityTimeout", VISIBILITY_S)? {
+                Some(timeout_s) => queue.change_visibility(txn, receipt, timeout_s).await,
+                None => Err(Error::missing("VisibilityTimeout")),
+            },
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! `SendMessage` and `SendMessageBatch`.
+
+use drover_adapter::Txn;
+use drover_aws::{Error, Params, Result};
+use serde_json::{Value, json};
+
+use super::batch::{self, Results};
+use super::{Progress, Step};
+use crate::queue::Queue;
+use crate::request::{self, Request};
+use crate::rows::{Message, Sequence, now_ms};
+use crate::settings::{DELAY_S, MAX_MESSAGE_BYTES};
+use crate::{attributes, digest, error};
+
+pub(super) async fn one(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    let mut queue = Queue::open(txn, request.queue()?).await?;
+    require_fifo_ids(&queue, request.params())?;
+    let message = parse(txn, request, request.params())?;
+    let response = send(txn, &mut queue, message, request.params()).await?;
+    queue.save(txn)?;
+    Ok(Step::Reply(response))
+}
+
+pub(super) async fn many(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
+    let mut queue = Queue::open(txn, request.queue()?).await?;
+    let entries = batch::entries(request)?;
+    entries.iter().try_for_each(|(_, entry)| require_fifo_ids(&queue, *entry))?;
+    let messages: Vec<_> = entries.iter().map(|(_, entry)| parse(txn, request, *entry)).collect();
+    let bytes = messages.iter().flatten().map(|message| message.bytes() as u64).sum();
+    if bytes > MAX_MESSAGE_BYTES {
+        return Err(error::batch_too_long(MAX_MESSAGE_BYTES, bytes));
+    }
+    let mut results = Results::default();
+    for ((id, entry), message) in entries.into_iter().zip(messages) {
+        results.add(id, async { send(txn, &mut queue, message?, entry).await }.await)?;
+    }
+    queue.save(txn)?;
+    Ok(results.reply())
+}
+
+/// Unlike other mistakes in an entry, these fail a whole batch.
+fn require_fifo_ids(queue: &Queue, params: Params) -> Result<()> {
+    if queue.name.is_fifo() {
+        params.required_string("MessageGroupId")?;
+        if params.get("MessageDeduplicationId").is_none() && !queue.head.settings.deduplicates_content {
+            return Err(Error::validation(
+                "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly",
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
+    let body = params.string("MessageBody")?.filter(|body| !body.is_empty());
+    Ok(Message {
+        id: digest::random(txn),
+        sent_ms: now_ms(txn),
+        sender: request.sender.clone(),
+        group: request::id(params, "MessageGroupId")?.map(str::to_owned),
+        deduplication_id: request::id(params, "MessageDeduplicationId")?.map(str::to_owned),
+        source: None,
+        system_attributes: attributes::parse_system(params)?,
+        attributes: attributes::parse(params)?,
+        body: body.ok_or_else(|| Error::missing("MessageBody"))?.into(),
+    })
+}
+
+async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Params<'_>) -> Result<Value> {
+    let (settings, is_fifo) = (&queue.head.settings, queue.name.is_fifo());
+    if message.bytes() as u64 > settings.max_message_bytes {
+        return Err(Error::validation(format!(
+            "One or more parameters are invalid. Reason: Message must be shorter than {} bytes.",
+            settings.max_message_bytes
+        )));
+    }
+    request::check_text(&message.body)?;
+    let delay_s = match request::bounded(params, "DelaySeconds", DELAY_S)? {
+        Some(delay_s) if !is_fifo => delay_s,
+        None | Some(0) => settings.delay_s,
+        Some(delay_s) => return Err(error::wrong_queue_type("DelaySeconds", delay_s)),
+    };
+    match &message.deduplication_id {
+        Some(id) if !is_fifo => return Err(error::wrong_queue_type("MessageDeduplicationId", id)),
+        None if is_fifo => message.deduplication_id = Some(digest::sha256(message.body.as_bytes())),
+        _ => {}
+    }
+    let sent = queue.send(txn, &message, delay_s).await?;
+
+    // The digests of a duplicate are its own, because SDKs compare them with what they sent.
+    let mut response =
+        json!({"MessageId": digest::uuid(sent.id), "MD5OfMessageBody": digest::md5(message.body.as_bytes())});
+    if !message.attributes.is_empty() {
+        response["MD5OfMessageAttributes"] = attributes::md5(&message.attributes).into();
+    }
+    if !message.system_attributes.is_empty() {
+        response["MD5OfMessageSystemAttributes"] = attributes::md5(&message.system_attributes).into();
+    }
+    if is_fifo {
+        response["SequenceNumber"] = sequence_number(sent.sequence).into();
+    }
+    Ok(response)
+}
+
+/// Has 20 digits as in AWS, so it sorts the same as text and as a number.
+pub(super) fn sequence_number(sequence: Sequence) -> String {
+    format!("1{:019}", sequence.0)
+}

@@ -1,0 +1,162 @@
+//! Takes the due rows of a queue, and delivers their messages or moves them to the dead-letter queue.
+
+use bytes::Bytes;
+use drover_adapter::{Row, Txn};
+use drover_aws::Result;
+
+use super::Queue;
+use crate::receipt::Receipt;
+use crate::rows::{self, Delivery, Due, Group, Message, Sequence, Token, now_ms};
+use crate::{digest, error};
+
+pub(crate) const MAX_MESSAGES: usize = 10;
+/// A receive takes no further message once it has read this much, or moved this many dead letters.
+const MAX_BYTES: usize = 4 << 20;
+const MAX_DEAD_LETTERS: usize = 10;
+/// The most bodies that are fetched for the other receives of a batch.
+const READ_AHEAD: u64 = 256;
+/// A receive that finds nothing writes the floor only if that is this far behind.
+const FLOOR_LAG_MS: u64 = 1000;
+
+pub(crate) struct Received {
+    pub receipt: Receipt,
+    pub message: Message,
+    pub delivery: Delivery,
+}
+
+/// The work of one receive in one transaction.
+pub(crate) struct Receive<'a> {
+    queue: &'a mut Queue,
+    wanted: usize,
+    timeout_s: u64,
+    messages: Vec<Received>,
+    bytes: usize,
+    dead_letters: usize,
+}
+
+impl<'a> Receive<'a> {
+    pub fn new(queue: &'a mut Queue, wanted: usize, timeout_s: u64) -> Self {
+        Self { queue, wanted, timeout_s, messages: Vec::new(), bytes: 0, dead_letters: 0 }
+    }
+
+    /// Returns `None` if nothing is due. An empty list means that the receive has only passed tombstones or dead letters,
+    /// and should run again. Saves the queue.
+    pub async fn run(mut self, txn: &mut Txn) -> Result<Option<Vec<Received>>> {
+        let (now, floor) = (now_ms(txn), self.queue.head.floor);
+        let Some(range) = self.queue.due_rows(floor, now) else { return Ok(None) };
+        let (rows, rest) = txn.page(range, false, MAX_MESSAGES).await?;
+        let is_idle = rows.is_empty() && rest.is_none();
+        // The floor rises first, because rescheduling a row may have to lower it again.
+        self.queue.head.floor = rest.map_or(Due::after(now), |rest| self.queue.keys.due_at(rest.start()));
+        self.read_ahead(txn, &rows).await?;
+        for (key, row) in rows {
+            let due = self.queue.keys.due_at(&key);
+            if self.is_full() {
+                self.queue.head.floor = self.queue.head.floor.min(due);
+                break;
+            } else if self.queue.name.is_fifo() {
+                self.take_group(txn, rows::decode(&row.value)?).await?;
+            } else {
+                txn.delete(key)?;
+                if let Some(at_ms) = self.take(txn, due.sequence, rows::decode(&row.value)?).await? {
+                    self.queue.schedule(txn, Due { at_ms, ..due }, &true, rows::expiry_ms(&row)?)?;
+                }
+            }
+        }
+        if !is_idle || now >= floor.at_ms + FLOOR_LAG_MS {
+            self.queue.save(txn)?;
+        }
+        Ok((!is_idle).then_some(self.messages))
+    }
+
+    fn is_full(&self) -> bool {
+        self.messages.len() >= self.wanted || self.bytes >= MAX_BYTES || self.dead_letters >= MAX_DEAD_LETTERS
+    }
+
+    /// New messages of a standard queue are mostly due in sequence, so one scan caches the bodies for a whole batch.
+    async fn read_ahead(&self, txn: &mut Txn, due: &[(Bytes, Row)]) -> Result<()> {
+        let keys = &self.queue.keys;
+        if let Some((key, row)) = due.first().filter(|_| !self.queue.name.is_fifo())
+            && !rows::decode::<bool>(&row.value)?
+        {
+            txn.page(keys.bodies(keys.due_at(key).sequence, READ_AHEAD), false, due.len().min(self.wanted)).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the first messages of a group, and blocks it while they are in flight.
+    async fn take_group(&mut self, txn: &mut Txn, mut group: Group) -> Result<()> {
+        let (now, keys) = (now_ms(txn), self.queue.keys.clone());
+        let (members, rest) = txn.page(keys.members(&group), false, MAX_MESSAGES).await?;
+        // The first message that is not taken, and when it can be.
+        let mut next = rest.map(|rest| (keys.member_at(&group.id, rest.start()), now));
+        group.held.clear();
+        for (key, row) in members {
+            let (sequence, available_ms) = (keys.member_at(&group.id, &key), rows::decode::<u64>(&row.value)?);
+            if self.is_full() || available_ms > now {
+                next = Some((sequence, available_ms.max(now)));
+                break;
+            }
+            if let Some(until_ms) = self.take(txn, sequence, true).await? {
+                group.held.push((sequence, until_ms));
+            } else {
+                txn.delete(key)?;
+                group.count = group.count.saturating_sub(1);
+            }
+        }
+        let mut earliest_ms = now;
+        match group.held.first().copied().or(next) {
+            Some(first) => (group.first, earliest_ms) = first,
+            None => group.count = 0,
+        }
+        self.queue.reschedule_group(txn, group, earliest_ms)
+    }
+
+    /// Returns when the delivery times out, or `None` if the message was a dead letter.
+    async fn take(&mut self, txn: &mut Txn, sequence: Sequence, may_have_delivery: bool) -> Result<Option<u64>> {
+        let keys = [self.queue.keys.body(sequence), self.queue.keys.delivery(sequence)];
+        let mut found = txn.peek_many(if may_have_delivery { &keys } else { &keys[..1] }).await?.into_iter();
+        let body = found.next().flatten().ok_or_else(error::damaged)?;
+        let previous = found.next().flatten().map(|row| rows::decode::<Delivery>(&row.value)).transpose()?;
+        let (message, expiry_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
+        self.bytes += body.value.len();
+
+        let now = now_ms(txn);
+        let (count, first_received_ms) =
+            previous.map_or((0, now), |previous| (previous.count, previous.first_received_ms));
+        if let Some(target) = self.dead_letter_queue(txn, count).await? {
+            self.queue.erase(txn, sequence)?;
+            self.move_to(txn, target, message).await?;
+            return Ok(None);
+        }
+        let (token, until_ms) = (Token(digest::random(txn)), expiry_ms.min(now + self.timeout_s * 1000));
+        let group = message.group.clone().filter(|_| self.queue.name.is_fifo());
+        let delivery =
+            Delivery { token, count: count + 1, first_received_ms, received_ms: now, until_ms, expiry_ms, group };
+        rows::write(txn, keys[1].clone(), &delivery, expiry_ms)?;
+        let receipt = Receipt { generation: self.queue.head.generation, sequence, token };
+        self.messages.push(Received { receipt, message, delivery });
+        Ok(Some(until_ms))
+    }
+
+    /// Where a message belongs after `receives` deliveries. While that queue does not exist, the message stays.
+    async fn dead_letter_queue(&self, txn: &mut Txn, receives: u64) -> Result<Option<Queue>> {
+        let settings = &self.queue.head.settings;
+        let is_dead = settings.redrive.as_ref().is_some_and(|redrive| receives >= redrive.max_receives);
+        match is_dead.then(|| settings.dead_letter_queue()).flatten() {
+            Some(name) => Queue::find(txn, name).await,
+            None => Ok(None),
+        }
+    }
+
+    /// The target does not deduplicate the message, which could lose it.
+    async fn move_to(&mut self, txn: &mut Txn, mut target: Queue, mut message: Message) -> Result<()> {
+        self.dead_letters += 1;
+        message.source = Some(self.queue.name.as_str().into());
+        if target.name.is_fifo() {
+            (message.sent_ms, message.deduplication_id) = (now_ms(txn), Some(digest::uuid(message.id)));
+        }
+        target.append(txn, &message, 0).await?;
+        target.save(txn)
+    }
+}

@@ -1,0 +1,158 @@
+//! The values of the rows.
+
+use bytes::Bytes;
+
+use super::codec::{Field, fields};
+
+/// Random, and replaced by a purge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Generation(pub [u8; 8]);
+fields!(Generation: 0);
+
+/// Numbers the messages of a queue in order of their commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Sequence(pub u64);
+fields!(Sequence: 0);
+
+/// Random, and different for each delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Token(pub [u8; 8]);
+fields!(Token: 0);
+
+/// A place in the index of due rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Due {
+    pub at_ms: u64,
+    pub sequence: Sequence,
+}
+fields!(Due: at_ms, sequence);
+
+impl Due {
+    /// The first place that is not yet due at a time.
+    pub fn after(at_ms: u64) -> Self {
+        Self { at_ms: at_ms + 1, sequence: Sequence(0) }
+    }
+}
+
+pub(crate) struct Head {
+    pub generation: Generation,
+    pub next: Sequence,
+    /// No due row is before this, so a scan skips the tombstones there.
+    pub floor: Due,
+    /// No due row is later. Once the floor has passed it, polling needs no scan and no write.
+    pub ceiling_ms: u64,
+    pub created_ms: u64,
+    pub modified_ms: u64,
+    pub settings: Settings,
+}
+fields!(Head: generation, next, floor, ceiling_ms, created_ms, modified_ms, settings);
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Settings {
+    pub delay_s: u64,
+    pub max_message_bytes: u64,
+    pub retention_s: u64,
+    pub wait_s: u64,
+    pub visibility_s: u64,
+    pub deduplicates_content: bool,
+    pub deduplicates_per_group: bool,
+    /// Only reported, because there is no quota.
+    pub throughput_per_group: bool,
+    pub redrive: Option<Redrive>,
+    pub allowed_sources: Option<Sources>,
+}
+fields!(
+    Settings: delay_s, max_message_bytes, retention_s, wait_s, visibility_s, deduplicates_content, deduplicates_per_group,
+    throughput_per_group, redrive, allowed_sources
+);
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Redrive {
+    pub target_arn: String,
+    pub max_receives: u64,
+}
+fields!(Redrive: target_arn, max_receives);
+
+/// The queues that may send their dead letters to this one.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Sources {
+    pub all: bool,
+    pub arns: Vec<String>,
+}
+fields!(Sources: all, arns);
+
+/// Keys and values. They are not in the head, which every commit writes.
+pub(crate) type Tags = Vec<(String, String)>;
+
+pub(crate) struct Message {
+    pub id: [u8; 16],
+    pub sent_ms: u64,
+    pub sender: String,
+    pub group: Option<String>,
+    pub deduplication_id: Option<String>,
+    /// The queue that a dead letter came from.
+    pub source: Option<String>,
+    pub system_attributes: Vec<Attribute>,
+    /// In order of their names.
+    pub attributes: Vec<Attribute>,
+    pub body: String,
+}
+fields!(Message: id, sent_ms, sender, group, deduplication_id, source, system_attributes, attributes, body);
+
+impl Message {
+    /// The size that SQS's limits apply to.
+    pub fn bytes(&self) -> usize {
+        self.body.len() + self.attributes.iter().map(Attribute::bytes).sum::<usize>()
+    }
+}
+
+pub(crate) struct Attribute {
+    pub name: String,
+    pub data_type: String,
+    pub value: Bytes,
+}
+fields!(Attribute: name, data_type, value);
+
+/// The latest delivery of a message.
+pub(crate) struct Delivery {
+    pub token: Token,
+    pub count: u64,
+    pub first_received_ms: u64,
+    pub received_ms: u64,
+    /// When the visibility timeout ends, or the message expires if that is earlier.
+    pub until_ms: u64,
+    pub expiry_ms: u64,
+    /// Only in a FIFO queue.
+    pub group: Option<String>,
+}
+fields!(Delivery: token, count, first_received_ms, received_ms, until_ms, expiry_ms, group);
+
+/// A message group of a FIFO queue.
+pub(crate) struct Group {
+    pub id: String,
+    /// Its sequence number is that of the message that created the group.
+    pub due: Due,
+    /// The bounds of its messages, both included.
+    pub first: Sequence,
+    pub last: Sequence,
+    /// The messages that were not deleted. Some may have expired.
+    pub count: u64,
+    /// No message expires before the first time or after the second.
+    pub first_expiry_ms: u64,
+    pub last_expiry_ms: u64,
+    /// No message's delay ends later.
+    pub delayed_until_ms: u64,
+    /// What is left of the last receive, and each [`Delivery::until_ms`].
+    pub held: Vec<(Sequence, u64)>,
+}
+fields!(Group: id, due, first, last, count, first_expiry_ms, last_expiry_ms, delayed_until_ms, held);
+
+/// The result of a send, which its duplicates get too.
+pub(crate) struct Sent {
+    pub id: [u8; 16],
+    pub sequence: Sequence,
+}
+fields!(Sent: id, sequence);
+
+/// The deliveries of a receive that has a `ReceiveRequestAttemptId`.
+pub(crate) type Attempt = Vec<(Sequence, Token)>;

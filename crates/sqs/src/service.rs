@@ -1,0 +1,164 @@
+//! Authorizes a request, runs its steps as jobs of the adapter, and waits between those of a long poll.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_adapter::{Command, Done, Job, Store, Txn};
+use drover_aws::{Api, Call, Dialect, Error, Reply, Result, Service};
+use drover_front::Session;
+use drover_hlc::Timestamp;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::name::Name;
+use crate::operations::{self, Actor, Grants, OPERATIONS, Progress, Step};
+use crate::request::Request;
+use crate::rows::{self, Generations};
+use crate::settings::WAIT_S;
+
+/// A receive that has only passed tombstones and dead letters for this long returns nothing. The next one continues.
+const MAX_SKIPPING: Duration = Duration::from_secs(*WAIT_S.end());
+/// All long polls of a queue compete for the same messages.
+const RECEIVERS: Option<u8> = Some(0);
+
+/// Describes SQS to the AWS port.
+pub fn api() -> Api {
+    Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| Arc::new(Sqs(store)))
+}
+
+struct Sqs(Arc<Store>);
+
+impl Service for Sqs {
+    fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
+        Box::pin(async move { Arc::new(Driver::new(Arc::clone(&self.0), call)?).run().await })
+    }
+
+    fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move { self.0.sweep(&Generations).await })
+    }
+}
+
+/// Drives one request.
+struct Driver {
+    store: Arc<Store>,
+    request: Request,
+    queue: Option<Name>,
+    user: Session,
+    /// The session of the operation's [`Actor`].
+    actor: Session,
+    stopping: CancellationToken,
+}
+
+impl Driver {
+    fn new(store: Arc<Store>, call: Call) -> Result<Self> {
+        let Call { operation, body, session: user, endpoint, region, stopping, .. } = call;
+        let operation = operations::find(operation).expect("the port refuses other operations");
+        let (keyspace, rights) = (store.attachment().id(), user.caller().permissions()?);
+        let may_list = Box::new(move |name: &Name| {
+            let (grants, range) = (rights.keys.of(keyspace), rows::queue_range(name));
+            grants.read.covers(&range) || grants.write.covers(&range)
+        });
+        let sender = user.caller().name().unwrap_or_default().to_owned();
+        let request = Request { operation, body, endpoint, region, sender, may_list };
+        let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
+        let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
+        Ok(Self { store, request, queue, user, actor, stopping })
+    }
+
+    async fn run(self: Arc<Self>) -> Result<Reply> {
+        let started = Instant::now();
+        let mut done = self.submit(Progress::Start).await?;
+        loop {
+            done = match done.output? {
+                Step::Reply(response) => return Ok(response.into()),
+                Step::Continue(progress) => self.submit(progress).await?,
+                Step::Skipped if self.has_time(started + MAX_SKIPPING) => self.submit(Progress::Start).await?,
+                Step::Skipped => return Ok(Reply::empty()),
+                Step::Empty { wait_ms, retry_ms } => {
+                    let deadline = started + Duration::from_millis(wait_ms);
+                    let retry = Instant::now() + Duration::from_millis(retry_ms);
+                    match self.wait(done.snapshot, deadline.min(retry)).await? {
+                        Some(done) => done,
+                        None if self.has_time(deadline) => self.submit(Progress::Idle).await?,
+                        None => return Ok(Reply::empty()),
+                    }
+                }
+            };
+        }
+    }
+
+    fn has_time(&self, deadline: Instant) -> bool {
+        Instant::now() < deadline && !self.stopping.is_cancelled()
+    }
+
+    async fn authorize(&self) -> Result<()> {
+        let keyspace = self.store.attachment().id();
+        let Some(name) = &self.queue else { return Ok(self.user.check(keyspace, &[], &[], None).await?) };
+        let range = [rows::queue_range(name)];
+        let (reads, writes): (&[_], &[_]) = match self.request.operation.grants {
+            Grants::Either if (self.request.may_list)(name) => (&[], &[]),
+            // The user's grant may be newer than this node's policy, which a refusal updates.
+            Grants::Either if self.user.check(keyspace, &[], &range, None).await.is_ok() => (&[], &[]),
+            Grants::None | Grants::Either | Grants::Read => (&range, &[]),
+            Grants::Write => (&[], &range),
+            Grants::Both => (&range, &range),
+        };
+        let result = self.user.check(keyspace, reads, writes, None).await;
+        result.map_err(|error| Error::from(error).naming(format!("queue {}", name.as_str())))
+    }
+
+    /// Runs one step. Those that may write share the batches of the queue's head.
+    async fn submit(self: &Arc<Self>, progress: Progress) -> Result<Done<Result<Step>>> {
+        self.authorize().await?;
+        let (reads, writes) = match (&self.queue, self.request.operation.grants) {
+            (Some(name), Grants::Write | Grants::Both) => {
+                (operations::delivery_keys(&self.request, name), vec![rows::head_key(name)])
+            }
+            (name, _) => (name.iter().map(rows::head_key).collect(), Vec::new()),
+        };
+        Ok(self.store.run_one(&self.actor, Job::new(reads, writes, Run(Arc::clone(self), progress))).await?)
+    }
+
+    /// Lets the batches that change the queue run the receive, until it finds something or the time is up.
+    async fn wait(self: &Arc<Self>, after: Timestamp, until: Instant) -> Result<Option<Done<Result<Step>>>> {
+        if !self.has_time(until) {
+            return Ok(None);
+        }
+        let heads = self.queue.iter().map(rows::head_key).collect();
+        let waiting = self.store.wait(&self.actor, heads, after, RECEIVERS, Poll(Arc::clone(self)))?;
+        Ok(waiting.until(async { _ = timeout_at(until, self.stopping.cancelled()).await }).await?)
+    }
+}
+
+/// An error of the cluster fails the job. Any other depends on the rows, so it waits for their validation.
+fn separate(result: Result<Step>) -> drover_adapter::Result<Result<Step>> {
+    match result.as_ref().err().and_then(Error::cluster) {
+        Some(error) => Err(error.clone()),
+        None => Ok(result),
+    }
+}
+
+struct Run(Arc<Driver>, Progress);
+
+impl Command<Result<Step>> for Run {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Step>>> {
+        Box::pin(async move { separate(operations::step(txn, &self.0.request, &self.1).await) })
+    }
+}
+
+/// A parked receive.
+struct Poll(Arc<Driver>);
+
+impl Command<Option<Result<Step>>> for Poll {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Result<Step>>>> {
+        Box::pin(async move {
+            // The user may have lost its grants while it waited.
+            let result = match self.0.authorize().await {
+                Ok(()) => operations::step(txn, &self.0.request, &Progress::Start).await,
+                Err(error) => Err(error),
+            };
+            Ok(Some(separate(result)?).filter(|result| !matches!(result, Ok(Step::Empty { .. }))))
+        })
+    }
+}
