@@ -27,7 +27,7 @@ fn refused(mut command: Command) -> (i32, String) {
 fn invalid_options_are_usage_errors_and_leave_no_files() {
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("some/where");
-    let table: [(&[&str], &str); 9] = [
+    let table: [(&[&str], &str); _] = [
         (&["--split-at", "b,a"], "ascending order"),
         (&["--split-at", "a"], "3 data groups need 2"),
         (&["--split-at", "\\q,r"], "--split-at \\q"),

@@ -30,6 +30,7 @@ pub(super) struct Node {
     pub leaving: CancellationToken,
     pub etcd: Option<Arc<drover_etcd::Server>>,
     pub redis: Option<Arc<drover_redis::Server>>,
+    pub aws: Option<Arc<drover_aws::Server>>,
 }
 
 impl Drain for Node {
@@ -40,6 +41,7 @@ impl Drain for Node {
             tokio::join!(
                 OptionFuture::from(self.etcd.as_deref().map(drover_etcd::Server::drain)),
                 OptionFuture::from(self.redis.as_deref().map(drover_redis::Server::drain)),
+                OptionFuture::from(self.aws.as_deref().map(drover_aws::Server::drain)),
             );
             // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
             let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;

@@ -140,7 +140,7 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let Ports { grpc, admin, etcd, redis, api, ingress, metrics, readiness, tls, stop } = ports;
+    let Ports { grpc, admin, etcd, redis, aws, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -319,7 +319,7 @@ pub(crate) async fn run_node(
     tokio::spawn(full_disk::shed_leadership(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
     let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
-    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, etcd, redis };
+    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, etcd, redis, aws };
     let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);
     let ended = shutdown.run(&node, failure).await;
 

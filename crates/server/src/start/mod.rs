@@ -229,6 +229,7 @@ fn log_start(config: &Config, data: &DataDir) {
         console = %config.console_url(),
         etcd = config.advertised_etcd().map(tracing::field::display),
         redis = config.redis.listen.map(tracing::field::display),
+        aws = config.aws.listen.map(tracing::field::display),
         "starting"
     );
 }
