@@ -1,5 +1,6 @@
 //! Users, roles and tokens on nodes that require TLS.
 
+mod aws;
 mod etcd;
 mod isolation;
 mod keyspaces;

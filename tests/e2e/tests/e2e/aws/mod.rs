@@ -1,7 +1,11 @@
 //! The AWS port, and what its tests share.
 
+mod bad_http;
 mod import;
 mod items;
+mod lifecycle;
+mod programs;
+mod queues;
 mod tables;
 
 use std::error::Error;
