@@ -95,10 +95,11 @@ impl Action {
         expressions.finish().map(|()| action)
     }
 
-    /// A condition reveals the stored item, as return values do.
+    /// Whether a condition or an update fails reveals the stored item, as return values do.
     pub fn access(&self) -> Access {
         match self.kind {
             Kind::Check => Access::Read,
+            Kind::Update => Access::ReadWrite,
             _ if self.condition.is_some() || self.returns != ReturnValues::None => Access::ReadWrite,
             _ => Access::Write,
         }

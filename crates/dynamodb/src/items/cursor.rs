@@ -13,9 +13,12 @@ use drover_dynamotypes::{Item, Value};
 use drover_keys::{End, Interval};
 
 use super::key::MISMATCH;
+use crate::rows::MAX_SORT_KEY_BYTES;
 use crate::table::{Index, Table};
 
 const POSITION: &str = "drover:position";
+/// Exceeds two hashes and the longest encoded sort key.
+const MAX_POSITION_BYTES: usize = 3 * MAX_SORT_KEY_BYTES;
 
 /// An order in which to read a table or an index.
 #[derive(Clone, Copy)]
@@ -56,7 +59,7 @@ impl Order<'_> {
     fn position(self, cursor: &Item) -> Option<Bytes> {
         let Value::L(list) = cursor.get(POSITION).filter(|_| cursor.len() == 1)? else { return None };
         let [Value::B(position)] = &list[..] else { return None };
-        Some([&self.table.prefix(self.index)[..], position].concat().into())
+        (position.len() <= MAX_POSITION_BYTES).then(|| [&self.table.prefix(self.index)[..], position].concat().into())
     }
 
     fn row(self, cursor: &Item) -> Option<Bytes> {

@@ -197,6 +197,7 @@ fn invalid_queries_say_what_is_wrong() {
         (json!({"ExclusiveStartKey": key(1, 0)}), "outside query boundaries"),
         (json!({"ExclusiveStartKey": red(0, 0, "")}), "starting key is invalid"),
         (json!({"ExclusiveStartKey": {}}), "starting key is invalid"),
+        (json!({"ExclusiveStartKey": {"drover:position": {"L": [{"B": "A".repeat(8000)}]}}}), "key is invalid"),
         (json!({"FilterExpression": "sk = :v"}), "Primary key attribute: sk"),
         (json!({"ExpressionAttributeValues": {":v": {"N": "0"}}}), "does not match schema type"),
         (json!({"IndexName": "absent"}), "does not have the specified index"),
