@@ -35,7 +35,8 @@ const TABLES: Cases = &[
     ("Query", "rb", r#""TableName":"$N","KeyConditionExpression":"k=:k","ExpressionAttributeValues":{":k":{"S":"a"}}"#),
     ("PutItem", "wb", r#""TableName":"$N","Item":$K"#),
     ("PutItem", "b", r#""TableName":"$N","Item":$K,"ReturnValues":"ALL_OLD""#),
-    ("UpdateItem DeleteItem", "wb", r#""TableName":"$N","Key":$K"#),
+    ("UpdateItem", "b", r#""TableName":"$N","Key":$K"#),
+    ("DeleteItem", "wb", r#""TableName":"$N","Key":$K"#),
     ("UpdateItem DeleteItem", "b", r#""TableName":"$N","Key":$K,"ConditionExpression":"attribute_exists(k)""#),
     ("BatchGetItem", "rb", r#""RequestItems":{"b-own":{"Keys":[$K]},"$N":{"Keys":[$K]}}"#),
     (
