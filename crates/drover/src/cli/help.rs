@@ -8,7 +8,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ("Read and write", &["put", "get", "del", "scan", "increment", "append", "swap", "touch", "kv", "txn", "shell"]),
     ("Coordinate", &["watch", "lock", "elect"]),
     ("Undo", &["history", "revert"]),
-    ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis"]),
+    ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis", "dynamodb"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),

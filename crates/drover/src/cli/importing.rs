@@ -1,4 +1,4 @@
-//! What the imports from etcd and Redis share.
+//! What the imports from etcd, Redis and DynamoDB share.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

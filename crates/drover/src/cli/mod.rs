@@ -26,6 +26,7 @@ mod compat;
 mod credentials;
 mod delete_range;
 mod dump;
+mod dynamodb;
 mod etcd;
 mod exit;
 mod failure;
@@ -204,6 +205,9 @@ pub enum Command {
     /// Move the data of a Redis server into Drover
     #[command(subcommand)]
     Redis(redis::Command),
+    /// Move the data of a DynamoDB table into Drover
+    #[command(subcommand)]
+    Dynamodb(dynamodb::Command),
     /// Show the cluster's health, problems, nodes and replicas
     Status,
     /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
@@ -287,6 +291,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Restore(args) => backup::restore(global, args, &mut output).await,
         Command::Revert(args) => revert::run(global, args, &mut output).await,
         Command::Redis(command) => return redis::run(global, command, &mut output).await,
+        Command::Dynamodb(command) => return dynamodb::run(global, command, &mut output).await,
         Command::Etcd(command) => return etcd::run(global, command, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
         Command::Balance(command) => balance::run(global, command, &mut output).await,

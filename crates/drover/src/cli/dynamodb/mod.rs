@@ -1,0 +1,141 @@
+//! `drover dynamodb import`: loads the files of a DynamoDB export into a table.
+//!
+//! The import is an ordinary client of the AWS port, so the node maintains indexes and TTLs. `export` finds the files,
+//! `reader` parses and checks them, and `writer` sends their items to the `table`. This file orders three passes: check,
+//! write and count.
+//!
+//! # Invariants
+//!
+//! - Nothing is written until every file has passed its checks.
+//! - Memory does not grow with the number of items.
+//! - Every write is a put of a whole item, so a request or the whole import can be repeated.
+
+mod export;
+mod reader;
+mod schema;
+mod table;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use drover_client::{Error, Reason};
+use export::DataFile;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use schema::Schema;
+use serde_json::json;
+use table::Table;
+
+use super::Global;
+use super::exit::Exit;
+use super::interrupt::Signals;
+use super::output::Output;
+
+const UNCHANGED: &str = "the import did not start, and nothing was changed";
+const UNFINISHED: &str = "the import is unfinished; repeat it with --overwrite";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Check a DynamoDB JSON export, and load it into an existing table
+    Import(ImportArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The directory that has manifest-summary.json, or .json.gz and .json files
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// The table to fill
+    #[arg(long, value_name = "NAME")]
+    table: String,
+    /// The AWS port of a Drover node
+    #[arg(long, value_name = "HOST:PORT")]
+    to: String,
+    /// Allow a table that has items, and replace those with the same keys
+    #[arg(long)]
+    overwrite: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Counts {
+    items: u64,
+    /// The items with a TTL, which may be gone before they are counted.
+    expiring: u64,
+}
+
+pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> Result<Exit> {
+    let table = Table::new(global, &args.to, &args.table)?;
+    let files = export::find(&args.paths).context(UNCHANGED)?;
+    let schema = table.schema().await.context(UNCHANGED)?;
+    let was_empty = table.is_empty().await.context(UNCHANGED)?;
+    if !was_empty && !args.overwrite {
+        let why = format!("table {} is not empty; pass --overwrite to replace items with the same keys", args.table);
+        return Err(Error::definite(Reason::FailedPrecondition, why)).context(UNCHANGED);
+    }
+    let counts = check(&files, &schema).context(UNCHANGED)?;
+    let unchecked = files.iter().filter(|file| file.expected.is_none()).count();
+
+    let (in_flight, mut signals) = Signals::listen()?;
+    in_flight.set();
+    let work = Box::pin(async {
+        let written = writer::write(&table, files, schema, &progress("writing", counts.items)).await?;
+        anyhow::ensure!(written == counts.items, "the files changed during the import");
+        Ok(table.count(&progress("counting", counts.items)).await?)
+    });
+    let done = signals.run_cancellable(work).await;
+    in_flight.clear();
+    let interrupted = || Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into());
+    let stored = done.unwrap_or_else(interrupted).context(UNFINISHED)?;
+
+    let (exit, remark) = counts.compare(stored, was_empty);
+    let mut message = format!("imported {} items; table {} has {stored}{remark}", counts.items, args.table);
+    if unchecked > 0 {
+        message.push_str("; without a manifest, missing files or lines cannot be detected");
+    }
+    let state = if exit == Exit::Done { "imported" } else { "different" };
+    let report = json!({
+        "state": state, "message": message, "items": counts.items, "table_items": stored,
+        "files_without_manifest": unchecked,
+    });
+    let printed = if global.json { output.json(&report) } else { output.line(&message) };
+    // A closed pipe must not turn a failure into success.
+    match printed.and_then(|()| output.flush()) {
+        Err(error) if exit == Exit::Done => Err(error.into()),
+        _ => Ok(exit),
+    }
+}
+
+fn check(files: &[DataFile], schema: &Schema) -> Result<Counts> {
+    let (mut counts, bar) = (Counts::default(), progress("checking", files.iter().map(|file| file.bytes).sum()));
+    for file in files {
+        reader::read(file, &bar, &mut |_, item| {
+            counts.items += 1;
+            counts.expiring += u64::from(schema.has_ttl(&item));
+            schema.key(&item).map(drop)
+        })?;
+    }
+    Ok(counts)
+}
+
+impl Counts {
+    /// Whether the import explains a table of `stored` items, and the cause of a difference.
+    fn compare(self, stored: u64, was_empty: bool) -> (Exit, &'static str) {
+        if stored < self.items - self.expiring {
+            (Exit::No, ", so keys repeat or a client deleted items; check that the table has the source's key schema")
+        } else if stored < self.items {
+            (Exit::Done, ", which expired TTLs can explain")
+        } else if stored > self.items && was_empty {
+            (Exit::No, ", so another client wrote to it")
+        } else {
+            (Exit::Done, "")
+        }
+    }
+}
+
+fn progress(pass: &'static str, length: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}% eta {eta}").expect("the template is valid");
+    ProgressBar::new(length).with_style(style).with_message(pass).with_finish(ProgressFinish::AndClear)
+}

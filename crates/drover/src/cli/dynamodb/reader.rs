@@ -1,0 +1,103 @@
+//! Reads a data file one line at a time, and compares it with its manifest.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use drover_dynamotypes::{Item, item_from_json};
+use drover_keys::escape_controls;
+use flate2::bufread::MultiGzDecoder;
+use indicatif::ProgressBar;
+use md5::{Digest, Md5};
+use serde_json::Value;
+
+use super::export::DataFile;
+
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The JSON of an item is up to nine times as large as the item, which has at most 400 KB.
+pub const MAX_LINE_BYTES: usize = 4 << 20;
+const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b";
+const EXPECTED: &str = r#"expected one item per line, such as {"Item":{"id":{"S":"a"}}}"#;
+
+/// Passes each item to `each`, with its line number. Advances `bar` by the size of the file.
+pub fn read(file: &DataFile, bar: &ProgressBar, each: &mut dyn FnMut(u64, Item) -> Result<()>) -> Result<()> {
+    let (path, mut items) = (&file.path, 0);
+    let opened = File::open(path).with_context(|| format!("cannot open {path:?}"))?;
+    let mut source = Checksummed { source: bar.wrap_read(opened), md5: Md5::new() };
+    for_each_line(path, &mut source, &mut |number, line| {
+        items += 1;
+        each(number, parse_item(line)?)
+    })?;
+    if let Some(expected) = &file.expected {
+        let (count, checksum) = (expected.item_count, &expected.md5_checksum);
+        let md5 = BASE64_STANDARD.encode(source.md5.finalize());
+        ensure!(items == count, "{path:?} has {items} items, but the manifest says {count}; download it again");
+        ensure!(
+            md5 == *checksum,
+            "{path:?} has the MD5 {md5:?}, but the manifest says {checksum:?}; download it again"
+        );
+    }
+    Ok(())
+}
+
+/// Passes each line that is not blank to `each`, with its number. An error names the file and the line.
+pub fn for_each_line(path: &Path, source: &mut dyn Read, each: &mut dyn FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+    let mut source = BufReader::new(source);
+    // A browser may decompress a download and keep its name.
+    let is_gzip = source.fill_buf().with_context(|| format!("cannot read {path:?}"))?.starts_with(GZIP_SIGNATURE);
+    let text: &mut dyn BufRead = if is_gzip { &mut BufReader::new(MultiGzDecoder::new(source)) } else { &mut source };
+    let mut buffer = Vec::new();
+    for number in 1.. {
+        match next_line(text, &mut buffer).with_context(|| place(path, number))? {
+            None => break,
+            Some([]) => {}
+            Some(line) => each(number, line).with_context(|| place(path, number))?,
+        }
+    }
+    Ok(())
+}
+
+pub fn place(path: &Path, line: u64) -> String {
+    format!("{path:?}, line {line}")
+}
+
+fn next_line<'a>(text: &mut dyn BufRead, buffer: &'a mut Vec<u8>) -> Result<Option<&'a [u8]>> {
+    buffer.clear();
+    let read = text.take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', buffer);
+    let bytes = read.context("the file is damaged or incomplete")?;
+    ensure!(bytes <= MAX_LINE_BYTES, "the line is longer than {} MiB; {EXPECTED}", MAX_LINE_BYTES >> 20);
+    Ok((bytes > 0).then(|| buffer.strip_prefix(BYTE_ORDER_MARK).unwrap_or(buffer).trim_ascii_end()))
+}
+
+pub fn parse_json(line: &[u8]) -> Result<Value> {
+    ensure!(!line.starts_with(b"$ion"), "this is Amazon Ion; export the table as DYNAMODB_JSON");
+    let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
+    serde_json::from_str(text.context("this is neither UTF-8 nor gzip; convert or unpack the file")?).map_err(|error| {
+        let why = error.to_string().replace(" at line 1 ", " at ");
+        anyhow!("invalid JSON: {why}; each line must be one whole object, as `jq -c` prints it")
+    })
+}
+
+fn parse_item(line: &[u8]) -> Result<Item> {
+    let Value::Object(fields) = parse_json(line)? else { bail!(EXPECTED) };
+    ensure!(!fields.contains_key("Keys"), "this is an incremental export; only a full export can be imported");
+    ensure!(
+        !fields.contains_key("Items"),
+        "this is the output of a scan; convert it with `jq -c '{{Item: .Items[]}}'`"
+    );
+    let item = fields.get("Item").filter(|_| fields.len() == 1).context(EXPECTED)?;
+    item_from_json(item).map_err(|error| anyhow!("{:.300}", escape_controls(&error.to_string(), &[])))
+}
+
+struct Checksummed<R> {
+    source: R,
+    md5: Md5,
+}
+
+impl<R: Read> Read for Checksummed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.source.read(buffer).inspect(|bytes| self.md5.update(&buffer[..*bytes]))
+    }
+}

@@ -1,0 +1,108 @@
+//! The checks that precede the first write.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use md5::{Digest, Md5};
+
+use super::*;
+
+const ITEM: &str = "{\"Item\":{\"id\":{\"S\":\"a\"}}}\n";
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn count(path: &Path) -> Result<u64, String> {
+    let id = json!([{"AttributeName": "id", "AttributeType": "S"}]);
+    let schema = Schema::new(&json!({"KeySchema": id, "AttributeDefinitions": id}), &json!({})).unwrap();
+    let counts = export::find(&[path.to_owned()]).and_then(|files| check(&files, &schema));
+    counts.map(|counts| counts.items).map_err(|error| format!("{error:#}"))
+}
+
+fn count_file(contents: &[u8]) -> Result<u64, String> {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a.json"), contents).unwrap();
+    count(dir.path())
+}
+
+#[test]
+fn compression_and_line_endings_do_not_change_the_items() {
+    let windows = format!("\u{feff}{0}\r\n\r\n{0}", ITEM.trim());
+    for contents in [ITEM.repeat(2).into(), gzip(ITEM).repeat(2), gzip(&windows), windows.into()] {
+        assert_eq!(count_file(&contents), Ok(2));
+    }
+    assert_eq!([count_file(b""), count_file(&gzip(""))], [Ok(0), Ok(0)]);
+}
+
+#[test]
+fn a_bad_line_is_named_with_its_cause() {
+    let cases = [
+        (r#"{"Item":{"id""#, "at column 13"),
+        (r#"{"id":"a"}"#, "expected one item per line"),
+        (r#"{"Item":{"other":{"S":"a"}}}"#, "lacks the key attribute \"id\""),
+        (r#"{"Item":{"id":{"N":"1"}}}"#, "has the type N"),
+        (r#"{"Item":{"id":{"S":""}}}"#, "is empty"),
+        (r#"{"Keys":{},"NewImage":{}}"#, "incremental"),
+        (r#"{"Items":[]}"#, "'{Item: .Items[]}'"),
+        ("$ion_1_0 {Item:{}}", "Amazon Ion"),
+        ("{\0}\0", "UTF-8"),
+        (&ITEM.replace('a', &"a".repeat(500_000)), "size"),
+        (&"[".repeat(100_000), "recursion limit"),
+        (&" ".repeat(reader::MAX_LINE_BYTES + 1), "longer than 4 MiB"),
+    ];
+    for (line, cause) in cases {
+        let error = count_file(format!("{ITEM}\n{line}").as_bytes()).unwrap_err();
+        assert!(error.contains("a.json\", line 3: ") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn every_truncation_of_a_compressed_file_is_refused() {
+    let whole = gzip(&ITEM.repeat(3));
+    for length in 1..whole.len() {
+        assert!(count_file(&whole[..length]).is_err(), "{length}");
+    }
+}
+
+#[test]
+fn an_export_must_match_its_manifests() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("data")).unwrap();
+    assert!(count(dir.path()).unwrap_err().contains("has no manifest-summary.json"));
+    let [summary_path, files_path, data_path] =
+        ["manifest-summary.json", "manifest-files.json", "data/a.json.gz"].map(|name| dir.path().join(name));
+    let summary = r#"{"itemCount":1,"outputFormat":"DYNAMODB_JSON","exportType":"FULL_EXPORT"}"#;
+    let md5 = BASE64_STANDARD.encode(Md5::digest(gzip(ITEM)));
+    let files = json!({"itemCount": 1, "md5Checksum": md5, "dataFileS3Key": "x/data/a.json.gz"}).to_string();
+    let cases = [
+        (&data_path, gzip(&ITEM.replace('a', "b")), "has the MD5"),
+        (&data_path, Vec::new(), "has 0 items, but the manifest says 1"),
+        (&files_path, Vec::new(), "lists 0 items"),
+        (&files_path, files.replace("a.json", "../b.json").into(), "data/b.json.gz\" is missing"),
+        (&summary_path, summary.replace("DYNAMODB_JSON", "ION").into(), "the format is \"ION\""),
+        (&summary_path, summary.replace("FULL", "INCREMENTAL").into(), "only a full export"),
+    ];
+    for (path, damaged, cause) in cases {
+        fs::write(&summary_path, summary).unwrap();
+        fs::write(&files_path, &files).unwrap();
+        fs::write(&data_path, gzip(ITEM)).unwrap();
+        assert_eq!([count(dir.path()), count(&summary_path)], [Ok(1), Ok(1)]);
+        fs::write(path, damaged).unwrap();
+        let error = count(dir.path()).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn only_ttls_and_earlier_items_explain_another_count() {
+    let agrees = |stored, was_empty| Counts { items: 5, expiring: 1 }.compare(stored, was_empty).0 == Exit::Done;
+    assert_eq!([3, 4, 5, 6].map(|stored| agrees(stored, true)), [false, true, true, false]);
+    assert_eq!([3, 6].map(|stored| agrees(stored, false)), [false, true]);
+}
