@@ -129,6 +129,9 @@ struct RunArgs {
     /// Use the Redis port, with the workloads append, wr, register, bank and queue.
     #[arg(long, conflicts_with_all = ["etcd", "watch"])]
     redis: bool,
+    /// Use the AWS port, with the workloads append, index and fifo.
+    #[arg(long, conflicts_with_all = ["etcd", "redis", "watch"])]
+    aws: bool,
     /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
     /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
@@ -300,6 +303,7 @@ impl RunArgs {
             watch: self.watch || self.etcd,
             etcd: self.etcd,
             redis: self.redis,
+            aws: self.aws,
             time_s: self.time,
             rate: self.rate,
             nodes: self.nodes,

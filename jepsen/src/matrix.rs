@@ -17,8 +17,8 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd and
-    /// Redis.
+    /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
+    /// Redis, DynamoDB and SQS.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -106,7 +106,13 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 rate: 40,
                 ..light(true, kinds, &[Move, Kill, Partition])
             });
-            safety.chain(liveness).chain([planner, tls, adoption, watch, both, etcd]).chain(redis).collect()
+            let aws = [&[Append, Kind::Index][..], &[Kind::Fifo]].map(|kinds| Test {
+                aws: true,
+                watch: false,
+                rate: 40,
+                ..light(true, kinds, &[Move, Kill, Partition])
+            });
+            safety.chain(liveness).chain([planner, tls, adoption, watch, both, etcd]).chain(redis).chain(aws).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -285,7 +291,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 31);
+        assert_eq!(ci.len(), 33);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 162);
@@ -313,7 +319,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=31).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=33).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -329,7 +335,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 31);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 33);
     }
 
     /// Returns the results of an empty run.

@@ -56,7 +56,7 @@ pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>], has_timestamps:
 fn is_write(end: &Event) -> bool {
     match &*end.f {
         "txn" => end.value.as_array().into_iter().flatten().any(|step| step[0] != "r"),
-        f => ["write", "transfer", "push"].contains(&f),
+        f => ["write", "transfer", "push", "send"].contains(&f),
     }
 }
 

@@ -143,7 +143,7 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems.extend(never_happened(test, &nemeses, history));
     problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
-    problems.extend(never_served(&test.workloads, &client_ops, !test.redis));
+    problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws));
     // A run that never reached healing ends with its history.
     let healed = if facts.healed_at > 0 { facts.healed_at } else { history.last().map_or(0, |event| event.time) };
     let (unavailable_ms, longest_unavailable_ms) =

@@ -9,6 +9,8 @@ mod clear;
 mod counter;
 pub mod etcd;
 mod expiry;
+mod fifo;
+mod index;
 mod monotonic;
 mod once;
 mod pairs;
@@ -84,6 +86,8 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
         Kind::Queue => queue::check(&ops).into(),
+        Kind::Index => index::check(&ops),
+        Kind::Fifo => fifo::check(&ops).into(),
         // `etcd::check` checks it, together with the watch events.
         Kind::Lease => Report::default(),
     };

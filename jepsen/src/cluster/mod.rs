@@ -66,7 +66,7 @@ pub struct Plan {
     pub preload: bool,
     /// Whether nodes require TLS. Clients then connect as `root`.
     pub tls: bool,
-    /// The protocol whose port the nodes open: `etcd` or `redis`.
+    /// The protocol whose port the nodes open: `etcd`, `redis` or `aws`.
     pub protocol: Option<&'static str>,
 }
 

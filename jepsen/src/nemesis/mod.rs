@@ -172,6 +172,8 @@ pub struct Nemesis {
     pub hot: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The route-key prefixes of the workloads' keys: an empty one, or one for each side of an adoption.
     pub prefixes: Vec<Bytes>,
+    /// Route keys that replace the named ones, where the keys of rows cannot be predicted.
+    pub sampled: Vec<Bytes>,
     /// Round-robin counter over the prefixes.
     pub prefix_turns: Arc<AtomicUsize>,
     /// The crash points armed so far, and whether each was reached.
@@ -226,6 +228,9 @@ impl Nemesis {
 
     /// Returns the route keys of some workload keys. Calls alternate between the sides of an adoption.
     fn route_keys(&self, keys: &[impl AsRef<[u8]>]) -> Vec<Bytes> {
+        if !self.sampled.is_empty() {
+            return self.sampled.clone();
+        }
         let prefix = &self.prefixes[self.prefix_turns.fetch_add(1, Ordering::Relaxed) % self.prefixes.len()];
         keys.iter().map(|key| [prefix, key.as_ref()].concat().into()).collect()
     }

@@ -34,8 +34,8 @@ use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
-    Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, Watchers, bound_to, final_reads,
-    set_splits, set_up,
+    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, Watchers, bound_to,
+    final_reads, set_splits, set_up,
 };
 use crate::{diagnostic, edn};
 
@@ -72,6 +72,9 @@ pub struct Test {
     /// Whether workloads use the Redis port. It excludes `etcd` and `watch`.
     #[serde(default)]
     pub redis: bool,
+    /// Whether workloads use the AWS port. It excludes the other ports and `watch`.
+    #[serde(default)]
+    pub aws: bool,
     /// The duration in seconds.
     pub time_s: u64,
     /// Total operations per second.
@@ -119,7 +122,7 @@ impl Test {
 
     /// The protocol of the workloads, unless it is the native one.
     fn protocol(&self) -> Option<&'static str> {
-        self.etcd.then_some("etcd").or(self.redis.then_some("redis"))
+        self.etcd.then_some("etcd").or(self.redis.then_some("redis")).or(self.aws.then_some("aws"))
     }
 
     fn adopts(&self) -> bool {
@@ -182,10 +185,11 @@ impl Test {
     }
 
     fn kinds(&self) -> Result<Vec<Kind>> {
-        let (valid, with) = match (self.etcd, self.redis) {
-            (true, _) => (Kind::ETCD, "with --etcd"),
-            (false, true) => (Kind::REDIS, "with --redis"),
-            (false, false) => (Kind::NATIVE, "without --etcd or --redis"),
+        let (valid, with) = match self.protocol() {
+            Some("etcd") => (Kind::ETCD, "with --etcd"),
+            Some("redis") => (Kind::REDIS, "with --redis"),
+            Some(_) => (Kind::AWS, "with --aws"),
+            None => (Kind::NATIVE, "without --etcd, --redis or --aws"),
         };
         let known = valid.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
         let kinds = self.workloads.iter().map(|name| {
@@ -355,6 +359,7 @@ async fn drive(
         plain,
         etcd: None,
         redis: None,
+        aws: None,
         turn: 0,
         prefix: test.prefix(),
     };
@@ -372,6 +377,11 @@ async fn drive(
         let (redis, prefix) = RedisClient::prepare(cluster, &client).await?;
         sides[0] = Clients { redis: Some(redis), ..sides[0].in_keyspace(REDIS_KEYSPACE).await? };
         prefixes[0] = prefix;
+    }
+    let mut sampled = Vec::new();
+    if test.aws {
+        let (aws, keys) = AwsClient::prepare(cluster, &client, kinds).await?;
+        (sides[0].aws, sampled) = (Some(aws), keys);
     }
     // Watchers start before the first write, so that events alone make up their copies.
     let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };
@@ -398,12 +408,13 @@ async fn drive(
             let own = cluster.client(node, DEADLINE).await?.keyspace(side.own.keyspace_name()).await?;
             let etcd = side.etcd.as_ref().map(|etcd| etcd.pinned(node));
             let redis = side.redis.as_ref().map(|redis| redis.pinned(node));
+            let aws = side.aws.as_ref().map(|aws| aws.pinned(node));
             let worker = Worker {
                 kind: *kind,
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, etcd, redis, turn: number, ..side.clone() },
+                clients: Clients { own, etcd, redis, aws, turn: number, ..side.clone() },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),
@@ -438,6 +449,7 @@ async fn drive(
             pace: Pace::of(&test.nemeses, test.watch),
             hot: Arc::clone(&hot),
             prefixes: prefixes.clone(),
+            sampled: sampled.clone(),
             prefix_turns: Arc::default(),
             faults: test.nemeses.clone(),
             tried: Arc::default(),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Interval};
 use drover_workloads::{WorkloadClient, unexpected_value};
 
-use super::{EtcdClient, Gateways, RedisClient};
+use super::{AwsClient, EtcdClient, Gateways, RedisClient};
 
 /// The connections of one workload client.
 #[derive(Debug, Clone)]
@@ -19,6 +19,8 @@ pub struct Clients {
     pub etcd: Option<EtcdClient>,
     /// The client of the Redis port, if the workloads use that.
     pub redis: Option<RedisClient>,
+    /// The client of the AWS port, if the workloads use that.
+    pub aws: Option<AwsClient>,
     /// A deterministic counter that selects the next gateway.
     pub turn: u64,
     /// Precedes every key in requests. The history omits it, so that both sides of an adoption name a key alike.
@@ -45,6 +47,10 @@ impl Clients {
             (None, Some(redis)) => redis,
             (None, None) => &self.own,
         }
+    }
+
+    pub(super) fn aws(&self) -> &AwsClient {
+        self.aws.as_ref().expect("`Test::kinds` requires the AWS port")
     }
 
     /// Whether the connections use a keyspace other than `default`.

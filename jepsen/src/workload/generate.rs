@@ -50,6 +50,10 @@ pub struct Generator {
     snapshots: Vec<(u64, u64)>,
     /// Settled puts, with the expiry of their idempotency keys.
     sent: VecDeque<Value>,
+    /// Received messages that the client has yet to delete.
+    received: VecDeque<Value>,
+    /// Messages that the client left undeleted, so that their receipts become stale.
+    abandoned: VecDeque<Value>,
 }
 
 impl Generator {
@@ -68,6 +72,8 @@ impl Generator {
             last: None,
             snapshots: Vec::new(),
             sent: VecDeque::new(),
+            received: VecDeque::new(),
+            abandoned: VecDeque::new(),
         }
     }
 
@@ -93,6 +99,7 @@ impl Generator {
             }
             self.snapshots.push((set, at));
         }
+        self.received.extend(value["messages"].as_array().into_iter().flatten().cloned());
         if self.kind == Kind::Settle && !value["settled"].is_null() {
             self.sent.push_back(json!({"key": value["key"], "not_after": value["not_after"]}));
         }
@@ -157,6 +164,8 @@ impl Generator {
             Kind::Clear => self.clear(),
             Kind::Lease => self.lease(),
             Kind::Queue => self.queue(),
+            Kind::Index => self.index(),
+            Kind::Fifo => self.fifo(),
             Kind::Once => {
                 let key = self.range("once", self.unique());
                 Request { f: "once", value: json!({"key": key, "named": self.rng.random_bool(0.5)}) }
@@ -180,6 +189,31 @@ impl Generator {
         match self.rng.random_bool(pushes) {
             true => Request { f: "push", value: json!({"key": key, "element": self.unique()}) },
             false => Request { f: "pop", value: json!({"key": key, "blocks": self.rng.random_bool(0.5)}) },
+        }
+    }
+
+    fn index(&mut self) -> Request {
+        let (n, dice) = (self.rng.random_range(0..3), self.rng.random_range(0..7));
+        match ["write", "write", "touch", "unindex", "delete"].get(dice) {
+            Some(f) => Request { f, value: json!({"key": self.range("index", n), "value": self.unique()}) },
+            None => Request { f: "audit", value: Value::Null },
+        }
+    }
+
+    fn fifo(&mut self) -> Request {
+        if self.rng.random_ratio(1, 10) {
+            self.abandoned.extend(self.received.pop_front());
+        }
+        let messages = if self.rng.random_ratio(1, 40) { &mut self.abandoned } else { &mut self.received };
+        match messages.pop_front() {
+            Some(value) => Request { f: "delete", value },
+            None if self.rng.random_bool(0.6) => {
+                Request { f: "send", value: json!({"group": self.rng.random_range(0..5), "element": self.unique()}) }
+            }
+            None => {
+                let (limit, wait_s) = (self.rng.random_range(1..=4), u8::from(self.rng.random_ratio(1, 4)));
+                Request { f: "receive", value: json!({"limit": limit, "wait_s": wait_s}) }
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use drover_checkers::register::Action;
 use drover_client::Error;
 use serde_json::{Value, json};
 
+use super::aws::fifo::drain;
 use super::generate::Request;
 use super::perform::{account, perform};
 use super::{Clients, Kind};
@@ -40,6 +41,9 @@ pub async fn final_reads(
     process: u64,
 ) -> Result<(), String> {
     let who = ClientInfo { process, workload: kind.name(), node: None, in_keyspace: clients.is_in_keyspace() };
+    if kind == Kind::Fifo {
+        return drain(clients.aws(), recorder, &who).await;
+    }
     for request in final_requests(kind, keys) {
         let until = Instant::now() + FINAL_READ_TIMEOUT;
         loop {
@@ -85,6 +89,8 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::LongFork => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Predicate => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Queue => all("queue").map(|key| Request { f: "remaining", value: json!({"key": key}) }).collect(),
+        Kind::Index => ["audit", "scan"].map(|f| Request { f, value: Value::Null }).to_vec(),
+        Kind::Fifo => unreachable!("the queue is drained instead"),
         Kind::Lease => vec![Request { f: "all-expired", value: Value::Null }],
         Kind::Settle => vec![Request { f: "held", value: Value::Null }],
         Kind::Clear => vec![Request { f: "read", value: Value::Null }],

@@ -2,10 +2,12 @@
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
 //! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
-//! needs the etcd port, `queue` the Redis port, and the others use features of the native client.
+//! needs the etcd port, `queue` the Redis port, `index` and `fifo` the AWS port, and the others use features of the
+//! native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
+mod aws;
 mod clear;
 mod clients;
 mod count;
@@ -21,6 +23,7 @@ mod watch;
 
 use drover_client::Client;
 
+pub use aws::AwsClient;
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
 pub use etcd::{ETCD_KEYSPACE, EtcdClient};
@@ -68,11 +71,15 @@ pub enum Kind {
     Lease,
     /// Pushes to Redis lists, and pops from their other end, with and without blocking.
     Queue,
+    /// Writes to a DynamoDB table, and snapshots of it with its indexes.
+    Index,
+    /// Sends, receives and deletes on an SQS FIFO queue.
+    Fifo,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 17] = [
+    pub const ALL: [Kind; 19] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -90,13 +97,17 @@ impl Kind {
         Kind::Once,
         Kind::Lease,
         Kind::Queue,
+        Kind::Index,
+        Kind::Fifo,
     ];
     /// The workloads that run through the native client.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 2).0;
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 4).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
     /// The workloads that run through the Redis port.
     pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue];
+    /// The workloads that run through the AWS port.
+    pub const AWS: &[Kind] = &[Kind::Append, Kind::Index, Kind::Fifo];
 
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
@@ -118,6 +129,8 @@ impl Kind {
             Kind::Once => "once",
             Kind::Lease => "lease",
             Kind::Queue => "queue",
+            Kind::Index => "index",
+            Kind::Fifo => "fifo",
         }
     }
 
@@ -140,9 +153,8 @@ impl Kind {
             Kind::LongFork | Kind::Lease => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
-            Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once | Kind::Queue => {
-                return None;
-            }
+            Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,
+            Kind::Queue | Kind::Index | Kind::Fifo => return None,
         };
         Some((all / clients.max(1)).max(1))
     }

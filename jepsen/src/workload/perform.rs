@@ -11,6 +11,9 @@ use drover_workloads::perform::{failed, register, transaction};
 use drover_workloads::{OnConflict, Snapshot, Transfer, parse_number, unexpected_value};
 use serde_json::{Map, Value, json};
 
+use super::aws::append::append;
+use super::aws::fifo::fifo;
+use super::aws::index::index;
 use super::clear::clear;
 use super::count::counter;
 use super::etcd::lease::lease;
@@ -24,6 +27,7 @@ use crate::cluster::RANGES;
 /// Runs one operation and returns its completion for the history.
 pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Completion {
     let done = match kind {
+        Kind::Append if clients.aws.is_some() => append(clients.aws(), &request.value).await,
         Kind::Append => transaction(clients.protocol(), clients.prefix, Datatype::List, &request.value).await,
         Kind::Wr => transaction(clients.protocol(), clients.prefix, Datatype::Register, &request.value).await,
         Kind::Register | Kind::Delete | Kind::Stale => {
@@ -39,6 +43,8 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Settle => settle(clients, request).await,
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
+        Kind::Index => index(clients.aws(), request).await,
+        Kind::Fifo => fifo(clients.aws(), request).await,
         Kind::Queue => queue(clients.redis.as_ref().expect("`Test::kinds` requires the Redis port"), request).await,
         Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,
     };
