@@ -1,4 +1,4 @@
-//! What the load generators of `scripts/bench etcd` and `scripts/bench redis` share.
+//! What the load generators of `scripts/bench etcd`, `redis` and `aws` share.
 //!
 //! A run makes one measurement and prints it as JSON. It checks the responses and never retries: an error, a wrong count
 //! or a missing event fails the run.
