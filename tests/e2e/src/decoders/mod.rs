@@ -11,6 +11,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use drover_backup::fuzzing as backup;
 use drover_coordinator::cursor::Cursor;
+use drover_dynamotypes::fuzzing as dynamodb;
 use drover_fsm::codec::record::OutcomeRecord;
 use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord};
 use drover_fsm::{Applied, Command, codec};
@@ -115,9 +116,13 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "recovery_plan", run: recovery::plan, seeds: recovery::plans },
     Decoder { name: "aws_json", run: drover_aws::fuzzing::body, seeds: drover_aws::fuzzing::bodies },
     Decoder { name: "redis_head", run: drover_redis::fuzzing::head, seeds: drover_redis::fuzzing::heads },
+    Decoder { name: "sqs_row", run: drover_sqs::fuzzing::row, seeds: drover_sqs::fuzzing::rows },
+    Decoder { name: "sqs_script", run: drover_sqs::fuzzing::script, seeds: drover_sqs::fuzzing::scripts },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
+    Decoder { name: "dynamodb_expression", run: dynamodb::expression, seeds: dynamodb::expressions },
+    Decoder { name: "dynamodb_item", run: dynamodb::item, seeds: dynamodb::items },
     Decoder { name: "etcd_grpc", run: etcd::grpc_request, seeds: etcd::grpc_requests },
     Decoder { name: "etcd_json", run: etcd::json_request, seeds: etcd::json_requests },
     Decoder { name: "etcd_row", run: etcd::row, seeds: etcd::rows },

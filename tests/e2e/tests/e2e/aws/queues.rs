@@ -1,0 +1,140 @@
+//! SQS across nodes and groups. The crate's own tests cover the rules of a queue.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use drover_keys::Interval;
+use drover_testkit::Cluster;
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::*;
+
+/// A queue on one node.
+struct Queue(Client, &'static str);
+
+impl Queue {
+    async fn create(client: Client, name: &'static str, mut attributes: Value) -> Self {
+        if name.ends_with(".fifo") {
+            attributes["FifoQueue"] = "true".into();
+            attributes["ContentBasedDeduplication"] = "true".into();
+        }
+        sqs(&client, "CreateQueue", json!({"QueueName": name, "Attributes": attributes})).await;
+        Self(client, name)
+    }
+
+    async fn call(&self, operation: &str, mut input: Value) -> Value {
+        input["QueueUrl"] = self.1.into();
+        sqs(&self.0, operation, input).await
+    }
+
+    async fn send(&self, group: &str, number: usize) -> Value {
+        self.call("SendMessage", json!({"MessageBody": format!("{group} {number}"), "MessageGroupId": group})).await
+    }
+
+    async fn receive(&self, wait_s: u64, timeout_s: u64) -> Vec<Value> {
+        let input = json!({"MaxNumberOfMessages": 3, "WaitTimeSeconds": wait_s, "VisibilityTimeout": timeout_s});
+        self.call("ReceiveMessage", input).await["Messages"].as_array().cloned().unwrap_or_default()
+    }
+
+    async fn visible(&self) -> Value {
+        let name = "ApproximateNumberOfMessages";
+        self.call("GetQueueAttributes", json!({"AttributeNames": [name]})).await["Attributes"][name].take()
+    }
+}
+
+/// Runs a producer and two consumers on each node. Every message must arrive once, and in order if the queue is FIFO.
+async fn compete(aws: &Aws, name: &'static str, per_group: usize) {
+    let queues = join_all([1, 2, 3].map(|node| Queue::create(aws.client(node), name, json!({})))).await;
+    let (seen, started) = (Mutex::new(BTreeMap::<String, Vec<usize>>::new()), Instant::now());
+    let produce = async |(queue, group): (&Queue, &str)| {
+        for number in 0..per_group {
+            queue.send(group, number).await;
+        }
+    };
+    let consume = async |queue: &Queue| {
+        while seen.lock().unwrap().values().flatten().count() < 3 * per_group {
+            assert!(started.elapsed() < 6 * TIMEOUT, "messages are missing: {seen:?}");
+            for message in queue.receive(1, 3600).await {
+                let (group, number) = message["Body"].as_str().unwrap().split_once(' ').unwrap();
+                seen.lock().unwrap().entry(group.into()).or_default().push(number.parse().unwrap());
+                queue.call("DeleteMessage", json!({"ReceiptHandle": message["ReceiptHandle"]})).await;
+            }
+        }
+    };
+    tokio::join!(
+        join_all(queues.iter().zip(["a", "b", "c"]).map(&produce)),
+        join_all(queues.iter().chain(&queues).map(&consume)),
+    );
+    for mut numbers in seen.into_inner().unwrap().into_values() {
+        if !name.ends_with(".fifo") {
+            numbers.sort_unstable();
+        }
+        assert_eq!(numbers, Vec::from_iter(0..per_group), "{name}");
+    }
+}
+
+/// A message is delayed, times out and becomes a dead letter in another group, while long polls wait on other nodes.
+async fn dead_letter(aws: &Aws) {
+    let dead = Queue::create(aws.client(3), "dead", json!({})).await;
+    let policy = json!({"deadLetterTargetArn": "arn:aws:sqs:us-east-1:123456789012:dead", "maxReceiveCount": 1});
+    let attributes = json!({"RedrivePolicy": policy.to_string(), "DelaySeconds": "1"});
+    let (producer, consumer) = (Queue::create(aws.client(1), "work", attributes).await, Queue(aws.client(2), "work"));
+    let (first, sent) = tokio::join!(consumer.receive(20, 1), producer.send("a", 0));
+    assert_eq!(first[0]["MessageId"], sent["MessageId"]);
+    tokio::select! {
+        again = consumer.receive(20, 1) => panic!("the poll ended with {again:?}"),
+        letters = dead.receive(20, 0) => assert_eq!(letters[0]["MessageId"], sent["MessageId"]),
+    }
+    assert_eq!([consumer.visible().await, dead.visible().await], ["0", "1"]);
+
+    dead.call("PurgeQueue", json!({})).await;
+    let native = aws.native_sqs().await;
+    let swept = async || match native.count(Interval::prefix("dead"), None).await.unwrap() {
+        1 => Ok(()),
+        rows => Err(format!("{rows} rows")),
+    };
+    wait_until("the sweeper to leave only the head", TIMEOUT, swept).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_on_three_nodes_share_queues_that_span_groups() {
+    let aws = Aws::start(Cluster::builder().nodes(3).data_groups(2)).await;
+    let (churn, after_head) = (aws.churn_sqs().await, b"jobs\0\x01g");
+    let home = churn.split(after_head).await.unwrap();
+    churn.place(after_head, *churn.groups.iter().find(|group| **group != home).unwrap()).await.unwrap();
+    tokio::join!(compete(&aws, "jobs", 10), compete(&aws, "jobs.fifo", 10), dead_letter(&aws));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn receives_counts_and_listings_pass_many_expired_messages() {
+    let aws = Aws::single().await;
+    for (name, queues) in [("q", 1), ("q.fifo", 2)] {
+        let queue = Queue::create(aws.client(1), name, json!({})).await;
+        let retain = |seconds: &str| {
+            queue.call("SetQueueAttributes", json!({"Attributes": {"MessageRetentionPeriod": seconds}}))
+        };
+        // The first message keeps the FIFO group alive.
+        queue.send("a", 0).await;
+        retain("1").await;
+        // One page passes at most 200,000 expired rows.
+        for round in 0..420 {
+            let entry = |batch, id| json!({"Id": format!("{id}"), "MessageBody": format!("{round} {batch} {id}"), "MessageGroupId": "a"});
+            let entries = |batch| Value::from_iter((0..10).map(|id| entry(batch, id)));
+            join_all((0..50).map(|batch| queue.call("SendMessageBatch", json!({"Entries": entries(batch)})))).await;
+        }
+        retain("3600").await;
+        queue.send("a", 1).await;
+        sleep(Duration::from_secs(1)).await;
+        let counted = async || Some(queue.visible().await).filter(|count| count == "2").ok_or("another count");
+        wait_until("two messages to remain", TIMEOUT, counted).await.unwrap();
+        assert_eq!(queue.call("ListQueues", json!({})).await["QueueUrls"].as_array().unwrap().len(), queues);
+        for body in ["a 0", "a 1"] {
+            let message = &queue.call("ReceiveMessage", json!({})).await["Messages"][0];
+            assert_eq!(message["Body"], body);
+            queue.call("DeleteMessage", json!({"ReceiptHandle": message["ReceiptHandle"]})).await;
+        }
+    }
+}
