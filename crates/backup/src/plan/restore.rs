@@ -91,7 +91,8 @@ fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result
              cluster still has that history"
         };
         let [from, to, at] = [from, to, at].map(dated);
-        refuse!("backup {id} covers the times from {from} to {to}, but not {at}; nothing was changed; {advice}");
+        let times = if from == to { format!("only the moment {to}") } else { format!("the times from {from} to {to}") };
+        refuse!("backup {id} covers {times}, and not {at}; nothing was changed; {advice}");
     }
     let link = &catalog.chain_to(id, options.at.unwrap_or(to))?.pop().expect("a chain is not empty").job;
     if let Some(name) = wanted_keyspace(options).filter(|name| link.keyspace_names().all(|has| has != *name)) {

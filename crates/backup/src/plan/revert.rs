@@ -22,7 +22,11 @@ pub fn check_existed(name: &str, prefix: &[u8], to: Timestamp, events: Option<&[
     }
     let advice = match prefix.is_empty() {
         true => "the range reads as empty at that time, so choose a later --to, or delete its keys".to_owned(),
-        false => format!("choose a later --to, or revert its prefix {} in keyspace default", escape(prefix)),
+        false => format!(
+            "choose a later --to, or revert its prefix {} in keyspace default; if that is refused, run \
+             `drover keyspace legacy {name} forward` first",
+            escape(prefix)
+        ),
     };
     if since().any(|one| one.action == "create-keyspace") {
         refuse!("keyspace {name} was created after {to}; nothing was changed; {advice}");
