@@ -38,5 +38,5 @@ def differences(suite: dict[str, Any], passed: list[str], errors: dict[str, str]
 
 def unexcused(suite: dict[str, Any], tests: Iterable[str]) -> Iterator[str]:
     """`tests` have the suite's `required` marker, but failed or were skipped."""
-    excused = [name for failure in suite.get("failures", []) if failure.get("unsupported") for name in failure["tests"]]
+    excused = [name for failure in suite.get("failures", []) if failure.get("exempt") for name in failure["tests"]]
     return (f"{test} is {suite['required']} and must pass" for test in sorted(tests) if not matches(excused, test))

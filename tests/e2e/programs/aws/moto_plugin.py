@@ -33,9 +33,15 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Most tests choose random names. Their tables and queues stay, so that moves have data to copy."""
     if item.get_closest_marker("requires_clean_slate"):
         client = boto3.client("dynamodb", endpoint_url=ENDPOINT)
+
+        def delete(name: str) -> None:
+            if client.describe_table(TableName=name)["Table"]["DeletionProtectionEnabled"]:
+                client.update_table(TableName=name, DeletionProtectionEnabled=False)
+            client.delete_table(TableName=name)
+
         names = client.get_paginator("list_tables").paginate().search("TableNames")
         with ThreadPoolExecutor(32) as pool:
-            list(pool.map(lambda name: client.delete_table(TableName=name), names))
+            list(pool.map(delete, names))
 
 
 @pytest.hookimpl(wrapper=True)
