@@ -20,7 +20,7 @@ pub(crate) fn item_of(row: &Row) -> Result<Item> {
 
 impl Table {
     /// Refuses invalid index keys. An item from before an index may have one, so an update passes the `old` item, and may
-    /// leave that key as it is.
+    /// keep that key if it changes none of its attributes.
     pub fn check_index_keys(&self, old: Option<&Item>, new: &Item) -> drover_aws::Result<()> {
         let is_kept = |key: &KeyAttribute| old.is_some_and(|old| old.get(&key.name) == new.get(&key.name));
         let bytes = |part: &[KeyAttribute]| -> usize {
