@@ -37,8 +37,8 @@ async fn a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup() {
 #[tokio::test]
 async fn a_backup_never_completes_wrongly_if_history_is_collected_or_the_cluster_rebuilt_meanwhile() {
     for is_rebuilt in [false, true] {
-        // The first seven steps end with the hold.
-        for step in 7.. {
+        // The first nine steps end with the hold.
+        for step in 9.. {
             let (world, _) = World::changed().await;
             let expected = world.source.rows();
             let mut stopped =

@@ -46,7 +46,8 @@ async fn a_backup_whose_parent_is_pruned_at_any_step_is_restorable_or_refused() 
 
 #[tokio::test]
 async fn a_backup_that_is_abandoned_at_any_step_fails_and_leaves_nothing() {
-    for step in 6.. {
+    // The first eight steps end with the record of the job.
+    for step in 8.. {
         let (world, first) = World::changed().await;
         let mut stopped = world.until(step, &world.source, async |runner| runner.create(&full()).await).await;
         let Backup { job, state, .. } = world.catalog().await.backups().next_back().unwrap().clone();
