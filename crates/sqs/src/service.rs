@@ -31,7 +31,7 @@ struct Sqs(Arc<Store>);
 
 impl Service for Sqs {
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
-        Box::pin(async move { Arc::new(Driver::new(Arc::clone(&self.0), call)?).run().await })
+        Box::pin(async move { Arc::new(Driver::new(Arc::clone(&self.0), call).await?).run().await })
     }
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
@@ -51,10 +51,15 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(store: Arc<Store>, call: Call) -> Result<Self> {
+    async fn new(store: Arc<Store>, call: Call) -> Result<Self> {
         let Call { operation, body, session: user, endpoint, region, stopping, .. } = call;
         let operation = operations::find(operation).expect("the port refuses other operations");
-        let (keyspace, rights) = (store.attachment().id(), user.caller().permissions()?);
+        let keyspace = store.attachment().id();
+        // A listing omits queues instead of refusing, so nothing else would make it notice a new grant.
+        let rights = match operation.name {
+            "ListQueues" | "ListDeadLetterSourceQueues" => user.caller().listing_permissions().await?,
+            _ => user.caller().permissions()?,
+        };
         let may_list = Box::new(move |name: &Name| {
             let (grants, range) = (rights.keys.of(keyspace), rows::queue_range(name));
             grants.read.covers(&range) || grants.write.covers(&range)
