@@ -93,14 +93,18 @@ async fn stalled_senders_and_readers_lose_their_memory_when_it_runs_out() {
     assert!(text.contains("#ThrottlingException") && text.contains("too slowly"), "{text}");
 
     create_table(&client, table("large", &[("k", "S")])).await;
-    for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+    for key in ["a", "b", "c"] {
         // JSON takes six bytes for each of these.
         let item = json!({"k": {"S": key}, "v": {"S": "\u{1}".repeat(100_000)}});
         dynamodb(&client, "PutItem", json!({"TableName": "large", "Item": item})).await;
     }
-    let _reader =
-        send(&aws, &post("X-Amz-Target: DynamoDB_20120810.Scan", r#"{"TableName":"large"}"#).repeat(20)).await;
-    wait_metric(&admin, r#"drover_connections_closed_total{cause="slow_client",port="aws"}"#, |closed| closed == 1)
+    // Two replies fill the pool. The first reader starts alone, because concurrent scans could be refused.
+    let scans = post("X-Amz-Target: DynamoDB_20120810.Scan", r#"{"TableName":"large"}"#).repeat(20);
+    let first = send(&aws, &scans).await;
+    wait_metric(&admin, r#"drover_inflight_bytes{pool="responses"}"#, |bytes| bytes >= 1_800_000).await;
+    let others = [send(&aws, &scans).await, send(&aws, &scans).await];
+    wait_metric(&admin, r#"drover_connections_closed_total{cause="slow_client",port="aws"}"#, |closed| closed > 0)
         .await;
+    drop((first, others));
     wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;
 }
