@@ -122,7 +122,7 @@ impl Driver {
             has_failed: std::mem::take(&mut state.tables_failed),
         };
         let carrier = if kind == Some(RowKind::Version) { choice.carrier() } else { Carrier::Log { until: None } };
-        let backfill_size = state.size.filter(|_| kind == Some(RowKind::Version));
+        let (is_backfill, known_size) = (kind == Some(RowKind::Version), state.size);
         let DriverState {
             measures,
             throttle,
@@ -169,7 +169,8 @@ impl Driver {
             Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
             Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
         };
-        let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &live, backfill_size, throttle));
+        let polling: BoxFuture<'_, Infallible> =
+            Box::pin(self.poll_tracker(job, &live, is_backfill, known_size, throttle));
         // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
         // cancelled.
         let is_late = async {
@@ -198,26 +199,30 @@ impl Driver {
         Ok(())
     }
 
-    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile. Given the
-    /// range's size, it also throttles the writers of a backfill that overruns it.
+    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile. Also
+    /// throttles the writers if a backfill overruns the range's `size`.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn poll_tracker(
         &self,
         job: &SplitJob,
         live: &Mutex<LiveRound<'_>>,
-        backfill_size: Option<u64>,
+        is_backfill: bool,
+        mut size: Option<u64>,
         throttle: &Throttle,
     ) -> Infallible {
         let mut overrun = Overrun::default();
         loop {
             tokio::time::sleep(TRACKER_POLL).await;
+            if is_backfill && size.is_none() {
+                size = self.cluster.size(job.source, &job.interval, Instant::now() + OBSERVE_TIMEOUT).await.ok();
+            }
             let facts = self.cluster.observe(job.source, job.id, Instant::now() + OBSERVE_TIMEOUT).await;
             let Some(source) = facts.ok().and_then(|facts| facts.source) else { continue };
             let mut live = live.lock();
             live.listed = TrackerSize::of(&source.job);
             let totals =
                 Totals { written_bytes: live.listed.bytes, imported_bytes: live.imported_bytes, at: Instant::now() };
-            if let Some(round) = backfill_size.and_then(|size| overrun.observe(size, totals)) {
+            if let Some(round) = size.filter(|_| is_backfill).and_then(|size| overrun.observe(size, totals)) {
                 *live.limit = self.next_limit(*live.limit, &round);
                 throttle.set(job, *live.limit);
             }
