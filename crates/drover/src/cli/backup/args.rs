@@ -19,7 +19,7 @@ pub enum Command {
     List(RepositoryArgs),
     /// Show a backup, its chain and the times that it can restore
     Show(BackupArgs),
-    /// Read one backup's chain, by default the newest; exit with 1 if it is damaged
+    /// Read one backup's whole chain; exit with 1 if it is damaged
     Verify {
         #[command(flatten)]
         backup: BackupArgs,
