@@ -189,7 +189,7 @@ async fn chunks_are_resent_when_an_unresponsive_leader_is_replaced() {
 
 /// Moves a range to a slow target, one row at a time, under three concurrent writers. Returns the finished or failed
 /// job, and whether it reported throttling.
-async fn outrun(fixture: &Fixture, prefix: &str, options: MigratorOptions) -> (SplitJob, bool) {
+async fn outrun(fixture: &Fixture, key: fn(u64) -> String, options: MigratorOptions) -> (SplitJob, bool) {
     let options = MigratorOptions { chunk_bytes: 1, share_percent: 100, ..options };
     let value = vec![b'v'; 4 << 10];
     for n in 0..60 {
@@ -199,7 +199,7 @@ async fn outrun(fixture: &Fixture, prefix: &str, options: MigratorOptions) -> (S
     let write = async || {
         while !stop.is_cancelled() {
             let n = written.fetch_add(1, Ordering::Relaxed);
-            fixture.put(format!("{prefix}{n:06}"), value.clone()).await.unwrap();
+            fixture.put(key(n), value.clone()).await.unwrap();
             // Each writer is at most as fast as the target.
             tokio::time::sleep(fixture.here.import_latency).await;
         }
@@ -235,7 +235,7 @@ async fn an_outrun_copy_fails_if_throttling_is_disabled() {
     let fixture = Fixture::without_tables(SLOW).await;
     let options =
         MigratorOptions { slowest_writers: 0, catch_up: Duration::from_secs(3), ..MigratorOptions::default() };
-    let (job, reported_throttle) = outrun(&fixture, "x-", options).await;
+    let (job, reported_throttle) = outrun(&fixture, |n| format!("x-{n}"), options).await;
     assert_eq!((job.phase, reported_throttle), (JobPhase::Failed, false));
     assert!(job.failure.unwrap().why.starts_with("the copy does not catch up with the writers"));
     assert_eq!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes, 0);
@@ -247,7 +247,7 @@ async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
     let fixture = Fixture::without_tables(SLOW).await;
     // If throttling is broken, this makes the job fail before the test times out.
     let options = MigratorOptions { catch_up: Duration::from_secs(30), ..MigratorOptions::default() };
-    let (job, reported_throttle) = outrun(&fixture, "x-", options).await;
+    let (job, reported_throttle) = outrun(&fixture, |n| format!("x-{n}"), options).await;
     assert_eq!((job.phase, reported_throttle), (JobPhase::Done, true), "{job:?}");
     assert!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes > 0);
     assert_eq!(fixture.groups[&LEFT].stats().snapshot().slowed_writes, 0, "other groups are not throttled");
@@ -257,7 +257,7 @@ async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
 #[ignore = "deep tier"]
 async fn a_backfill_catches_up_with_inserts_at_the_end_of_its_range() {
     let fixture = Fixture::without_tables(SLOW).await;
-    let (job, _) = outrun(&fixture, "y", MigratorOptions::default()).await;
+    let (job, _) = outrun(&fixture, |n| format!("y{n:06}"), MigratorOptions::default()).await;
     assert_eq!(job.phase, JobPhase::Done, "{job:?}");
     assert!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes > 0);
 }
