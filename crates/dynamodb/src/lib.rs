@@ -8,13 +8,13 @@
 //! # Rows
 //!
 //! `T` is the memcomparable name of a table, `G` its generation of 8 bytes, and `H` the first 16 bytes of SHA-256. The
-//! 4 bytes after `G` select a *section*.
+//! 4 bytes after `G` select a *section*. `P` is 4 bytes of a salted MD5, which order the partitions, and then `H`.
 //!
 //! | Key | Value |
 //! |---|---|
 //! | `T` | The definition |
-//! | `T G 00000000 H(partition key) sort key` | The item |
-//! | `T G index H(index partition key) index sort key H(item key)` | The projection, with all keys |
+//! | `T G 00000000 P(partition key) sort key` | The item |
+//! | `T G index P(index partition key) index sort key H(item key)` | The projection, with all keys |
 //! | `T G ffffffff H(user) token` | The record of a transaction's client token |
 //! | `00 00 't' name` | The progress of an unfinished schema change |
 //!

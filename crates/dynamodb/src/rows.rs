@@ -4,16 +4,17 @@ use bytes::Bytes;
 use drover_adapter::Layout;
 use drover_dynamotypes::{Item, Value};
 use drover_keys::{Interval, memcomparable};
+use md5::{Digest, Md5};
 use ring::digest::{SHA256, digest};
 
 use crate::table::{Index, KeyAttribute, KeySchema, Table};
 
 pub(crate) const MAX_PARTITION_KEY_BYTES: usize = 2048;
 pub(crate) const MAX_SORT_KEY_BYTES: usize = 1024;
-pub(crate) const HASH_BYTES: usize = 16;
 /// The prefix of the rows that list the tables with unfinished changes.
 pub(crate) const TASKS: &[u8] = b"\0\0t";
 
+const HASH_BYTES: usize = 16;
 const ITEMS: u32 = 0;
 const TOKENS: u32 = u32::MAX;
 /// A generation and a section.
@@ -37,6 +38,12 @@ pub(crate) fn task(name: &str) -> Bytes {
 
 fn hash(bytes: &[u8]) -> [u8; HASH_BYTES] {
     *digest(&SHA256, bytes).as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+}
+
+/// Orders string and binary partition keys as DynamoDB does; the Dynalite project found the salt. MD5 has known
+/// collisions, so this does not identify a partition.
+fn position(key: &[u8]) -> [u8; 4] {
+    *Md5::new_with_prefix("Outliers").chain_update(key).finalize().first_chunk().expect("MD5 has 16 bytes")
 }
 
 /// The values of one part of a key, unless one is missing, empty or of another type, or they are too long.
@@ -70,7 +77,13 @@ impl Table {
         values: impl IntoIterator<Item = &'a Value>,
     ) -> Option<Vec<u8>> {
         let (mut prefix, mut encoded) = (self.prefix(index), Vec::new());
-        values.into_iter().try_for_each(|value| value.encode_key(&mut encoded)).ok()?;
+        let values: Vec<_> = values.into_iter().collect();
+        values.iter().try_for_each(|value| value.encode_key(&mut encoded)).ok()?;
+        prefix.extend(position(match values[..] {
+            [Value::S(text)] => text.as_bytes(),
+            [Value::B(bytes)] => bytes,
+            _ => &encoded,
+        }));
         prefix.extend(hash(&encoded));
         Some(prefix)
     }
@@ -129,8 +142,8 @@ mod tests {
         assert_eq!(
             rows(&example()).map(hex),
             [
-                "000000003899bf8f014539d26f8b02188285f90204736b0001",
-                "000000014811789279456ca2b8328608ad55cf6493e2b3c57df5e9326939fa8bd8f54b42",
+                "00000000af57b3f53899bf8f014539d26f8b02188285f90204736b0001",
+                "00000001fc065adc4811789279456ca2b8328608ad55cf64bd3de673800bd823ca3a3134f9cb6cd0",
                 "ffffffff49915e0d7d4b402e3017d010bc1c0e8374"
             ]
         );

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::errors;
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Table {
@@ -128,7 +128,7 @@ pub(crate) mod tests {
     use super::*;
 
     const GOLDEN: &str = concat!(
-        "\x01",
+        "\x02",
         r#"{"name":"tab","generation":7,"version":2,"suspension":9,"#,
         r#""key":{"partition":[{"name":"pk","type_name":"S"}],"sort":[{"name":"sk","type_name":"S"}]},"#,
         r#""indexes":[{"name":"idx","section":1,"is_global":true,"#,
@@ -145,7 +145,7 @@ pub(crate) mod tests {
     #[test]
     fn the_stored_form_is_stable_and_other_formats_are_refused() {
         assert_eq!(example().encode(), GOLDEN);
-        assert!(Table::decode(GOLDEN.replace('\x01', "\x02").as_bytes()).is_err());
+        assert!(Table::decode(GOLDEN.replace('\x02', "\x01").as_bytes()).is_err());
         assert!(Table::decode(&GOLDEN.as_bytes()[..40]).is_err());
     }
 }
