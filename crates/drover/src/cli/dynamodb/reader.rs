@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use drover_dynamotypes::{Item, item_from_json};
+use drover_dynamotypes::{Error, Item, item_from_json};
 use drover_keys::escape_controls;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::ProgressBar;
@@ -88,7 +88,11 @@ fn parse_item(line: &[u8]) -> Result<Item> {
         "this is the output of a scan; convert it with `jq -c '{{Item: .Items[]}}'`"
     );
     let item = fields.get("Item").filter(|_| fields.len() == 1).context(EXPECTED)?;
-    item_from_json(item).map_err(|error| anyhow!("{:.300}", escape_controls(&error.to_string(), &[])))
+    item_from_json(item).map_err(|error| {
+        let is_untyped = matches!(error, Error::Serialization(_));
+        let advice = if is_untyped { r#"; values must be DynamoDB JSON, such as {"S":"a"}"# } else { "" };
+        anyhow!("{:.300}{advice}", escape_controls(&error.to_string(), &[]))
+    })
 }
 
 struct Checksummed<R> {

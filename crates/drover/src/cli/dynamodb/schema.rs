@@ -30,6 +30,11 @@ impl Schema {
             let Some(value) = item.get(name) else { continue };
             let found = value.type_name();
             ensure!(
+                self.keys.contains(name) || (found == expected && value.size() > 0),
+                "the index key {name:?} must be a non-empty {expected}; correct the item, or create the global index \
+                 after the import"
+            );
+            ensure!(
                 found == expected,
                 "the key attribute {name:?} has the type {found}, but the table needs {expected}"
             );

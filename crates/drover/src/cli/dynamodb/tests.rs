@@ -21,7 +21,8 @@ fn gzip(text: &str) -> Vec<u8> {
 
 fn count(path: &Path) -> Result<u64, String> {
     let id = json!([{"AttributeName": "id", "AttributeType": "S"}]);
-    let schema = Schema::new(&json!({"KeySchema": id, "AttributeDefinitions": id}), &json!({})).unwrap();
+    let types = json!([id[0], {"AttributeName": "rank", "AttributeType": "N"}]);
+    let schema = Schema::new(&json!({"KeySchema": id, "AttributeDefinitions": types}), &json!({})).unwrap();
     let counts = export::find(&[path.to_owned()]).and_then(|files| check(&files, &schema));
     counts.map(|counts| counts.items).map_err(|error| format!("{error:#}"))
 }
@@ -49,6 +50,8 @@ fn a_bad_line_is_named_with_its_cause() {
         (r#"{"Item":{"other":{"S":"a"}}}"#, "lacks the key attribute \"id\""),
         (r#"{"Item":{"id":{"N":"1"}}}"#, "has the type N"),
         (r#"{"Item":{"id":{"S":""}}}"#, "is empty"),
+        (r#"{"Item":{"id":{"S":"a"},"rank":{"S":"1"}}}"#, "create the global index after"),
+        (r#"{"Item":{"id":"a"}}"#, "must be DynamoDB JSON"),
         (r#"{"Keys":{},"NewImage":{}}"#, "incremental"),
         (r#"{"Items":[]}"#, "'{Item: .Items[]}'"),
         ("$ion_1_0 {Item:{}}", "Amazon Ion"),

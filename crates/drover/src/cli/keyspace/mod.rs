@@ -183,11 +183,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
             let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
             report::dropped(global, output, &name, is_gone)?;
-            if let Some(served) = dropping.served.as_ref().filter(|_| !global.json) {
-                output.line(&format!(
-                    "a node that serves {name} on its {} port creates it again, empty and without grants",
-                    served.protocol
-                ))?;
+            if dropping.served.is_some() && !global.json {
+                output.line(&format!("a node that serves {name} creates it again, empty and without grants"))?;
             }
             if !dropping.prefix.is_empty() && !global.json {
                 let fate = if dropping.switch_ts == 0 { "keeps its keys" } else { "becomes empty and writable again" };
