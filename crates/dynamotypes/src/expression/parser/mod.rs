@@ -23,7 +23,8 @@ const MAX_DEPTH: usize = 256;
 
 const PREDICATES: [&str; 5] = ["attribute_exists", "attribute_not_exists", "attribute_type", "begins_with", "contains"];
 
-/// DynamoDB's reserved words, which a path can name only through a placeholder.
+/// DynamoDB's reserved words, which a path can name only through a placeholder. The list is that of AWS's developer
+/// guide, as distributed with moto (Apache-2.0).
 static RESERVED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| include_str!("reserved.txt").split_whitespace().collect());
 
 pub(super) struct Parser<'a> {
