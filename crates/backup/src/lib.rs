@@ -69,6 +69,7 @@ pub use plan::failures::Failures;
 pub use plan::patch::{Outcome, Tally};
 pub use plan::retention::Retention;
 pub use plan::schedule::{Due, Schedule};
+pub use plan::window::WriteWindow;
 pub use progress::{Progress, Status};
 pub use prune::Pruned;
 pub use repair::Repaired;

@@ -3,7 +3,7 @@
 //! A driver reads the repository's catalog and the cluster's holds and keyspaces. From these, this module chooses a
 //! backup's parent and spans, the source and targets of a restore, the backups to retire, and what is due next. During
 //! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions. `patch`
-//! decides which keys of a range in use are written.
+//! decides which keys of a range in use are written, and `window` how many batches are in flight.
 //!
 //! Nothing here does I/O or reads a clock: the time is an argument.
 
@@ -18,3 +18,4 @@ pub mod retention;
 pub mod revert;
 pub mod schedule;
 pub mod served;
+pub mod window;

@@ -18,7 +18,7 @@ use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::error::refuse;
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
-use crate::{Error, Id, Outcome, Read, Result, Row, Runner, Tally};
+use crate::{Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
 
 const DEFAULT_PARALLEL: usize = 16;
 /// Maximum size of the batches in flight, unless there is only one.
@@ -30,8 +30,9 @@ const BATCHES_PER_COUNT: usize = 128;
 
 pub struct Writer {
     shared: Arc<Shared>,
-    /// Each returns the bytes of its batch and what became of its rows.
-    tasks: JoinSet<Result<(usize, Tally)>>,
+    /// Each returns the bytes of its batch, what became of its rows, and its latency.
+    tasks: JoinSet<Result<(usize, Tally, Duration)>>,
+    window: WriteWindow,
     bytes: usize,
     tally: Tally,
     expected: Vec<Expected>,
@@ -56,22 +57,20 @@ struct Shared {
 
 impl Writer {
     pub fn new(runner: Runner, id: Id, patcher: Option<Patcher>) -> Self {
+        let window = WriteWindow::new(runner.parallel.unwrap_or(DEFAULT_PARALLEL));
         let shared = Arc::new(Shared { runner, id, patcher, snapshot: Mutex::default() });
-        Self { shared, tasks: JoinSet::new(), bytes: 0, tally: Tally::default(), expected: Vec::new() }
-    }
-
-    fn parallel(&self) -> usize {
-        self.shared.runner.parallel.unwrap_or(DEFAULT_PARALLEL)
+        Self { shared, tasks: JoinSet::new(), window, bytes: 0, tally: Tally::default(), expected: Vec::new() }
     }
 
     /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
     pub async fn start(&mut self, batch: Batch) -> Result<()> {
         self.shared.runner.pace(batch.bytes).await;
         loop {
-            let is_full = self.tasks.len() >= self.parallel() || self.bytes + batch.bytes > IN_FLIGHT_BYTES;
+            let is_full = self.tasks.len() >= self.window.batches() || self.bytes + batch.bytes > IN_FLIGHT_BYTES;
             let done = if is_full { self.tasks.join_next().await } else { self.tasks.try_join_next() };
             let Some(done) = done else { break };
-            let (bytes, tally) = done??;
+            let (bytes, tally, took) = done??;
+            self.window.observe(took);
             self.bytes -= bytes;
             self.tally.merge(tally);
         }
@@ -79,8 +78,8 @@ impl Writer {
             self.note(&batch);
         }
         self.bytes += batch.bytes;
-        let shared = Arc::clone(&self.shared);
-        self.tasks.spawn(async move { Ok((batch.bytes, shared.restore(batch).await?)) });
+        let (shared, began) = (Arc::clone(&self.shared), Instant::now());
+        self.tasks.spawn(async move { Ok((batch.bytes, shared.restore(batch).await?, began.elapsed())) });
         Ok(())
     }
 
@@ -107,7 +106,7 @@ impl Writer {
         while let Some(done) = self.tasks.join_next().await {
             self.tally.merge(done??.1);
         }
-        let parallel = self.parallel();
+        let parallel = self.shared.runner.parallel.unwrap_or(DEFAULT_PARALLEL);
         let counts = stream::iter(self.expected).map(|expected| self.shared.check_count(expected));
         counts.buffer_unordered(parallel).try_collect::<()>().await?;
         Ok(self.tally)

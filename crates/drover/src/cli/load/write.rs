@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_backup::WriteWindow;
 use drover_client::{Client, Error, Reason};
 use drover_records::Row;
 use futures::{StreamExt, stream};
@@ -41,7 +42,8 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
             source.read(&bar, |row| enqueue(row, &space, &sender).map_or(ControlFlow::Break(()), ControlFlow::Continue))
         }
     });
-    let writer = Writer { client, parallel, progress: RefCell::default(), stopping: Cell::new(false) };
+    let window = RefCell::new(WriteWindow::new(parallel));
+    let writer = Writer { client, parallel, window, progress: RefCell::default(), stopping: Cell::new(false) };
     let mut rounds = pin!(writer.rounds(queue, &space));
     in_flight.set();
     if signals.run_cancellable(&mut rounds).await.is_none() {
@@ -125,6 +127,7 @@ impl Progress {
 struct Writer<'a> {
     client: &'a Client,
     parallel: usize,
+    window: RefCell<WriteWindow>,
     progress: RefCell<Progress>,
     /// Set by a failure or a signal. No further request is sent.
     stopping: Cell<bool>,
@@ -153,7 +156,8 @@ impl Writer<'_> {
     }
 
     async fn send_all(&self, batches: Vec<Vec<Put>>) -> Vec<Put> {
-        stream::iter(batches).map(|batch| self.send(batch)).buffer_unordered(self.parallel).concat().await
+        let in_flight = self.window.borrow().batches();
+        stream::iter(batches).map(|batch| self.send(batch)).buffer_unordered(in_flight).concat().await
     }
 
     /// Writes a batch. Returns its rows if the cluster refuses them together: a single put has no conflicts and no
@@ -164,6 +168,7 @@ impl Writer<'_> {
         }
         let rows: u64 = batch.iter().map(|put| put.rows).sum();
         self.progress.borrow_mut().unknown += rows;
+        let began = Instant::now();
         let result = if let [put] = &batch[..] {
             self.client.put(put.key.clone(), put.value.clone()).await
         } else {
@@ -171,6 +176,7 @@ impl Writer<'_> {
             batch.iter().for_each(|put| transaction.put(put.key.clone(), put.value.clone()));
             transaction.commit().await
         };
+        self.window.borrow_mut().observe(began.elapsed());
         let mut progress = self.progress.borrow_mut();
         if !result.as_ref().is_err_and(Error::is_unknown) {
             progress.unknown -= rows;
