@@ -1,5 +1,5 @@
 # Measures range moves with `drover bench move` on three fresh nodes over loopback, and slot resharding on a Redis
-# Cluster under the same load. Prints Markdown tables for docs/reference/benchmarks.md. Exits with 1 if a Drover client saw an
+# Cluster under the same load. Prints Markdown tables for the manual. Exits with 1 if a Drover client saw an
 # error or an acknowledged write is missing.
 #
 #   ROWS="pauses sizes pairs copy busy redis"   scenarios to run

@@ -1,5 +1,5 @@
 # Adds a 2 GiB replica to a group while clients read and write, and compares their latency with a baseline. Prints a
-# table for docs/reference/benchmarks.md. Exits with 1 if a request failed. Arguments are passed to `drover-change-bench replica`
+# table for the manual. Exits with 1 if a request failed. Arguments are passed to `drover-change-bench replica`
 # (--bytes, --clients, --before).
 
 # shellcheck shell=bash

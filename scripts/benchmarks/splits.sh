@@ -1,5 +1,5 @@
 # Splits routes 10,000 times while clients read and write, and compares their latency with a baseline. Prints a table
-# for docs/reference/benchmarks.md. Exits with 1 if a request failed. Arguments are passed to `drover-change-bench splits`
+# for the manual. Exits with 1 if a request failed. Arguments are passed to `drover-change-bench splits`
 # (--splits, --clients, --before).
 
 # shellcheck shell=bash
