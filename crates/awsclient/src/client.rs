@@ -12,6 +12,7 @@ use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout};
 
 use crate::Error;
@@ -114,11 +115,7 @@ impl Client {
             HandshakeError::Io(_) => Error::Unreachable(self.describe(&error)),
             _ => Error::Misconfigured(self.describe(&error)),
         })?;
-        let opened = http1::handshake(TokioIo::new(stream)).await;
-        let (connection, driver) = opened.map_err(|error| Error::Unreachable(self.describe(&error)))?;
-        // The task ends with the connection, and its error reaches the request in flight.
-        tokio::spawn(driver);
-        Ok(connection)
+        handshake(stream).await.map_err(|error| Error::Unreachable(self.describe(&error)))
     }
 
     async fn exchange(&self, mut connection: Connection, request: Request<Full<Bytes>>) -> Result<Value, Error> {
@@ -141,4 +138,14 @@ impl Client {
         let cause = error.source().map_or(String::new(), |cause| format!(": {cause}"));
         format!("{}: {error}{cause}", self.address)
     }
+}
+
+pub(crate) async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> hyper::Result<Connection> {
+    // With vectored writes, hyper may never become ready again if a response arrives before the request is sent.
+    let (connection, driver) = http1::Builder::new().writev(false).handshake(TokioIo::new(stream)).await?;
+    // The task ends with the connection, and its error reaches the request in flight.
+    tokio::spawn(driver);
+    Ok(connection)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_tls::Dialer;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 
@@ -61,4 +61,16 @@ async fn a_closed_port_is_a_definite_failure_and_a_silent_one_is_not() {
     let _silent = socket.listen(1).unwrap();
     let client = client.with_timeout(Duration::from_millis(200));
     assert!(client.sqs("SendMessage", json!({})).await.unwrap_err().is_unknown());
+}
+
+#[tokio::test]
+async fn a_connection_becomes_ready_after_a_refusal_that_overtakes_the_request() {
+    let (near, mut far) = tokio::io::duplex(100);
+    let mut connection = crate::client::handshake(near).await.unwrap();
+    let response = connection.send_request(hyper::Request::new(vec![0; 1_000].into()));
+    far.read_u8().await.unwrap();
+    far.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+    assert_eq!(response.await.unwrap().status(), 400);
+    tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
+    tokio::time::timeout(Duration::from_secs(10), connection.ready()).await.unwrap().unwrap();
 }

@@ -27,7 +27,8 @@ enum Sender {
 impl Raw {
     pub async fn http1(dialer: &Dialer, address: &str) -> Self {
         let io = TokioIo::new(dialer.open(address, Protocol::Http).await.unwrap());
-        let (sender, connection) = http1::handshake(io).await.unwrap();
+        // With vectored writes, hyper may never become ready again if a response arrives before the request is sent.
+        let (sender, connection) = http1::Builder::new().writev(false).handshake(io).await.unwrap();
         tokio::spawn(connection);
         Self { sender: Sender::Http1(sender), headers: vec![("host", address.to_owned())] }
     }
