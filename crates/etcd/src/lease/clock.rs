@@ -15,7 +15,7 @@ pub(super) const HEARTBEAT_MS: u64 = 250;
 /// A longer time between heartbeats is an outage. The shortest lease has more left when its client renews it.
 const OUTAGE_MS: u64 = 1_000;
 /// The most that a restart adds to what was left of a TTL.
-pub(super) const GRACE_MS: u64 = 60_000;
+const GRACE_MS: u64 = 60_000;
 /// Cluster time has jumped if it has gained or lost this much since the last gap.
 const JUMP_MS: u64 = 10_000;
 const MAX_GAPS: usize = 32;

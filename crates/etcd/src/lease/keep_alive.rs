@@ -36,7 +36,7 @@ async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     let _charge = call.session.memory().receive(RENEWAL_BYTES)?;
     let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);
     loop {
-        match attempt(call, id).await {
+        match try_renew(call, id).await {
             Err(error) if is_transient(&error) && Instant::now() + RETRY_DELAY < call.deadline => {}
             result => return result,
         }
@@ -44,7 +44,7 @@ async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     }
 }
 
-async fn attempt(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+pub(super) async fn try_renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     if let Some(row) = read_latest(call, renewal_key(id)).await? {
         let ttl = Lease::decode(row.value.clone())?.ttl_seconds;
         // The value changes only if the lease is revoked, so concurrent renewals all succeed.

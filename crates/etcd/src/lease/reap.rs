@@ -17,6 +17,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::clock::{Clock, HEARTBEAT_MS};
+use super::keep_alive::try_renew;
 use super::reaper::{Reaper, Task};
 use super::repair::repair;
 use super::revoke::expire;
@@ -127,6 +128,7 @@ async fn send_heartbeat(store: &Arc<Store>, expect: Expectation, value: Option<B
 async fn perform(call: &Call, lease: i64, task: Task) -> Result<()> {
     match task {
         Task::Expire(renewal) => expire(call, lease, renewal.at).await,
+        Task::Renew => try_renew(call, lease).await.map(drop),
         Task::Finish => finish_revocation(call, lease).await,
     }
 }

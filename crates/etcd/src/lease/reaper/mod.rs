@@ -17,11 +17,13 @@ use drover_hlc::Timestamp;
 use drover_kv::{Expectation, Versioned};
 use prost::Message;
 
-use super::clock::{Clock, GRACE_MS};
+use super::clock::Clock;
 use super::renewal::Renewal;
 
 /// The delay before a failed task runs again, and before the reaper finishes another node's revocation.
 const RETRY_MS: u64 = 1_000;
+/// A disk stays full for long, and every lease on it retries.
+const DISK_FULL_RETRY_MS: u64 = 10_000;
 /// After this long without leases, the reaper deletes the clock row.
 const IDLE_MS: u64 = 5_000;
 
@@ -29,6 +31,8 @@ const IDLE_MS: u64 = 5_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     Expire(Renewal),
+    /// Renews the lease in place of its client, whose keep-alives a full disk may have refused.
+    Renew,
     /// Finishes the revocation of a closed lease.
     Finish,
 }
@@ -106,11 +110,11 @@ impl Reaper {
         Some((id, self.task(id)?))
     }
 
-    /// Queues a failed task again. If the disk was full, keep-alives were refused too, and the client gets more time.
+    /// Queues a failed task again. After a full disk the TTL restarts instead, because space may return just before a retry.
     pub fn retry(&mut self, id: i64, task: Task, was_disk_full: bool) {
         match task {
             _ if self.task(id) != Some(task) => {}
-            Task::Expire(renewal) if was_disk_full => self.schedule_in(id, task, renewal.ttl_ms.min(GRACE_MS)),
+            Task::Expire(_) | Task::Renew if was_disk_full => self.schedule_in(id, Task::Renew, DISK_FULL_RETRY_MS),
             _ => self.schedule_in(id, task, RETRY_MS),
         }
     }
@@ -120,7 +124,7 @@ impl Reaper {
         let elapsed_ms = self.heartbeat_ms.replace(now_ms).map(|last| now_ms - last);
         let open = self.leases.iter().filter_map(|(id, (task, due_ms))| match task {
             Task::Expire(renewal) => Some((*id, *renewal, *due_ms)),
-            Task::Finish => None,
+            Task::Renew | Task::Finish => None,
         });
         if self.clock.advance(at, elapsed_ms, open.clone().map(|(_, renewal, _)| renewal)) {
             for (id, renewal, due_ms) in open.collect::<Vec<_>>() {

@@ -130,13 +130,24 @@ fn a_lagging_watch_slows_the_clock_but_does_not_stop_it() {
 fn a_failed_expiry_runs_again_unless_the_lease_was_renewed() {
     let mut world = World::new(10);
     let task = world.assert_due_in(10_000);
-    for (was_disk_full, delay_ms) in [(false, RETRY_MS), (true, 10_000)] {
-        world.reaper.retry(1, task, was_disk_full);
-        assert_eq!(world.assert_due_in(delay_ms), task);
-    }
+    world.reaper.retry(1, task, false);
+    assert_eq!(world.assert_due_in(RETRY_MS), task);
     world.renew(10);
     world.reaper.retry(1, task, false);
     assert_ne!(world.assert_due_in(10_000), task);
+}
+
+#[test]
+fn a_lease_that_was_due_on_a_full_disk_expires_only_after_another_renewal() {
+    let mut world = World::new(4);
+    let mut task = world.assert_due_in(4_000);
+    for (was_disk_full, delay_ms) in [(true, DISK_FULL_RETRY_MS), (true, DISK_FULL_RETRY_MS), (false, RETRY_MS)] {
+        world.reaper.retry(1, task, was_disk_full);
+        task = world.assert_due_in(delay_ms);
+        assert_eq!(task, Task::Renew);
+    }
+    world.renew(4);
+    assert!(matches!(world.assert_due_in(4_000), Task::Expire(_)));
 }
 
 #[test]
