@@ -282,7 +282,7 @@ impl Client {
                 Err(error) => return Err(error),
             };
             // The key came from a clock that lags the cluster's. Fetch the cluster time, or later keys expire too.
-            let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).begin_timestamp().await;
+            let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).wait_for_timestamp().await;
             if error.is_unknown() || key_is_final || learned.is_err() {
                 return Err(error);
             }

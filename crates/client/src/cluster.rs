@@ -24,6 +24,10 @@ use crate::session::describe;
 /// status if one of its peers hangs.
 pub(crate) const MIN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How often a read goes to the last node if it keeps losing its connection. A channel fails its open requests before it
+/// closes, so the second attempt may still use the broken connection, and only the third reconnects.
+const MAX_LOST_READS: u32 = 3;
+
 /// A group's leadership after a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
@@ -149,7 +153,7 @@ impl Client {
 
     /// Tries each node in turn. `split_deadline` divides the time among the nodes, `combine` merges an error with the
     /// previous one, and `is_retryable` decides whether to try the next node. An address gets a second attempt if
-    /// the token was renewed, if it now leads to another node, or if it is the last and a read lost its connection.
+    /// the token was renewed or if it now leads to another node. The last one also gets a read again after losing it.
     async fn try_nodes<T, F>(
         &self,
         split_deadline: bool,
@@ -163,8 +167,9 @@ impl Client {
         let due = self.due();
         let mut last = Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed");
         let mut majority = LostMajority::default();
-        let mut queue: VecDeque<_> = self.nodes_in_order().into_iter().map(|node| (node, true)).collect();
-        while let Some((node, is_first)) = queue.pop_front() {
+        let mut queue: VecDeque<_> = self.nodes_in_order().into_iter().map(|node| (node, 1)).collect();
+        while let Some((node, attempt)) = queue.pop_front() {
+            let is_first = attempt == 1;
             let remaining = due.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
                 break;
@@ -180,7 +185,7 @@ impl Client {
                 response = tokio::time::timeout(remaining, call(&node, server_timeout_ms(remaining))) => response,
                 () = redial_while_slow(&node, epoch, due), if split_deadline && is_first => {
                     last = combine(&last, timeout_error(&node, MIN_NODE_TIMEOUT));
-                    queue.push_front((node, false));
+                    queue.push_front((node, attempt + 1));
                     continue;
                 }
             };
@@ -199,9 +204,10 @@ impl Client {
                 node.start_redial(epoch);
             }
             last = combine(&last, error);
-            let may_repeat = is_first && retryable && queue.is_empty();
-            if (is_first && renewed) || (may_repeat && ((split_deadline && is_lost) || node.redial(epoch, due).await)) {
-                queue.push_front((node, false));
+            let may_repeat = retryable && queue.is_empty();
+            let resends_read = may_repeat && split_deadline && is_lost && attempt < MAX_LOST_READS;
+            if resends_read || (is_first && (renewed || (may_repeat && node.redial(epoch, due).await))) {
+                queue.push_front((node, attempt + 1));
             } else if !retryable {
                 break;
             }

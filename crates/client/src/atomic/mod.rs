@@ -89,7 +89,7 @@ impl Client {
         let remaining = || due.saturating_duration_since(Instant::now());
         let rest = || self.with_deadline(remaining());
         if !self.inner.knows_cluster_time() {
-            Box::pin(self.learn_time()).await?;
+            Box::pin(self.wait_for_timestamp()).await?;
         }
         loop {
             // The rest of the time is for settling.
@@ -105,7 +105,9 @@ impl Client {
                         return recorded.map_err(|error| result_lost(&id, &error));
                     }
                 }
-                Err(error) if error.reason == Reason::IdempotencyExpired => Box::pin(rest().learn_time()).await?,
+                Err(error) if error.reason == Reason::IdempotencyExpired => {
+                    Box::pin(rest().wait_for_timestamp()).await?;
+                }
                 Err(error) if may_be_unsupported(&error) => {
                     let updated = Box::pin(rest().update_with(key, |current| op.edit(current), before_write)).await?;
                     return op.answer(updated);

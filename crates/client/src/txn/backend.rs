@@ -10,10 +10,12 @@ use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{ReserveRequest, TxnBeginRequest, TxnCommitRequest};
 use drover_wire::{ScanPageRequest, encode_key_range, encode_reservation, encode_txn_id};
+use tokio::time::Instant;
 
+use crate::diagnosis::LostMajority;
 use crate::drive::{PendingCall, malformed};
 use crate::request::encode_mutation;
-use crate::{Class, Client, Scan, ScanQuery};
+use crate::{Class, Client, Decision, History, Scan, ScanQuery, decide};
 
 impl Backend for Client {
     fn timeout(&self) -> Duration {
@@ -46,7 +48,7 @@ impl Backend for Client {
     }
 
     fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
-        Box::pin(async move { self.with_deadline(timeout).begin_timestamp().await })
+        Box::pin(async move { self.with_deadline(timeout).wait_for_timestamp().await })
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
@@ -99,5 +101,23 @@ impl Client {
         let begun = Timestamp::from_raw(call.await?.start_ts);
         self.inner.set_cluster_time(begun);
         Ok(begun)
+    }
+
+    /// Fetches a timestamp that a write needs first. Retries as the write would, instead of asking each node once.
+    pub(crate) async fn wait_for_timestamp(&self) -> Result<Timestamp, Error> {
+        let (due, mut history, mut majority) = (self.due(), History::default(), LostMajority::default());
+        let remaining = || due.saturating_duration_since(Instant::now());
+        loop {
+            let error = match self.with_deadline(remaining()).begin_timestamp().await {
+                Ok(timestamp) => return Ok(timestamp),
+                Err(error) => error,
+            };
+            history.attempts += 1;
+            majority.observe(&error);
+            match decide(&self.inner.settings.retry, Class::Read, history, error, remaining(), rand::random()) {
+                Decision::Retry { after } => tokio::time::sleep(after).await,
+                Decision::Fail(error) => return Err(majority.explain(error)),
+            }
+        }
     }
 }

@@ -40,11 +40,13 @@ pub struct AdminResponses {
     pub outcome: Option<i32>,
     /// The response to an abort.
     pub aborted: Option<TxnState>,
+    /// How many calls of `begin` get `refusal` before one succeeds.
+    pub refused_begins: u64,
 }
 
 impl Default for AdminResponses {
     fn default() -> Self {
-        Self { refusal: Status::unimplemented("not in these tests"), outcome: None, aborted: None }
+        Self { refusal: Status::unimplemented("not in these tests"), outcome: None, aborted: None, refused_begins: 0 }
     }
 }
 
@@ -291,6 +293,9 @@ impl Compat for MockCluster {
 impl Txn for MockCluster {
     async fn begin(&self, _: Request<TxnBeginRequest>) -> Result<Response<TxnBeginResponse>, Status> {
         let start_ts = self.begun.fetch_add(1, Ordering::SeqCst) as u64 + 1;
+        if start_ts <= self.admin.refused_begins {
+            return Err(self.admin.refusal.clone());
+        }
         Ok(Response::new(TxnBeginResponse { start_ts, ..TxnBeginResponse::default() }))
     }
 

@@ -3,6 +3,7 @@
 mod atomic;
 mod common;
 mod locks;
+mod timestamps;
 mod transactions;
 mod updates;
 mod watches;
