@@ -34,7 +34,7 @@ impl Sender {
 
 fn attached(Keyspace { name, .. }: &Keyspace, Served { protocol, .. }: &Served) -> Error {
     let message = format!(
-        "keyspace {name:?} accepts writes only from {protocol} clients; nothing was changed; use the {protocol} port, \
+        "keyspace {name:?} accepts writes only from {protocol} clients; nothing was changed; use such a client, \
          work on a detached copy from `drover restore --to-keyspace`, or run `drover keyspace detach {name}`"
     );
     Error::definite(Reason::FailedPrecondition, message)

@@ -45,7 +45,7 @@ export function keysPage(address) {
       ),
     ),
     chosen.protocol &&
-      notice("info", `These are the stored rows of the ${chosen.protocol} port. Change them with its clients.`),
+      notice("info", `These rows hold the data of ${chosen.protocol} clients. Change them with such a client.`),
     open.draw(place),
   ];
 }
