@@ -67,6 +67,20 @@ fn a_bad_line_is_named_with_its_cause() {
 }
 
 #[test]
+fn a_line_with_one_wrong_byte_is_one_item_or_a_printable_error() {
+    let line = br#"{"Item":{"id":{"S":"\u001b"},"rank":{"N":"-1e2"},"m":{"M":{"\u001b":{"L":[{"BS":["YQ=="]}]}}}}}"#;
+    assert_eq!(count_file(line), Ok(1));
+    for (at, byte) in (0..line.len()).flat_map(|at| b"\0\x1b\xff\"\\[}9".map(|byte| (at, byte))) {
+        let mut line = *line;
+        line[at] = byte;
+        match count_file(&line) {
+            Ok(items) => assert_eq!(items, 1),
+            Err(error) => assert!(error.contains("line 1: ") && !error.contains(char::is_control), "{error:?}"),
+        }
+    }
+}
+
+#[test]
 fn every_truncation_of_a_compressed_file_is_refused() {
     let whole = gzip(&ITEM.repeat(3));
     for length in 1..whole.len() {
