@@ -36,17 +36,18 @@ library_license() {
     esac
 }
 
-# Writes DIRECTORY/copyright and DIRECTORY/licenses/.
+# Writes LICENSE, NOTICE, copyright and licenses/ in DIRECTORY.
 #   write_licenses DIRECTORY [path of a bundled library]...
 write_licenses() {
     local target="$1" library license record std
     shift
     cp -r deploy/licenses "$target/licenses"
-    cp LICENSE "$target"
+    cp LICENSE NOTICE "$target"
     std="$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html"
     [[ ! -e "$std" ]] || cp "$std" "$target/licenses/rust.html"
     {
         echo "Drover and the Rust standard library are licensed under Apache-2.0; see LICENSE."
+        echo "NOTICE credits the material from other projects in Drover's source."
         printf '\nShared libraries, with the location of their texts in licenses/:\n'
         for library in "$@"; do
             license="$(library_license "${library##*/}")"

@@ -22,6 +22,7 @@ fn assert_complete(prefix: &Path, zsh_directory: &str) {
         &format!("zsh/{zsh_directory}/_drover"),
         "drover/alerts.yaml",
         "doc/drover/LICENSE",
+        "doc/drover/NOTICE",
         "doc/drover/docs/concepts.svg",
         "doc/drover/proto/drover/v1/kv.proto",
     ] {
