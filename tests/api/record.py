@@ -22,6 +22,7 @@ PRELUDE |= {"FnOnce", "From", "Future", "Into", "IntoIterator", "Iterator", "Opt
 PRELUDE |= {"Sized", "String", "Sync", "TryFrom", "Vec"}
 # Rustdoc names the module that defines an item. Other crates export it from their root, or from one of these modules.
 MODULES = ["futures::future", "futures::stream", "openraft::network", "openraft::raft", "serde::de"]
+MODULES += ["hyper::body", "hyper::http", "tokio::net"]
 MODULES += ["tokio::io", "tokio::sync::mpsc", "tokio::sync::watch", "tokio::task"]
 
 
@@ -79,6 +80,7 @@ class Syntax:
             path = name if name in PRELUDE or modules == ["result"] else f"std::{modules[0]}::{name}"
         else:
             defined = defined.replace("_core::", "::").replace("tokio::runtime", "tokio")
+            defined = f"hyper::{defined}" if root == "http" else defined
             module = next((one for one in MODULES if defined.startswith(f"{one}::")), defined.split("::")[0])
             path = f"{module}::{name}"
         name = path.split("::")[-1]

@@ -1,13 +1,16 @@
-"""The API of release 0.3 still exists. Run as a program, this file describes the installed package."""
+"""The API of each release still exists. Run as a program, this file describes the installed package."""
 
 import dataclasses
 import inspect
 from pathlib import Path
 
-import drover
+import pytest
 
-RECORDED = Path(__file__).parents[3] / "tests/e2e/release-0.3/python.txt"
-PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__"}
+import drover
+import drover.aio
+
+RECORDED = Path(__file__).parents[3] / "tests/e2e"
+PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__", "__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 
 def describe_function(name, function):
@@ -37,13 +40,15 @@ def describe_class(name, cls):
 
 
 def describe():
-    for name in drover.__all__:
-        value = getattr(drover, name)
-        yield from (describe_class if inspect.isclass(value) else describe_function)(name, value)
+    for prefix, module in (("", drover), ("aio.", drover.aio)):
+        for name in module.__all__:
+            value = getattr(module, name)
+            yield from (describe_class if inspect.isclass(value) else describe_function)(prefix + name, value)
 
 
-def test_released_names_parameters_and_defaults_still_exist():
-    released = set(RECORDED.read_text().splitlines())
+@pytest.mark.parametrize("release", ["0.3", "0.4"])
+def test_released_names_parameters_and_defaults_still_exist(release):
+    released = set((RECORDED / f"release-{release}/python.txt").read_text().splitlines())
     assert released
     assert released - set(describe()) == set()
 
