@@ -139,6 +139,28 @@ def test_an_interrupted_waiter_warns_and_raises_if_it_cannot_read_the_lock(proxi
     assert "b'l' is interrupted" in caplog.text
 
 
+@pytest.mark.parametrize("reads_before", [0, 1])
+def test_a_wait_without_a_limit_outlasts_an_outage(api, db, proxy, caplog, reads_before):
+    db.put("l", RECORD)
+    with ThreadPoolExecutor() as pool, api.connect(proxy.address, timeout=1, discover=False) as client:
+        proxy.faults["BatchGet"] = [deliver] * reads_before + [lose_request] * 1000
+        proxy.faults["WatchOne"] = [lose_request] * 1000
+        waiter = pool.submit(client.elect, "l", "standby", ttl=TTL)
+        wait_for(lambda: waiter.done() or "the wait for the lock" in caplog.text)
+        db.delete("l")
+        proxy.faults.clear()
+        token = waiter.result(TIMEOUT).token
+        assert db.holder("l") == Holder(token, b"standby")
+
+
+def test_an_observer_starts_again_after_an_outage_that_outlasts_the_history(proxied, proxy):
+    proxy.faults["WatchOne"] = [lambda forward, _: islice(forward(), 1), refuse("SNAPSHOT_TOO_OLD")]
+    with closing(proxied.observe("l")) as observer:
+        assert next(observer) is None
+        proxied.put("l", RECORD)
+        assert next(observer) == Holder(65537, b"db1:80")
+
+
 def test_a_holder_that_locks_again_leaves_a_turn_to_others(db, monkeypatch):
     async def take_the_turn(_):
         await db._core.put("l", RECORD)

@@ -7,10 +7,12 @@ import random
 import time
 import warnings
 import weakref
+from dataclasses import dataclass
 
 from . import _holder, _turn
 from ._claim import Claim, now
-from ._errors import DroverError, LockBusyError
+from ._errors import DroverError, LockBusyError, SnapshotTooOldError
+from ._retry import is_temporary
 from ._runtime import Operation
 from ._session import Session
 from ._transaction import Transaction
@@ -26,6 +28,7 @@ _FAILOVER_TTL = 9
 _MAX_POLL = 20
 # Waiters spread their attempts over this many seconds, so that the fastest does not always win.
 _MAX_JITTER = 0.025
+_RETRY_DELAY = 0.2
 
 
 class Lock:
@@ -76,21 +79,52 @@ class Lock:
 async def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
     if ttl < _FAILOVER_TTL:
         _warn_once_of_short_ttl(ttl)
-    deadline = now() + wait
-    (entry,), read_ts = await session.get_many([name])
-    if not entry and await _turn.must_yield(session, name, read_ts):
-        await session.pool.runtime.sleep(_turn.YIELD)
+    waiter, has_warned = _Waiter(session, name, value, ttl, now() + wait), False
     while True:
-        holder, is_last = _holder.decode(entry), now() >= deadline
-        if not holder and await (claim := Claim(session, name, value, ttl)).try_acquire():
+        try:
+            if lock := await waiter.take_or_wait():
+                return lock
+            has_warned = False
+        except DroverError as error:
+            if not waiter.outlasts(error):
+                raise
+            if not has_warned:
+                _log.warning("the wait for the lock %r is interrupted; retrying: %s", name, error)
+            has_warned = True
+            await session.pool.runtime.sleep(_RETRY_DELAY)
+
+
+@dataclass
+class _Waiter:
+    session: Session
+    name: bytes
+    value: bytes
+    ttl: float
+    deadline: float
+    has_waited: bool = False
+
+    def outlasts(self, error: DroverError) -> bool:
+        """A wait with a limit begins only once it has reached the cluster."""
+        is_waiting = self.deadline == math.inf or (self.has_waited and now() < self.deadline)
+        return is_waiting and (is_temporary(error) or isinstance(error, SnapshotTooOldError))
+
+    async def take_or_wait(self) -> Lock | None:
+        """Reads the lock, then takes it or waits for it to change."""
+        session, name = self.session, self.name
+        (entry,), read_ts = await session.get_many([name])
+        if not (entry or self.has_waited) and await _turn.must_yield(session, name, read_ts):
+            await session.pool.runtime.sleep(_turn.YIELD)
+        holder, is_last = _holder.decode(entry), now() >= self.deadline
+        if not holder and await (claim := Claim(session, name, self.value, self.ttl)).try_acquire():
             return Lock(claim)
         if is_last:
             raise _busy(name, f"is held with token {holder.token}" if holder else "went to another client")
+        self.has_waited = True
         if entry:
             expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
-            await _wait_for_write(session, name, read_ts, min(expires_in, _MAX_POLL, deadline - now()))
+            await _wait_for_write(session, name, read_ts, min(expires_in, _MAX_POLL, self.deadline - now()))
             await session.pool.runtime.sleep(random.uniform(0, _MAX_JITTER))
-        (entry,), read_ts = await session.get_many([name])
+        return None
 
 
 async def _wait_for_write(session: Session, name: bytes, after: int, limit: float) -> None:
@@ -98,7 +132,7 @@ async def _wait_for_write(session: Session, name: bytes, after: int, limit: floa
     async with await open_watch(session, WatchCreate(key=name, after_ts=after)) as watch:
         until = time.monotonic() + limit
         while not await watch.poll(max(min(until - time.monotonic(), 1), 0.01)):
-            # A watch reconnects forever, whereas the next request raises if the cluster stays unavailable.
+            # A watch reconnects forever, whereas the next request raises an error that is final.
             if watch.interruption or time.monotonic() >= until:
                 return
 

@@ -1,14 +1,19 @@
 """Follows the holder of a lock. Expiry writes nothing, so it is derived from the watch's timestamps."""
 
+import logging
 from collections import deque
 
 from . import _holder
+from ._errors import DroverError, SnapshotTooOldError
 from ._exclusive import Exclusive
 from ._holder import Holder
+from ._retry import is_temporary
 from ._session import Session
 from ._types import Entry
 from ._watch import Watch, open_watch
 from .v1.watch_pb2 import WatchCreate
+
+_log = logging.getLogger("drover")
 
 # Seconds between two checks for expiry.
 _POLL = 0.25
@@ -40,7 +45,7 @@ class Observer:
         with self._reading:
             while not self._closed:
                 if not self._unread:
-                    await (self._follow(self._watch) if self._watch else self._start())
+                    await self._receive()
                 elif (holder := _holder.decode(self._unread.popleft())) not in self._reported:
                     self._reported = (holder,)
                     return holder
@@ -53,6 +58,19 @@ class Observer:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    async def _receive(self) -> None:
+        """After an outage that outlasts the history, starts again with the current holder."""
+        try:
+            await (self._follow(self._watch) if self._watch else self._start())
+        except DroverError as error:
+            if not (is_temporary(error) or isinstance(error, SnapshotTooOldError)):
+                raise
+            _log.warning("the observer of %r starts again: %s", self._name, error)
+            watch, self._watch = self._watch, None
+            if watch:
+                await watch.close()
+            await self._session.pool.runtime.sleep(_POLL)
 
     async def _start(self) -> None:
         (entry,), read_ts = await self._session.get_many([self._name])

@@ -30,6 +30,11 @@ _NO_MAJORITY = re.compile("no majority: [^;]*")
 _SHORTEST_ATTEMPT = 0.05
 
 
+def is_temporary(error: DroverError) -> bool:
+    """Whether a request that has run out of attempts may succeed later."""
+    return isinstance(error, UnknownOutcomeError) or error.reason in _TRANSIENT
+
+
 @dataclass(frozen=True)
 class Failure:
     """Why one attempt failed."""

@@ -41,13 +41,18 @@ impl Waiter {
             let left = self.left();
             match self.round(left).await {
                 Ok(None) if !left.is_zero() => {}
-                Err(error) if self.has_waited && is_temporary(&error) && !self.left().is_zero() => {
+                Err(error) if is_temporary(&error) && self.outlasts_outages() => {
                     tracing::debug!(%error, "a lock was not acquired; retrying");
                     sleep(RETRY_DELAY).await;
                 }
                 done => return done,
             }
         }
+    }
+
+    /// A wait with a limit begins only once it has reached the cluster.
+    fn outlasts_outages(&self) -> bool {
+        self.options.wait == Duration::MAX || (self.has_waited && !self.left().is_zero())
     }
 
     fn left(&self) -> Duration {

@@ -209,7 +209,7 @@ async fn wait_for_change(
                 found => found,
             },
             // The change continues even if a poll fails.
-            Err(error) if error.is_transient() => None,
+            Err(error) if error.is_transient() || error.reason == Reason::Timeout => None,
             Err(error) => return Err(error.into()),
         };
         if let Some(info) = found.filter(|info| ended(info)) {

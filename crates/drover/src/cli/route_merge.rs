@@ -73,9 +73,24 @@ async fn merge(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let (json, actor) = (global.json, global.actor());
-    let mut waiting = String::new();
+    let (mut waiting, mut has_begun) = (String::new(), false);
     loop {
-        match change(Settle::Check("route list".to_owned()), client.advance_merge(plan, options, &actor)).await? {
+        // Each step follows from the routes and jobs, so it is safe to repeat until an outage ends.
+        let repeats = std::mem::replace(&mut has_begun, true);
+        let advance = async {
+            loop {
+                match client.advance_merge(plan, options, &actor).await {
+                    Err(error)
+                        if repeats
+                            && (error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout) =>
+                    {
+                        tokio::time::sleep(JOIN_INTERVAL).await;
+                    }
+                    advanced => return advanced,
+                }
+            }
+        };
+        match change(Settle::Check("route list".to_owned()), advance).await? {
             MergeProgress::Moving(job) => {
                 let exit =
                     job::watch(client, &job::Printer::new(global, client), JobId(job.job_id), Some(*job), output)

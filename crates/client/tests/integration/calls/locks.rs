@@ -21,10 +21,16 @@ struct Key {
     /// The number of writes, and the commit timestamp of the last.
     now: u64,
     loses_responses: bool,
+    /// How many more requests are lost.
+    outage: u32,
 }
 
 impl Key {
     fn answer(&mut self, call: &Call) -> Action {
+        if self.outage > 0 {
+            self.outage -= 1;
+            return Action::HangUp;
+        }
         let (version, read_ts) = (self.version.clone(), self.now + 1);
         let answer = match call {
             Call::Get(_) => Answer::Get(GetResponse { version, read_ts }),
@@ -84,6 +90,14 @@ async fn a_holder_that_missed_its_expiry_can_neither_commit_nor_release() {
     let txn = client.begin();
     new.check(&txn).await.unwrap();
     assert_eq!(txn.contents().read_keys, ["l"]);
+}
+
+#[tokio::test]
+async fn only_a_wait_without_a_limit_may_begin_during_an_outage() {
+    let (_server, client, key) = start().await;
+    key.lock().outage = 6;
+    assert!(client.lock_with("l", LockOptions::default().wait(Duration::from_secs(60))).await.is_err());
+    assert_eq!(client.lock("l").await.unwrap().token(), 1);
 }
 
 #[tokio::test]
