@@ -305,6 +305,7 @@ impl RunArgs {
             redis: self.redis,
             aws: self.aws,
             time_s: self.time,
+            min_successes: 0,
             rate: self.rate,
             nodes: self.nodes,
             clients: self.clients.max(1),

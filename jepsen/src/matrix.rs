@@ -43,6 +43,9 @@ const WITH_PLANNER: [[Fault; 2]; 4] = [
     [Fault::Snapshot, Fault::Split],
 ];
 
+/// A cell with fewer successful operations proves too little.
+const MIN_SUCCESSES: usize = 1_000;
+
 /// The runs of a tier.
 pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
     let cell = |workloads: &[Kind], nemeses: &[Fault], seconds: u64| Test {
@@ -52,6 +55,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             false => nemeses.to_vec(),
         },
         time_s: time_s.unwrap_or(seconds),
+        min_successes: MIN_SUCCESSES,
         rate: 100 * workloads.len().min(4) as u64,
         nodes: 5,
         clients: 8,
@@ -68,26 +72,26 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             // Proxies delay traffic on any kernel; namespaces need NFQUEUE.
             let liveness = liveness.map(|(fault, nodes)| Test {
                 nodes,
-                rate: 30,
+                rate: 60,
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append], &[fault], 25)
             });
             let planner = Test {
-                rate: 30,
+                rate: 60,
                 clients: 4,
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append, Kind::Bank], &[Planner, Kill, Partition], 40)
             };
             let tls = Test {
                 nodes: 3,
-                rate: 30,
+                rate: 60,
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append], &[Certificates, Move, Kill], 30)
             };
             let light = |watch, kinds: &[Kind], faults: &[Fault]| Test {
                 watch,
-                rate: 20,
-                clients: 4,
+                rate: 200,
+                clients: 8,
                 nodes: 3,
                 net: Some("loopback".to_owned()),
                 // Spend the time on failovers, not on outages and the locks of killed coordinators.
@@ -99,17 +103,15 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             let adoption = light(false, &[Bank, Counter, Append, Delete, Settle], &[Adopt, Move, Kill]);
             let watch = light(true, &[Bank, Expiry], &[Kill, Partition, Move]);
             let both = light(true, &[Bank, Expiry, Clear], &[Adopt, Split, Merge, Kill]);
-            let etcd = Test { etcd: true, rate: 40, ..light(true, Kind::ETCD, &[Move, Kill, Partition]) };
+            let etcd = Test { etcd: true, ..light(true, Kind::ETCD, &[Move, Kill, Partition]) };
             let redis = [&[Append, Kind::Queue][..], &[Kind::Wr, Kind::Register, Bank]].map(|kinds| Test {
                 redis: true,
                 watch: false,
-                rate: 40,
                 ..light(true, kinds, &[Move, Kill, Partition])
             });
             let aws = [&[Append, Kind::Index][..], &[Kind::Fifo]].map(|kinds| Test {
                 aws: true,
                 watch: false,
-                rate: 40,
                 ..light(true, kinds, &[Move, Kill, Partition])
             });
             safety.chain(liveness).chain([planner, tls, adoption, watch, both, etcd]).chain(redis).chain(aws).collect()

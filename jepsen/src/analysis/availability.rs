@@ -52,6 +52,12 @@ pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>], has_timestamps:
     problems
 }
 
+/// Reports a run with fewer than `required` successful operations.
+pub fn too_few_successes(history: &[Event], required: usize) -> Option<String> {
+    let count = by_clients(history).iter().filter(|op| op.ok().is_some()).count();
+    (count < required).then(|| format!("only {count} operations succeeded, but a valid run needs {required}"))
+}
+
 /// Recognizes the writes of the workloads that run without commit timestamps.
 fn is_write(end: &Event) -> bool {
     match &*end.f {
@@ -173,6 +179,13 @@ mod tests {
         }
         // The final read does not count as client traffic.
         assert_eq!(never_served(&["bank".to_owned()], &by_clients(&history("bank", &[])), true), [NO_WRITE]);
+    }
+
+    #[test]
+    fn failures_and_final_reads_do_not_count_as_successes() {
+        let history =
+            history("bank", &[Completion::ok(Value::Null), failed("no")].map(|end| ("read", Value::Null, end)));
+        assert_eq!([1, 2].map(|required| too_few_successes(&history, required).is_some()), [false, true]);
     }
 
     #[test]

@@ -29,6 +29,7 @@ use crate::run::{Comparisons, Facts, Interventions, Test};
 use crate::workload::Kind;
 use crate::{plot, timeline};
 
+pub use availability::too_few_successes;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
 
@@ -144,6 +145,7 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
     problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws));
+    problems.extend(too_few_successes(history, test.min_successes));
     // A run that never reached healing ends with its history.
     let healed = if facts.healed_at > 0 { facts.healed_at } else { history.last().map_or(0, |event| event.time) };
     let (unavailable_ms, longest_unavailable_ms) =

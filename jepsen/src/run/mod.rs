@@ -77,6 +77,9 @@ pub struct Test {
     pub aws: bool,
     /// The duration in seconds.
     pub time_s: u64,
+    /// The fewest successful operations of a valid run. The faults continue past `time_s` until there are that many.
+    #[serde(default)]
+    pub min_successes: usize,
     /// Total operations per second.
     pub rate: u64,
     /// The number of nodes.
@@ -457,7 +460,7 @@ async fn drive(
         };
         nemeses.push((*fault, nemesis));
     }
-    let broken = run_nemeses(test, &nemeses, cluster, stop).await;
+    let broken = run_nemeses(test, &nemeses, cluster, recorder, stop).await;
     let healed_at = Instant::now();
     facts.healed_at = recorder.history().last().map_or(0, |event| event.time);
     let ready = heal(cluster).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use drover_checkers::history::Recorder;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -11,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
-use crate::analysis::actions;
+use crate::analysis::{actions, too_few_successes};
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
 
@@ -62,6 +63,7 @@ pub(super) async fn run_nemeses(
     test: &Test,
     nemeses: &[(Fault, Nemesis)],
     cluster: &Cluster,
+    recorder: &Recorder,
     stop: &CancellationToken,
 ) -> Result<()> {
     let until = Instant::now() + Duration::from_secs(test.time_s);
@@ -82,6 +84,7 @@ pub(super) async fn run_nemeses(
             let is_long = test.watch || test.nemeses.iter().any(|fault| matches!(fault, Fault::Adopt | Fault::Merge));
             let overtime = if is_long { time.max(LONG_OVERTIME) } else { time };
             stop.run_until_cancelled(wait_for_all(nemeses, overtime)).await;
+            stop.run_until_cancelled(wait_for_successes(recorder, test.min_successes)).await;
         }
         breaking.cancel();
         loop {
@@ -117,6 +120,15 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Extends the run, with its faults, until enough operations have succeeded.
+async fn wait_for_successes(recorder: &Recorder, required: usize) {
+    const OVERTIME: Duration = Duration::from_secs(300);
+    let until = Instant::now() + OVERTIME;
+    while Instant::now() < until && too_few_successes(&recorder.history(), required).is_some() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
