@@ -79,7 +79,7 @@ spec:
                     app.kubernetes.io/name: drover
       containers:
         - name: drover
-          image: localhost/drover:0.4.0
+          image: localhost/drover:0.5.0
           args:
             - server
             - --data=/var/lib/drover
@@ -175,7 +175,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
-          image: localhost/drover:0.4.0
+          image: localhost/drover:0.5.0
           args:
             - init
             - --endpoints=drover-0.drover.$(NAMESPACE).svc:7400

@@ -659,6 +659,23 @@ mod tests {
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
     const WITHOUT_MUTANT: &[Guard] = &[
+        // No mutant uses a port, an old release or a revert.
+        Guard::PeerVersionChecked,
+        Guard::IncompleteEntriesWait,
+        Guard::OwnWritesByReceipt,
+        Guard::FailedJobRolledBack,
+        Guard::JobWritesAuthorized,
+        Guard::LostCommitSettled,
+        Guard::GuardingRowValidated,
+        Guard::LeaseBoundsCommit,
+        Guard::WaitFromSnapshot,
+        Guard::WaiterAwaitsCommit,
+        Guard::RevisionsValidated,
+        Guard::CompactedRevisionRefused,
+        Guard::OutageSparesLeases,
+        Guard::SweepSparesLive,
+        Guard::IndexFollowsItem,
+        Guard::ReceiptIsLatest,
         // No mutant runs an adoption.
         Guard::KeyspaceVersionRequired,
         Guard::SwitchInItsPause,

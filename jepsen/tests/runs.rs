@@ -78,6 +78,7 @@ fn a_saved_run_with_faults_can_be_checked_again() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn over_loopback_the_proxies_cut_nodes_from_each_other() {
     let store = tempfile::tempdir().unwrap();
     let more = [

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::Session;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, TxnStatus};
 use drover_wire::CommitRequest;
@@ -23,18 +24,21 @@ pub(crate) async fn commit(
     (mutations, reads): (Vec<Mutation>, ReadSet),
 ) -> Result<()> {
     let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
+    let not_after = not_after.filter(|_| guards::on(Guard::LeaseBoundsCommit));
     let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
     match Box::pin(session.commit_by(store.attachment().id(), request, not_after, None)).await {
+        Err(error) if error.is_unknown() && !guards::on(Guard::LostCommitSettled) => Err(rolled_back()),
         Err(error) if error.is_unknown() => match Box::pin(settle(store, session, id, start_ts, primary)).await {
             Some(TxnStatus::Committed { .. }) => Ok(()),
-            Some(TxnStatus::RolledBack { .. }) => {
-                let message = "the commit was interrupted and rolled back; nothing was changed; try again";
-                Err(Error::definite(Reason::TxnAborted, message))
-            }
+            Some(TxnStatus::RolledBack { .. }) => Err(rolled_back()),
             _ => Err(error),
         },
         result => result.map(drop),
     }
+}
+
+fn rolled_back() -> Error {
+    Error::definite(Reason::TxnAborted, "the commit was interrupted and rolled back; nothing was changed; try again")
 }
 
 /// Rolls the transaction back unless it has committed. Returns `None` if its group does not answer in time.

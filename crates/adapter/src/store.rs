@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Answer, Attachment, Request, Session};
+use drover_front::{Answer, Attachment, Reader, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
@@ -18,7 +18,7 @@ use crate::batch::{self, Contention};
 use crate::job::{Pipeline, Step};
 use crate::queue::Queue;
 use crate::wait::{Attempt, Lines};
-use crate::{Done, Job, Result, Row, commit, unexpected};
+use crate::{Done, Job, Result, Row, commit};
 
 /// Further hints are dropped, and the sweeper's walk finds their rows.
 const MAX_HINTS: usize = 1024;
@@ -109,11 +109,7 @@ impl Store {
     /// # Errors
     /// Always definite.
     pub async fn get(&self, session: &Session, key: Bytes) -> Result<Option<Row>> {
-        let request = Request::Get { key, options: Default::default() };
-        match self.execute(&self.attachment.bind(session), request, None).await? {
-            Answer::Get { version, .. } => Ok(version.map(Row::from)),
-            _ => Err(unexpected()),
-        }
+        Ok(self.attachment.bind(session).reader(self.attachment.id(), None).get(key).await?.map(Row::from))
     }
 
     /// Overwrites a row with one request, without reading it or queueing.
@@ -186,6 +182,11 @@ impl Store {
     ) -> BoxFuture<'a, Result<Answer>> {
         let request = request.in_keyspace(self.attachment.id());
         Box::pin(async move { Ok(session.execute(request, timeout).await?.answer) })
+    }
+
+    /// Reads with the node's own rights.
+    pub(crate) fn reader(&self, timeout: Option<Duration>) -> Reader<'_> {
+        self.background.reader(self.attachment.id(), timeout)
     }
 
     /// Waits for a range that a committed transaction of this node has [discarded](crate::Txn::discard).

@@ -22,7 +22,7 @@ use drover_front::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 use drover_kv::{Entry, ScanLimits, Versioned, WriteKind};
-use drover_wire::{ReadOptions, ScanPageRequest, WriteOptions};
+use drover_wire::{ScanPageRequest, WriteOptions};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
@@ -103,7 +103,7 @@ impl Sweeper<'_> {
             None => (Bytes::new(), Some(REST_MS)),
         };
         let kind = WriteKind::Put { key: POSITION_KEY, value, ttl_ms };
-        self.execute(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
+        self.write(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
     }
 
     /// Returns the rest of the range after `clean_pages` pages without dead rows.
@@ -140,39 +140,27 @@ impl Sweeper<'_> {
 
     /// The first keys of `range`, their snapshot, and whether there are no others.
     async fn page(&self, range: &Interval) -> Result<(Vec<Entry>, Timestamp, bool)> {
-        let mut request = ScanPageRequest {
-            interval: range.clone(),
-            reverse: false,
-            keys_only: true,
-            count_only: false,
-            limits: ScanLimits { rows: PAGE_ROWS, bytes: 0 },
-            cursor: None,
-            options: ReadOptions::default(),
-        };
+        let (reader, limits) = (self.store.reader(None), ScanLimits { rows: PAGE_ROWS, bytes: 0 });
+        let mut scan = ScanPageRequest { keys_only: true, limits, ..reader.scan(range.clone()) };
         loop {
-            let Answer::Scan { entries, cursor, read_ts, .. } = self.execute(Request::Scan(request.clone())).await?
-            else {
-                return Err(unexpected());
-            };
-            if !entries.is_empty() || cursor.is_none() {
-                return Ok((entries, read_ts, cursor.is_none()));
+            let next = |mut scan| async move { Ok((reader.page(&mut scan).await?, scan.cursor)) };
+            let page;
+            (page, scan.cursor) = paced(|| next(scan.clone()), |(_, cursor)| cursor.is_some()).await?;
+            if !page.entries.is_empty() || scan.cursor.is_none() {
+                return Ok((page.entries, page.read_ts, scan.cursor.is_none()));
             }
-            request.cursor = cursor;
         }
     }
 
     async fn get(&self, key: Bytes, read_ts: Option<Timestamp>) -> Result<Option<Versioned>> {
-        match self.execute(Request::Get { key, options: ReadOptions { read_ts, timeout_ms: None } }).await? {
-            Answer::Get { version, .. } => Ok(version),
-            _ => Err(unexpected()),
-        }
+        paced(|| self.store.reader(None).at(read_ts).get(key.clone()), |_| false).await
     }
 
     async fn delete(&self, prefix: &Bytes) -> Result<()> {
         let mut cursor = None;
         loop {
             let (interval, options) = (Interval::prefix(prefix.clone()), WriteOptions::default());
-            match self.execute(Request::DeleteRange { interval, cursor, options }).await? {
+            match self.write(Request::DeleteRange { interval, cursor, options }).await? {
                 Answer::RangeDeleted { cursor: None, .. } => return Ok(()),
                 Answer::RangeDeleted { cursor: next, .. } => cursor = next,
                 _ => return Err(unexpected()),
@@ -180,20 +168,28 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Runs a request, each of which is safe to repeat. A page that has a successor is followed by a pause of its own
-    /// duration, which leaves the group to the clients at least half of the time.
-    async fn execute(&self, request: Request) -> Result<Answer> {
-        let mut attempts = 1..ATTEMPTS;
-        loop {
-            let started = Instant::now();
-            match self.store.execute(&self.store.background, request.clone(), None).await {
-                Err(_) if attempts.next().is_some() => sleep(RETRY_PAUSE).await,
-                Ok(page @ (Answer::Scan { cursor: Some(_), .. } | Answer::RangeDeleted { cursor: Some(_), .. })) => {
-                    sleep(started.elapsed()).await;
-                    return Ok(page);
-                }
-                result => return result,
+    async fn write(&self, request: Request) -> Result<Answer> {
+        let has_successor = |answer: &Answer| matches!(answer, Answer::RangeDeleted { cursor: Some(_), .. });
+        paced(|| self.store.execute(&self.store.background, request.clone(), None), has_successor).await
+    }
+}
+
+/// Runs a request that is safe to repeat. A page that has a successor is followed by a pause of its own duration, which
+/// leaves the group to the clients at least half of the time.
+async fn paced<T, F>(request: impl Fn() -> F, has_successor: fn(&T) -> bool) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        let started = Instant::now();
+        match request().await {
+            Err(_) if attempts.next().is_some() => sleep(RETRY_PAUSE).await,
+            Ok(page) if has_successor(&page) => {
+                sleep(started.elapsed()).await;
+                return Ok(page);
             }
+            result => return result,
         }
     }
 }

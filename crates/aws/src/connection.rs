@@ -30,7 +30,7 @@ struct Connection {
 pub(crate) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot) {
     let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
     let serving = pin!(async {
-        let stop = server.stopping.child_token();
+        let stop = server.listener.stopping().child_token();
         let opening = timeout(server.http.handshake_timeout, server.acceptor.accept(socket, Protocol::Http));
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
         let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
@@ -78,7 +78,7 @@ impl Connection {
         let session = self.authenticate(head).await?;
         let (operation, endpoint) = (operation?, head.endpoint(self.info.is_tls)?);
         let (body, _charge) = body::read(body, session.memory()).await?;
-        let Attached { attachment, service } = api.attached().await?;
+        let Attached { attachment, service } = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region().to_owned());
         service.call(Call { operation, body, session, endpoint, region, stopping: self.stopping.clone() }).await
     }

@@ -6,11 +6,10 @@ use std::time::Duration;
 use drover_config::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::Metrics;
-use drover_socket::{Acceptor, HttpSettings, accept};
+use drover_socket::{Acceptor, HttpSettings, Listener};
 use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::hosted::Hosted;
 use crate::{Api, connection};
@@ -28,8 +27,7 @@ pub struct Server {
     pub(crate) acceptor: Arc<Acceptor>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) http: HttpSettings,
-    pub(crate) stopping: CancellationToken,
-    connections: TaskTracker,
+    pub(crate) listener: Listener,
 }
 
 impl Server {
@@ -48,33 +46,25 @@ impl Server {
             acceptor,
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
-            stopping: stop.child_token(),
-            connections: TaskTracker::new(),
+            listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
-        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).listen(listener, port)));
-        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).maintain()));
+        let shared = Arc::clone(&server);
+        server.listener.accept(listener, port, move |tcp, slot| connection::serve(Arc::clone(&shared), tcp, slot));
+        server.listener.spawn(Arc::clone(&server).maintain());
         server
-    }
-
-    async fn listen(self: Arc<Self>, listener: TcpListener, port: Port) {
-        loop {
-            let socket = accept(&listener).await;
-            if let Some(slot) = port.connect().await {
-                self.connections.spawn(connection::serve(Arc::clone(&self), socket, slot));
-            }
-        }
     }
 
     async fn maintain(self: Arc<Self>) {
         join_all(self.apis.iter().map(Hosted::run)).await;
     }
 
-    /// Ends long polls, and closes each connection after its running call. Call it before the node refuses requests,
-    /// because a call consists of several.
+    /// The port's tasks.
+    pub fn listener(&self) -> &Listener {
+        &self.listener
+    }
+
+    #[doc(hidden)]
     pub async fn drain(&self) {
-        self.stopping.cancel();
-        self.connections.close();
-        // A call may be waiting for a group that has no majority.
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+        self.listener.drain().await;
     }
 }

@@ -24,8 +24,8 @@ impl Dialect {
     /// The protocol's name in the catalog, in the settings and in metrics.
     pub const fn protocol(self) -> &'static str {
         match self {
-            Self::DynamoDb => "dynamodb",
-            Self::Sqs => "sqs",
+            Self::DynamoDb => drover_protocols::DYNAMODB.name,
+            Self::Sqs => drover_protocols::SQS.name,
         }
     }
 }

@@ -43,6 +43,7 @@ mod patch;
 mod plan;
 mod progress;
 mod prune;
+mod receipts;
 mod repair;
 mod repository;
 mod restore;

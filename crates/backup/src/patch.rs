@@ -2,7 +2,8 @@
 //!
 //! An attempt takes a snapshot, leaves out the keys with a version between the cutoff and that snapshot, and commits the
 //! rest with those keys as its read set. So each write is the key's first after the cutoff: it overwrites no other
-//! client's, and an attempt is safe to repeat, in any process and however late. An undo writes only the second.
+//! client's, and an attempt is safe to repeat, in any process and however late. An undo writes only the second,
+//! and only after a first that the job's [`Receipts`] show to be its own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,14 @@ use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::format::block::between;
 use crate::plan::batch::BATCH_BYTES;
 use crate::plan::patch::{Edit, Later, Rules};
+use crate::receipts::Receipts;
 use crate::{Cluster, Read, Row, Tally};
 
 pub struct Patcher {
     pub cluster: Arc<dyn Cluster>,
     pub rules: Rules,
+    /// A restore needs none, because it cannot be undone.
+    pub receipts: Option<Receipts>,
     pub dry_run: bool,
 }
 
@@ -97,7 +101,11 @@ impl Patcher {
         while let Some(page) = pages.try_next().await? {
             for version in page {
                 if let Ok(index) = writes.binary_search_by(|edit| edit.wanted.key.cmp(&version.key)) {
-                    self.rules.observe(&writes[index], &mut later[index], &version);
+                    let is_own = match &self.receipts {
+                        Some(receipts) => Some(receipts.wrote(&*self.cluster, &version, snapshot).await?),
+                        None => None,
+                    };
+                    self.rules.observe(&writes[index], &mut later[index], &version, is_own);
                 }
             }
         }
@@ -108,6 +116,7 @@ impl Patcher {
             rows.extend(is_due.then(|| self.rules.row(edit).clone()));
         }
         if !self.dry_run && !rows.is_empty() {
+            rows.extend(self.receipts.as_ref().filter(|_| !self.rules.undo).map(|receipts| receipts.row(snapshot)));
             self.cluster.replace(snapshot, &rows).await?;
         }
         Ok(tally)

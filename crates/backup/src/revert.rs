@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, Timestamp};
+use drover_kv::receipt::is_receipt;
 use futures::TryStreamExt;
 use tokio::task::JoinSet;
 
@@ -12,6 +13,7 @@ use crate::patch::{Patcher, get_some};
 use crate::plan::patch::Rules;
 use crate::plan::restore::dated;
 use crate::plan::revert::check_existed;
+use crate::receipts::Receipts;
 use crate::{Cluster, Connection, Existing, Progress, Read, Result, Tally};
 
 const BATCH_KEYS: usize = 1_024;
@@ -21,7 +23,7 @@ const AUDIT_EVENTS: u32 = 1_000;
 
 /// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
 ///
-/// It stores no state. Hold the snapshot at `to`, or it fails once that is collected.
+/// Its only state is in the history. Hold the snapshot at `to`, or it fails once that is collected.
 pub struct Revert {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) range: Interval,
@@ -117,19 +119,22 @@ impl Revert {
             );
         }
         let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
-        let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, dry_run });
         let read = Read { interval: self.range.clone(), at: self.until, since: Some(self.to), after: None };
-        let (mut pages, mut last) = (self.cluster.read(read), None);
+        let (mut pages, mut last, mut patcher) = (self.cluster.read(read), None, None);
         let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
         // A page ends with its route, so most batches commit in one group.
         while let Some(page) = pages.try_next().await? {
             let mut keys: Vec<_> = page.into_iter().map(|row| row.key).collect();
-            keys.retain(|key| last.replace(key.clone()).as_ref() != Some(key));
+            keys.retain(|key| !is_receipt(key) && last.replace(key.clone()).as_ref() != Some(key));
             for keys in keys.chunks(BATCH_KEYS) {
                 if tasks.len() == PARALLEL {
                     tally.merge(tasks.join_next().await.expect("there are tasks")??);
                 }
-                tasks.spawn(revert_keys(Arc::clone(&patcher), keys.to_vec(), self.to, progress.clone()));
+                let patcher = patcher.get_or_insert_with(|| {
+                    let receipts = Some(Receipts::new(&keys[0], began));
+                    Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, receipts, dry_run })
+                });
+                tasks.spawn(revert_keys(Arc::clone(patcher), keys.to_vec(), self.to, progress.clone()));
             }
         }
         while let Some(done) = tasks.join_next().await {

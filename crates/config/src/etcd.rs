@@ -1,39 +1,12 @@
 //! The meaning of the `[etcd]` section.
 
 use super::Config;
-use super::value::{Address, Kind, SettingValue};
-
-/// The name of a keyspace other than `default`.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(try_from = "String")]
-pub struct KeyspaceName(String);
-
-impl KeyspaceName {
-    pub(super) fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl TryFrom<String> for KeyspaceName {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        drover_catalog::keyspace::check_name(&text).map(|()| Self(text))
-    }
-}
-
-impl SettingValue for KeyspaceName {
-    const KIND: Kind = Kind::Text("name");
-
-    fn from_text(text: &str) -> Result<Self, String> {
-        text.to_owned().try_into()
-    }
-}
+use super::value::Address;
 
 impl Config {
     /// The keyspace that the etcd port serves.
     pub fn etcd_keyspace(&self) -> &str {
-        self.etcd.keyspace.as_ref().map_or("etcd", KeyspaceName::as_str)
+        self.etcd.keyspace.as_ref().map_or(drover_protocols::ETCD.name, super::KeyspaceName::as_str)
     }
 
     /// The timestamp step that the etcd port sets if the cluster has none.

@@ -16,7 +16,6 @@
 //!   missing, and parsing of the file stops at the first TOML syntax error.
 //! - A loaded [`Config`] is valid: all ranges and constraints between settings hold.
 
-mod aws;
 mod bootstrap;
 mod error;
 mod etcd;
@@ -26,9 +25,10 @@ mod file;
 pub mod fuzzing;
 mod hosts;
 mod kubernetes;
+mod ports;
 mod preset;
 mod read;
-mod redis;
+mod released;
 pub mod render;
 mod rules;
 mod sections;
@@ -42,16 +42,18 @@ use std::path::Path;
 
 pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
 pub use bytesize::ByteSize;
+use drover_catalog::job::MigratorOptions;
 pub use error::{ConfigError, Origin, Problem};
-pub use etcd::KeyspaceName;
 use file::read_file;
 pub use hosts::HostNames;
+pub use ports::{KeyspaceName, KeyspaceSpec, PORTS, PortSpec};
 use read::Reader;
 pub use read::Sources;
-pub use sections::{Config, Extensions};
+pub use sections::Config;
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
 pub use table::{
-    Bootstrap, Cluster, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage, Tls, all,
+    Bootstrap, Cluster, Disk, Extensions, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage,
+    Tls, all,
 };
 pub use tiling::TilingError;
 pub use tls::TlsStage;
@@ -143,9 +145,9 @@ impl Config {
     }
 
     /// The options of the migrator, which drives moves.
-    pub fn migrator_options(&self) -> drover_migrator::MigratorOptions {
+    pub fn migrator_options(&self) -> MigratorOptions {
         let migration = &self.migration;
-        drover_migrator::MigratorOptions {
+        MigratorOptions {
             chunk_bytes: usize::try_from(migration.chunk_bytes.0).unwrap_or(usize::MAX),
             share_percent: u32::try_from(migration.share_percent).unwrap_or(u32::MAX),
             streams: usize::try_from(migration.streams).unwrap_or(usize::MAX),
@@ -153,7 +155,7 @@ impl Config {
             slowest_writers: migration.slowest_writers_bytes_per_second.0,
             failed_copy_kept: migration.failed_copy_kept,
             catch_up: migration.catch_up,
-            ..drover_migrator::MigratorOptions::default()
+            ..MigratorOptions::default()
         }
     }
 }

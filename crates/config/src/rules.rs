@@ -4,15 +4,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::Config;
 use super::read::Reader;
+use super::{Config, PORTS};
 
 /// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
     etcd(config, reader);
-    redis(config, reader);
-    aws(config, reader);
+    keyspaces(config, reader);
     tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
@@ -37,16 +36,10 @@ fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
 }
 
 fn addresses(config: &Config, reader: &mut Reader<'_>) {
-    let mut ports =
-        vec![("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
-    for (setting, listen) in
-        [("etcd.listen", config.etcd.listen), ("redis.listen", config.redis.listen), ("aws.listen", config.aws.listen)]
-    {
-        if listen.is_some_and(|listen| listen.port() == 0) {
-            reader.refuse(setting, "clients cannot connect to port 0; choose a port");
-        }
-        ports.extend(listen.map(|listen| (setting, listen)));
+    for (port, _) in config.ports().filter(|(_, listen)| listen.port() == 0) {
+        reader.refuse(port.setting, "clients cannot connect to port 0; choose a port");
     }
+    let ports = config.listeners();
     for (index, &(setting, own)) in ports.iter().enumerate().filter(|(_, (_, own))| own.port() != 0) {
         for &(holder, other) in &ports[..index] {
             if own.port() == other.port() && (covers(own.ip(), other.ip()) || covers(other.ip(), own.ip())) {
@@ -63,30 +56,19 @@ fn etcd(config: &Config, reader: &mut Reader<'_>) {
     }
 }
 
-fn redis(config: &Config, reader: &mut Reader<'_>) {
-    let (names, etcd) = (config.redis_keyspaces(), config.etcd_keyspace());
-    if let Err(why) = names.iter().rev().try_for_each(|name| drover_catalog::keyspace::check_name(name)) {
-        reader.refuse("redis.keyspace", format!("with a database's number, {why}"));
-    } else if config.etcd.listen.and(config.redis.listen).is_some() && names.iter().any(|name| name == etcd) {
-        let message = format!("the etcd port serves the keyspace {etcd:?}; use another name");
-        reader.refuse_constraint("redis.keyspace", &["etcd.keyspace"], message);
-    }
-}
-
-fn aws(config: &Config, reader: &mut Reader<'_>) {
-    if config.aws.listen.is_none() {
-        return;
-    }
-    let redis = config.redis.listen.map(|_| config.redis_keyspaces());
-    let mut taken: Vec<_> = redis.iter().flatten().map(|name| ("redis.keyspace", name.as_str())).collect();
-    taken.extend(config.etcd.listen.map(|_| ("etcd.keyspace", config.etcd_keyspace())));
-    for (setting, name) in [("dynamodb.keyspace", config.dynamodb_keyspace()), ("sqs.keyspace", config.sqs_keyspace())]
-    {
-        if let Some(&(other, _)) = taken.iter().find(|(_, used)| *used == name) {
-            let message = format!("the keyspace {name:?} is taken by {other}; use another name");
-            reader.refuse_constraint(setting, &[other], message);
+fn keyspaces(config: &Config, reader: &mut Reader<'_>) {
+    let mut taken: Vec<(&str, String)> = Vec::new();
+    for (port, served) in PORTS.iter().flat_map(|port| port.serves.iter().map(move |served| (port, served))) {
+        let names = served.names(config);
+        if let Err(why) = names.iter().rev().try_for_each(|name| drover_catalog::keyspace::check_name(name)) {
+            reader.refuse(served.setting, format!("with a database's number, {why}"));
+        } else if (port.listen)(config).is_some() {
+            if let Some((other, name)) = taken.iter().find(|(_, name)| names.contains(name)) {
+                let message = format!("the keyspace {name:?} is taken by {other}; use another name");
+                reader.refuse_constraint(served.setting, &[other], message);
+            }
+            taken.extend(names.into_iter().map(|name| (served.setting, name)));
         }
-        taken.push((setting, name));
     }
 }
 

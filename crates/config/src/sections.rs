@@ -6,24 +6,25 @@
 use std::ops::{Deref, DerefMut};
 
 use super::read::Reader;
-use super::table;
+use super::table::Extensions;
 
 macro_rules! sections {
-    ($(#[$attribute:meta])+ $Name:ident { $($section:ident: $Section:ident,)+ }) => {
+    ($(#[$attribute:meta])+ $Name:ident { $($section:ident: $Section:ident $(in $_parent:ident)?,)+ }) => {
         $(#[$attribute])+
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $Name {
-            $( #[doc = concat!("The `[", stringify!($section), "]` section.")] pub $section: table::$Section, )+
+            $( #[doc = concat!("The `[", stringify!($section), "]` section.")] pub $section: crate::table::$Section, )+
         }
 
         impl $Name {
             /// Reads all settings. Invalid ones get placeholders, and `reader` records their problems.
             pub(super) fn read(reader: &mut Reader<'_>) -> Self {
-                Self { $( $section: table::$Section::read(reader), )+ }
+                Self { $( $section: crate::table::$Section::read(reader), )+ }
             }
         }
     };
 }
+pub(super) use sections;
 
 sections! {
     /// A node's configuration. The setting `section.name_ms` is the [`std::time::Duration`] field `section.name`.
@@ -44,18 +45,6 @@ sections! {
         server: Server,
         admin: Admin,
         log: Log,
-    }
-}
-
-sections! {
-    /// The sections that a [`Config`] dereferences to, as in `config.redis.listen`.
-    #[non_exhaustive]
-    Extensions {
-        etcd: Etcd,
-        redis: Redis,
-        aws: Aws,
-        dynamodb: DynamoDb,
-        sqs: Sqs,
     }
 }
 

@@ -273,7 +273,7 @@ mod tests {
             ("etcd.timestamp_step = 500", "", "not a power of two"),
             ("redis.listen = '127.0.0.1:0'", "", "port 0"),
             ("etcd.listen = '[::]:5'\nredis.listen = '127.0.0.1:5'", "", "is taken by etcd.listen"),
-            ("etcd = { listen = '[::1]:5', keyspace = 'redis-3' }\nredis.listen = '[::1]:6'", "", "etcd port serves"),
+            ("etcd = { listen = '[::1]:5', keyspace = 'redis-3' }\nredis.listen = '[::1]:6'", "", "by etcd.keyspace"),
             ("aws.listen = '127.0.0.1:7400'", "", "is taken by node.grpc_listen"),
             ("aws.listen = '[::1]:5'\ndynamodb.keyspace = 'sqs'", "", "is taken by dynamodb.keyspace"),
             ("node.id = 1", "join=a:1", "not given: cluster.id"),

@@ -10,11 +10,11 @@ use bytesize::ByteSize;
 use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
-use super::etcd::KeyspaceName;
 use super::hosts::HostNames;
+use super::ports::KeyspaceName;
 use super::preset::PRESET;
 use super::read::Reader;
-use super::sections::Extensions;
+use super::sections::sections;
 use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
@@ -92,7 +92,7 @@ macro_rules! optional {
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])+
-        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? $(after $first:ident)? {
+        $section:ident: $Section:ident $(in $Parent:ident)? $(with $extra:ident: $Extra:ident)? $(after $first:ident)? {
             $(
                 $(#[doc = $doc:literal])+
                 $name:literal => $field:ident: $ty:ty
@@ -117,6 +117,12 @@ macro_rules! settings {
                 }
             }
         )+
+
+        sections! {
+            /// The sections that a [`crate::Config`] dereferences to, as in `config.redis.listen`.
+            #[non_exhaustive]
+            Extensions { $($($section: $Section in $Parent,)?)+ }
+        }
 
         /// All sections, in documentation order.
         pub static SECTIONS: &[Section] = &[$(
@@ -462,7 +468,7 @@ group = 3
     }
 
     /// The port for etcd v3 clients; see `docs/using/etcd.md`.
-    etcd: Etcd {
+    etcd: Etcd in Extensions {
         /// Listen address for etcd's gRPC API and JSON gateway, such as `127.0.0.1:2379`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Address in etcd's member list. Defaults to `etcd.listen`, with the advertised gRPC host for a wildcard.
@@ -476,7 +482,7 @@ group = 3
     }
 
     /// The port for Redis clients; see `docs/using/redis.md`.
-    redis: Redis {
+    redis: Redis in Extensions {
         /// Listen address for Redis's protocol, such as `127.0.0.1:6379`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
@@ -484,19 +490,19 @@ group = 3
     }
 
     /// The port for DynamoDB and SQS clients; see `docs/using/aws.md`.
-    aws: Aws {
+    aws: Aws in Extensions {
         /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
     }
 
     /// DynamoDB on the AWS port; see `docs/using/dynamodb.md`.
-    dynamodb: DynamoDb {
+    dynamodb: DynamoDb in Extensions {
         /// Keyspace of all tables; created if the name is free. Defaults to `dynamodb`.
         "keyspace" => keyspace: Option<KeyspaceName>;
     }
 
     /// SQS on the AWS port; see `docs/using/sqs.md`.
-    sqs: Sqs {
+    sqs: Sqs in Extensions {
         /// Keyspace of all queues; created if the name is free. Defaults to `sqs`.
         "keyspace" => keyspace: Option<KeyspaceName>;
     }

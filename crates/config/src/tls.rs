@@ -49,13 +49,6 @@ impl Config {
 
     /// Whether other hosts can connect to any port.
     pub fn is_exposed(&self) -> bool {
-        let ports = [
-            Some(self.node.grpc_listen),
-            Some(self.node.admin_listen),
-            self.etcd.listen,
-            self.redis.listen,
-            self.aws.listen,
-        ];
-        ports.into_iter().flatten().any(|listen| !listen.ip().to_canonical().is_loopback())
+        self.listeners().iter().any(|(_, listen)| !listen.ip().to_canonical().is_loopback())
     }
 }

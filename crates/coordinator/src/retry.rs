@@ -5,7 +5,7 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 
 /// Precedes the message of an error that follows an attempt with an unknown outcome.
-pub(crate) const EARLIER_ATTEMPT: &str = "an earlier attempt may have happened: ";
+const EARLIER_ATTEMPT: &str = "an earlier attempt may have happened: ";
 
 /// How an operation behaves when it is sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,9 +34,11 @@ mod error;
 pub mod fuzzing;
 mod identity;
 pub mod keyspaces;
+mod links;
 mod lock;
 pub mod offline;
 mod pending;
+mod ports;
 mod record;
 mod released;
 mod replicas;
@@ -50,6 +52,7 @@ use drover_raftlog::LogDir;
 
 pub use error::DataDirError;
 pub use identity::{DIRECTORY_FORMAT, Identity, IdentityError};
+pub use links::require_hard_links;
 pub use lock::DirLock;
 pub use pending::Opened;
 pub use record::{Role, StartRecord};
@@ -392,7 +395,7 @@ fn refuse_foreign(root: &Path, allowed: &[&str]) -> Result<(), DataDirError> {
     let ours = [DirLock::FILE, "identity.new.tmp", "lost+found"];
     for entry in fs::read_dir(root).map_err(failed("list", root))? {
         let name = entry.map_err(failed("list", root))?.file_name();
-        if !ours.iter().chain(allowed).any(|ours| name == *ours) {
+        if !ours.iter().chain(allowed).chain(&links::PROBES).any(|ours| name == *ours) {
             return Err(DataDirError::NoIdentity { root: root.to_owned(), found: name.to_string_lossy().into_owned() });
         }
     }

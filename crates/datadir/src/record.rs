@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, Extensions, KeyspaceName, TlsStage, Zone};
+use drover_config::{Address, Addresses, Config, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
 use crate::durable;
+use crate::ports::RecordedPorts;
 
 pub(super) const FILE: &str = "start.toml";
 
@@ -36,15 +37,10 @@ pub struct StartRecord {
     admin_listen: SocketAddr,
     admin_advertise: Option<Address>,
     zone: Option<Zone>,
-    etcd_listen: Option<SocketAddr>,
+    #[serde(flatten)]
+    ports: RecordedPorts,
     etcd_advertise: Option<Address>,
-    etcd_keyspace: Option<KeyspaceName>,
     etcd_timestamp_step: Option<u64>,
-    redis_listen: Option<SocketAddr>,
-    redis_keyspace: Option<KeyspaceName>,
-    aws_listen: Option<SocketAddr>,
-    dynamodb_keyspace: Option<KeyspaceName>,
-    sqs_keyspace: Option<KeyspaceName>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -68,15 +64,9 @@ impl StartRecord {
             admin_listen,
             admin_advertise,
             zone,
-            etcd_listen: config.etcd.listen,
+            ports: RecordedPorts::of(config),
             etcd_advertise: config.etcd.advertise.clone(),
-            etcd_keyspace: config.etcd.keyspace.clone(),
             etcd_timestamp_step: config.etcd.timestamp_step,
-            redis_listen: config.redis.listen,
-            redis_keyspace: config.redis.keyspace.clone(),
-            aws_listen: config.aws.listen,
-            dynamodb_keyspace: config.dynamodb.keyspace.clone(),
-            sqs_keyspace: config.sqs.keyspace.clone(),
             certs_dir,
             tls_stage,
             insecure,
@@ -92,21 +82,13 @@ impl StartRecord {
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
         }
-        let Extensions { etcd, redis, aws, dynamodb, sqs, .. } = &mut **config;
-        let has_any_address = has_addresses || etcd.listen.or(redis.listen).or(aws.listen).is_some();
-        if !has_addresses {
-            redis.listen = redis.listen.or(self.redis_listen);
-            aws.listen = aws.listen.or(self.aws_listen);
-        }
+        let has_any_address = has_addresses || config.ports().next().is_some();
+        let etcd = &mut config.etcd;
         if !has_addresses && etcd.listen.is_none() {
-            (etcd.listen, etcd.advertise) = (self.etcd_listen, etcd.advertise.take().or(self.etcd_advertise));
+            etcd.advertise = etcd.advertise.take().or(self.etcd_advertise);
         }
-        // A new address must not lead clients to another, empty keyspace.
-        etcd.keyspace = etcd.keyspace.take().or(self.etcd_keyspace);
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
-        redis.keyspace = redis.keyspace.take().or(self.redis_keyspace);
-        dynamodb.keyspace = dynamodb.keyspace.take().or(self.dynamodb_keyspace);
-        sqs.keyspace = sqs.keyspace.take().or(self.sqs_keyspace);
+        self.ports.restore(config, has_addresses);
         // Only `--insecure` turns TLS off, and new addresses need it again.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drover_adapter::{Result, Row, Txn};
 use drover_aws::Error;
 use drover_dynamotypes::{Item, Value, decode_item, encode_item};
+use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 
 use crate::errors::{corrupt, invalid};
@@ -50,7 +51,7 @@ impl Table {
             if before == after && !rewrites_all {
                 continue;
             }
-            if let Some((key, _)) = before {
+            if let Some((key, _)) = before.filter(|_| guards::on(Guard::IndexFollowsItem)) {
                 txn.delete(key)?;
             }
             if let Some((key, value)) = after {

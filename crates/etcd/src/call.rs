@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::{Answer, Received, Request, Session};
+use drover_front::{Answer, Reader, Received, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_txn::{Transaction, TransactionOptions};
@@ -84,6 +84,11 @@ impl Call {
     pub async fn execute(&self, request: Request) -> Result<Answer> {
         let request = request.in_keyspace(self.store.attachment.id());
         Ok(Box::pin(self.session.execute(request, self.timeout())).await?.answer)
+    }
+
+    /// Reads the latest stored rows. One key needs no call to the oracle.
+    pub fn reader(&self) -> Reader<'_> {
+        self.session.reader(self.store.attachment.id(), self.timeout())
     }
 
     /// The keyspace at its current revision.

@@ -59,11 +59,6 @@ impl Error {
         Self { code, message: message.into(), cause: None }
     }
 
-    /// The reason of the cause.
-    pub fn reason(&self) -> Option<Reason> {
-        self.cause.as_ref().map(|cause| cause.reason)
-    }
-
     /// The error for a failure after a commit, which the client must not take for a refusal.
     pub fn after_commit(self) -> Self {
         let message = format!("the request was applied, but a later step failed: {self}");

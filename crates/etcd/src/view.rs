@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{MARK_KEY, decode_mark};
-use drover_front::{Answer, Request};
+use drover_front::{Page, Reader};
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Entry, Reason, ScanLimits, Versioned};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_kv::{Entry, ScanLimits, Versioned};
+use drover_wire::ScanPageRequest;
 
 use crate::{Call, Error, Result, pb};
 
@@ -17,7 +18,7 @@ pub(crate) struct View<'a> {
     pub at: Timestamp,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
     pub fn revision(self) -> i64 {
         self.call.store.revisions.revision(self.at)
     }
@@ -38,33 +39,24 @@ impl View<'_> {
         if revision > self.revision() {
             return Err(Error::FUTURE_REVISION);
         }
-        if revision < self.mark().await? {
+        if revision < self.mark().await? && guards::on(Guard::CompactedRevisionRefused) {
             return Err(Error::COMPACTED);
         }
         Ok(Self { at: self.call.store.revisions.timestamp(revision), ..self })
     }
 
     pub async fn get(self, key: Bytes) -> Result<Option<Versioned>> {
-        match self.call.execute(Request::Get { key, options: self.options() }).await? {
-            Answer::Get { version, .. } => Ok(version),
-            _ => Err(Error::unexpected()),
-        }
+        Ok(self.reader().get(key).await?)
     }
 
     /// Returns one item per key, and charges the values to the call.
     pub async fn get_many(self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>> {
         let (mut found, mut batch) = (Vec::new(), keys.len());
         while found.len() < keys.len() {
-            let keys = keys[found.len()..].iter().take(batch).cloned().collect();
-            match self.call.execute(Request::BatchGet { keys, options: self.options() }).await {
-                Ok(Answer::BatchGet { versions, .. }) => {
-                    self.call.hold(versions.iter().flatten().map(|version| version.value.len()).sum())?;
-                    found.extend(versions);
-                }
-                Ok(_) => return Err(Error::unexpected()),
-                Err(error) if error.reason() == Some(Reason::BatchTooLarge) && batch > 1 => batch = batch.div_ceil(4),
-                Err(error) => return Err(error),
-            }
+            let (versions, _) = self.reader().get_many(&keys[found.len()..keys.len().min(found.len() + batch)]).await?;
+            self.call.hold(versions.iter().flatten().map(|version| version.value.len()).sum())?;
+            batch = versions.len();
+            found.extend(versions);
         }
         Ok(found)
     }
@@ -77,10 +69,13 @@ impl View<'_> {
         limit: u64,
         mut take: impl FnMut(Vec<Entry>) -> Result<()>,
     ) -> Result<bool> {
-        let mut request =
-            ScanPageRequest { reverse, limits: ScanLimits { rows: limit, bytes: 0 }, ..self.request(interval) };
+        let mut request = ScanPageRequest {
+            reverse,
+            limits: ScanLimits { rows: limit, bytes: 0 },
+            ..self.reader().scan(interval.clone())
+        };
         loop {
-            let (entries, count) = self.next_page(&mut request).await?;
+            let Page { entries, count, .. } = self.reader().page(&mut request).await?;
             take(entries)?;
             request.limits.rows = request.limits.rows.saturating_sub(count);
             if request.cursor.is_none() || limit > 0 && request.limits.rows == 0 {
@@ -90,40 +85,10 @@ impl View<'_> {
     }
 
     pub async fn count(self, interval: &Interval) -> Result<u64> {
-        let (mut request, mut count) =
-            (ScanPageRequest { keys_only: true, count_only: true, ..self.request(interval) }, 0);
-        loop {
-            count += self.next_page(&mut request).await?.1;
-            if request.cursor.is_none() {
-                return Ok(count);
-            }
-        }
+        Ok(self.reader().count(interval.clone()).await?)
     }
 
-    /// Reads a page's rows and their number, and advances the request's cursor.
-    async fn next_page(self, request: &mut ScanPageRequest) -> Result<(Vec<Entry>, u64)> {
-        let Answer::Scan { entries, count, cursor, .. } = self.call.execute(Request::Scan(request.clone())).await?
-        else {
-            return Err(Error::unexpected());
-        };
-        request.cursor = cursor;
-        Ok((entries, count))
-    }
-
-    fn request(self, interval: &Interval) -> ScanPageRequest {
-        let (reverse, keys_only, count_only, limits, cursor) = Default::default();
-        ScanPageRequest {
-            interval: interval.clone(),
-            reverse,
-            keys_only,
-            count_only,
-            limits,
-            cursor,
-            options: self.options(),
-        }
-    }
-
-    fn options(self) -> ReadOptions {
-        ReadOptions { read_ts: Some(self.at), timeout_ms: None }
+    fn reader(self) -> Reader<'a> {
+        self.call.reader().at(self.at)
     }
 }

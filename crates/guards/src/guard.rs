@@ -736,4 +736,60 @@ guards! {
     /// H63: a damaged backup would pass verification and restore wrong values.
     BackupChecksums:
         "drover-backup" "tests::damage::verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file";
+    /// H76: an undo would take back a client's write, and miss one of the revert's own.
+    OwnWritesByReceipt:
+        "drover-backup" "tests::revert::an_undo_keeps_a_clients_write_that_equals_the_planned_one",
+        "drover-backup" "tests::revert::an_undo_takes_back_a_value_that_expired_before_the_revert_wrote_it";
+
+    // Nodes that missed an upgrade.
+
+    /// H23: a node that missed an upgrade would acknowledge entries that it cannot read.
+    PeerVersionChecked:
+        "drover-transport::integration" "streams::a_peer_below_the_version_floor_gets_no_entry";
+    /// H74: a replica that has logged an entry without its table file would stop for good.
+    IncompleteEntriesWait:
+        "drover-e2e::e2e" "move_tables::a_replica_that_logged_entries_without_their_files_fetches_them_or_gets_a_snapshot";
+
+    // The adapter layer and the ports.
+
+    /// H77: the writes of a command that failed would commit with the rest of its batch.
+    FailedJobRolledBack:
+        "drover-server::integration" "new_port::jobs::a_job_that_fails_or_lacks_a_grant_leaves_nothing_in_its_batch";
+    /// H77: a command would write with the rights of the node, which commits its batch.
+    JobWritesAuthorized:
+        "drover-server::integration" "new_port::jobs::a_job_that_fails_or_lacks_a_grant_leaves_nothing_in_its_batch";
+    /// H78: a batch whose response was lost would run again, or be reported as having had no effect.
+    LostCommitSettled:
+        "drover-e2e::e2e" "redis::batches::an_outcome_that_cannot_be_settled_closes_the_connection";
+    /// H79: a command would commit although the rows that its guarding row stands for have changed.
+    GuardingRowValidated:
+        "drover-server::integration" "new_port::jobs::a_job_runs_again_if_the_row_that_guards_its_reads_has_changed";
+    /// H79: a command would commit after the lease on a row that it had cached.
+    LeaseBoundsCommit:
+        "drover-server::integration" "new_port::served::a_job_that_misses_its_not_after_runs_again_and_fails_alone_unless_it_renews";
+    /// H80: a waiter would sleep through a write between its snapshot and the start of its watch.
+    WaitFromSnapshot:
+        "drover-server::integration" "new_port::jobs::a_waiter_sees_a_write_between_its_snapshot_and_its_wait";
+    /// H80: a waiter that times out while its pop commits would lose the element.
+    WaiterAwaitsCommit:
+        "drover-e2e::e2e" "redis::blocking::a_waiter_that_stops_pops_nothing_unless_its_commit_is_in_flight";
+    /// H81: an etcd Txn would succeed although the revision that it compared has changed.
+    RevisionsValidated:
+        "drover-e2e::e2e" "etcd::hot_key::a_txn_fails_if_a_compared_revision_changes_before_its_commit";
+    /// H81: a read at a compacted revision would succeed, even at one that a restore has made meaningless.
+    CompactedRevisionRefused:
+        "drover-e2e::e2e" "etcd::differential::random_requests_get_the_same_responses_as_from_etcd";
+    /// H82: a lease would expire during an outage in which its client could not renew it.
+    OutageSparesLeases:
+        "drover-etcd" "lease::reaper::tests::a_gap_restarts_a_short_ttl_and_adds_a_minute_to_a_long_one";
+    /// H83: the sweeper would delete the elements of a live Redis collection.
+    SweepSparesLive:
+        "drover-redis" "rows::tests::only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported",
+        "drover-e2e::e2e" "redis::collections::the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_being_restored";
+    /// H84: a DynamoDB index would keep the row of an item's old key.
+    IndexFollowsItem:
+        "drover-dynamodb" "schema::tests::indexes_and_expiries_match_the_items_in_any_order_of_changes_steps_and_leased_writes";
+    /// H85: a stale SQS receipt would delete a message that another consumer holds.
+    ReceiptIsLatest:
+        "drover-sqs" "tests::standard::a_stale_receipt_does_not_change_a_later_delivery";
 }

@@ -15,8 +15,12 @@ mod error;
 mod expiry;
 mod keyspace;
 mod limits;
+#[doc(hidden)]
+pub mod named_key;
 mod outcome;
 mod read;
+#[doc(hidden)]
+pub mod receipt;
 mod released;
 mod reservation;
 mod txn;

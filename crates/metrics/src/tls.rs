@@ -23,7 +23,7 @@ impl TlsMetrics {
         Self {
             refusals: families.counter("drover_tls_refusals_total", "Refused handshakes and plaintext requests"),
             plaintext: families
-                .gauge("drover_tls_plaintext_connections", "Open gRPC, etcd, Redis and AWS connections without TLS"),
+                .gauge("drover_tls_plaintext_connections", "Open connections without TLS, except on the admin port"),
             expiry: by_file("drover_tls_expiry_timestamp_seconds", "Unix time of the first expiry of a certificate"),
             lifetime: by_file("drover_tls_lifetime_seconds", "Lifetime of the certificate that expires first"),
             reload_failing: families.gauge("drover_tls_reload_failing", "1 while a certificate file is unusable"),

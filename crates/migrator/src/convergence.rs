@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-/// Default lower bound of the write throttle, in bytes per second.
-pub const SLOWEST_WRITERS: u64 = 64 << 10;
-
 /// Measurements from one round of copying tracked writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RoundOutcome {
@@ -63,6 +60,7 @@ pub fn writers_limit(limit: Option<u64>, round: &RoundOutcome, slowest: u64) -> 
 mod tests {
     use super::*;
 
+    const SLOWEST_WRITERS: u64 = 64 << 10;
     fn round(written_bytes: u64, copied_bytes: u64, seconds: u64) -> RoundOutcome {
         RoundOutcome { written_bytes, copied_bytes, took: Duration::from_secs(seconds) }
     }

@@ -16,10 +16,10 @@ use drover_transport::RateLimit;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesOrdered};
 
+use crate::MigratorOptions;
 use crate::chunk_size::ChunkSize;
 use crate::cluster::{Cluster, Lag, Prefer};
 use crate::measure::Measurements;
-use crate::options::MigratorOptions;
 
 /// Timeout for each chunk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -42,7 +42,6 @@ mod locks;
 mod measure;
 mod migrator;
 mod observation;
-mod options;
 mod overrun;
 mod projection;
 mod report;
@@ -54,5 +53,5 @@ mod test_job;
 mod throttle;
 
 pub use cluster::{Cluster, ClusterParts};
+pub use drover_catalog::job::MigratorOptions;
 pub use migrator::Migrator;
-pub use options::MigratorOptions;

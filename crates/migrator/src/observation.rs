@@ -7,10 +7,10 @@ use drover_fsm::moving::{Fence, MoveFacts, SourceJob};
 use drover_hlc::{PhysicalMs, Timestamp};
 use tokio::time::Instant;
 
+use crate::MigratorOptions;
 use crate::convergence::RoundOutcome;
 use crate::locks::LockSample;
 use crate::measure::Measurements;
-use crate::options::MigratorOptions;
 use crate::projection::{
     Estimate, Obstacle, estimated_bytes, fence_limit, is_worth_a_round, obstacle, projected_pause,
 };

@@ -6,9 +6,9 @@ use drover_catalog::job::{JobPhase, JobProgress, JobStep, SplitJob, WaitingFor};
 use drover_fsm::moving::ImportJob;
 use tokio::time::Instant;
 
+use crate::MigratorOptions;
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize, estimate};
-use crate::options::MigratorOptions;
 use crate::projection::{EtaInputs, eta, projected_pause};
 use crate::stall::commits_are_slow;
 

@@ -144,7 +144,7 @@ impl Group {
     pub fn set_disk_stalled(&self, stalled: bool) {
         let withdrawn = stalled && !self.is_sole_voter();
         if self.contact.withdrawn.swap(withdrawn, Ordering::Relaxed) != withdrawn {
-            self.raft.runtime_config().elect(!withdrawn);
+            self.update_candidacy();
         }
     }
 

@@ -22,7 +22,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::arrival;
 use crate::contact::Contact;
 use crate::leadership::Leadership;
 use crate::load::Request;
@@ -35,6 +34,7 @@ use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
 use crate::timestamps::SharedTimestamps;
+use crate::{arrival, incomplete};
 
 /// The Raft node of one replica.
 pub type GroupRaft = Raft<TypeConfig, FsmStateMachine>;
@@ -81,6 +81,8 @@ pub struct Group {
     pub(crate) log: GroupLogReader,
     /// Limits the number of requests that wait for a range to be activated here.
     pub(crate) held_requests: Semaphore,
+    /// The indexes of the logged entries that lack their table files.
+    pub(crate) incomplete: Mutex<Vec<u64>>,
     proposer: Proposer,
     proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
@@ -116,6 +118,7 @@ impl Group {
         if history.is_none() && applied > 0 && guards::on(Guard::VotesNotLost) {
             return Err(OpenError::LogMissing { applied });
         }
+        let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
         let (sending, streams) = (parts.network.sending(), parts.network.streams());
         let (contact, lease_check) = (parts.network.contact(), parts.network.lease_check.take());
         let log = parts.log.get_log_reader().await;
@@ -123,6 +126,9 @@ impl Group {
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;
         contact.attach(&raft);
+        if !incomplete.is_empty() {
+            raft.runtime_config().elect(false);
+        }
         // Followers of the default group must learn of a cutover at once, because writes wait for the new routes.
         if parts.group != GroupId::DEFAULT {
             contact.commit_delay.enable(log.clone());
@@ -154,6 +160,7 @@ impl Group {
             contact,
             log,
             held_requests,
+            incomplete: Mutex::new(incomplete),
             proposer,
             proofs: SharedProof::new(),
             suspend,

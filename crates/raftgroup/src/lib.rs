@@ -33,6 +33,7 @@ mod contact;
 mod duties;
 mod group;
 mod horizon;
+mod incomplete;
 mod keyspace;
 mod leadership;
 mod linger;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_keys::CatalogVersion;
+use drover_kv::named_key::name_key;
 use drover_kv::{Error, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnPrepare, TxnStatus, TxnWrite};
 use drover_kv::{WriteKind, WriteOp};
 use drover_seams::blocking;
@@ -257,7 +258,7 @@ impl Group {
             }
             let reserved = &blockers[0].reservation;
             let key = step.keys().find(|key| reserved.contains(key)).expect("the reservation blocks this step");
-            let (holder, key) = (reserved.id(), drover_keys::escape(key));
+            let (holder, key) = (reserved.id(), name_key(key));
             let message =
                 format!("transaction {holder} has reserved {key}; nothing was changed; run the transaction again");
             return Err(Error::definite(Reason::TxnConflict, message));

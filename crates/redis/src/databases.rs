@@ -4,50 +4,42 @@
 //! only the catalog can say that a database is missing.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_adapter::Store;
-use drover_front::{Attachment, ServedKeyspace, Session};
+use drover_front::{PerAttachment, ServedKeyspace, Session};
 use drover_keys::{Interval, KeyspaceId};
 use futures::future::join_all;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{Result, rows};
 
-pub(crate) const COUNT: u8 = 16;
-/// The time between attempts to create database 0.
-const CREATE_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const COUNT: u8 = drover_protocols::REDIS.databases;
 /// Stands for a keyspace that does not exist yet, which only the grants on all keyspaces cover.
 pub(crate) const NEW_KEYSPACE: KeyspaceId = KeyspaceId(u32::MAX);
 
 pub(crate) struct Databases {
-    all: Vec<Database>,
+    all: Vec<PerAttachment<Arc<Store>>>,
     changes: watch::Sender<()>,
-}
-
-struct Database {
-    keyspace: ServedKeyspace,
-    /// Each attachment has its own store, so that nothing in memory outlives a restore.
-    store: Mutex<Option<Arc<Store>>>,
 }
 
 impl Databases {
     /// `first` is the keyspace of database 0.
     pub fn new(first: ServedKeyspace) -> Self {
         let others: Vec<_> = (1..COUNT).map(|index| first.numbered(index)).collect();
-        let all = [first].into_iter().chain(others).map(|keyspace| Database { keyspace, store: Mutex::default() });
-        Self { all: all.collect(), changes: watch::Sender::new(()) }
-    }
-
-    fn cached(&self, index: u8) -> Option<Arc<Store>> {
-        let store = self.all[usize::from(index)].store.lock().clone();
-        store.filter(|store| !store.attachment().has_ended())
+        let changes = watch::Sender::new(());
+        let all = [first].into_iter().chain(others).map(|keyspace| {
+            let changes = changes.clone();
+            PerAttachment::new(keyspace, move |attachment| {
+                changes.send_replace(());
+                Store::new(attachment)
+            })
+        });
+        Self { all: all.collect(), changes }
     }
 
     /// The stores of all databases that this node knows to be attached.
     pub fn known(&self) -> Vec<(u8, Arc<Store>)> {
-        (0..COUNT).filter_map(|index| Some((index, self.cached(index)?))).collect()
+        (0..COUNT).filter_map(|index| Some((index, self.database(index).cached()?))).collect()
     }
 
     /// Signals each store that [`Databases::known`] gains from now on.
@@ -57,23 +49,17 @@ impl Databases {
 
     /// Makes [`Databases::known`] include every database that was attached before the call.
     pub async fn refresh(&self) -> Result<()> {
-        self.keyspace(0).refresh(None).await?;
-        for index in 0..COUNT {
-            if let Some(attachment) = self.keyspace(index).known() {
-                self.keep(index, attachment);
-            }
-        }
+        self.database(0).keyspace().refresh(None).await?;
+        self.all.iter().for_each(|database| drop(database.known()));
         Ok(())
     }
 
     /// Returns `None` if the database was missing at some time during the call. Database 0 never is.
     pub async fn existing(&self, index: u8) -> Result<Option<Arc<Store>>> {
-        let attachment = match (self.cached(index), index) {
-            (Some(store), _) => return Ok(Some(store)),
-            (None, 0) => Some(self.keyspace(0).attachment(None).await?),
-            (None, _) => self.keyspace(index).existing(None).await?,
-        };
-        Ok(attachment.map(|attachment| self.keep(index, attachment)))
+        Ok(match index {
+            0 => Some(self.database(0).current(None).await?),
+            _ => self.database(index).existing(None).await?,
+        })
     }
 
     /// Returns the database, and creates it if it is missing and the user may write all keyspaces.
@@ -88,45 +74,16 @@ impl Databases {
             )))?,
             checked => checked?,
         }
-        Ok(self.keep(index, self.keyspace(index).attachment(None).await?))
+        Ok(self.database(index).current(None).await?)
     }
 
     /// Creates database 0, and sweeps each database while it is attached. Never returns.
     pub async fn run(&self) {
-        tokio::join!(self.maintain_first(), join_all((0..COUNT).map(|index| self.sweep(index))));
+        let others = self.all[1..].iter().map(|database| database.follow(rows::sweep));
+        tokio::join!(self.database(0).maintain(rows::sweep), join_all(others));
     }
 
-    async fn maintain_first(&self) {
-        loop {
-            match self.keyspace(0).attachment(None).await {
-                Ok(attachment) => attachment.ended().await,
-                Err(error) => tracing::debug!(%error, "the Redis keyspace is not served"),
-            }
-            tokio::time::sleep(CREATE_INTERVAL).await;
-        }
-    }
-
-    async fn sweep(&self, index: u8) {
-        loop {
-            let store = self.keep(index, self.keyspace(index).attached().await);
-            tokio::select! {
-                () = store.attachment().ended() => {}
-                () = rows::sweep(Arc::clone(&store)) => {}
-            }
-        }
-    }
-
-    fn keyspace(&self, index: u8) -> &ServedKeyspace {
-        &self.all[usize::from(index)].keyspace
-    }
-
-    /// Makes concurrent callers share one store.
-    fn keep(&self, index: u8, attachment: Attachment) -> Arc<Store> {
-        let mut kept = self.all[usize::from(index)].store.lock();
-        kept.take_if(|store| store.attachment().has_ended());
-        Arc::clone(kept.get_or_insert_with(|| {
-            self.changes.send_replace(());
-            Store::new(attachment)
-        }))
+    fn database(&self, index: u8) -> &PerAttachment<Arc<Store>> {
+        &self.all[usize::from(index)]
     }
 }

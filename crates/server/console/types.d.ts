@@ -59,7 +59,7 @@ type Group = {
   replicas: { node_id: number; state: string }[];
 };
 type Tries = { attempts: number; last_attempt_unix_ms: number | null; last_error: string | null };
-type Served = { protocol: string; state: string; history_ms: number };
+type Served = { protocol: string; encodes_names: boolean; state: string; history_ms: number };
 type Keyspace = {
   keyspace_id: number;
   name: string;
@@ -136,7 +136,7 @@ type AuditEvent = {
   details: string;
   steps?: AuditEvent[];
 };
-type Grants = { name: string; protocol: string | null; readable: KeyRange[]; writable: KeyRange[] };
+type Grants = { name: string; protocol: string | null; separator: string; readable: KeyRange[]; writable: KeyRange[] };
 type Version = {
   key: string;
   value?: string;

@@ -21,12 +21,9 @@ impl ConnectionLimits {
         Self::of(files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX))
     }
 
-    /// The limits of each port for clients. The gRPC, etcd, Redis and AWS ports get equal shares.
+    /// The limits of each port for clients. The gRPC port and the optional ones get equal shares.
     pub fn per_port(config: &Config) -> Self {
-        let (Self { clients, reserved, admin }, ports) = (
-            Self::of_process(),
-            1 + [config.etcd.listen, config.redis.listen, config.aws.listen].iter().flatten().count(),
-        );
+        let (Self { clients, reserved, admin }, ports) = (Self::of_process(), 1 + config.ports().count());
         let allowed = usize::try_from(config.server.max_connections).unwrap_or(usize::MAX);
         Self { clients: allowed.min(clients / ports), reserved: reserved.div_ceil(ports), admin }
     }

@@ -2,7 +2,8 @@
 //!
 //! # Model
 //!
-//! Any protocol gets its sockets from [`accept`], and its TLS from an [`Acceptor`]. One that runs over HTTP then calls
+//! A protocol starts from a [`Bound`] port. It gets its sockets from a [`Listener`], and its TLS from an [`Acceptor`].
+//! One that runs over HTTP then calls
 //! [`serve_http`]. The connection's [`Flow`] charges its bodies, [`Inbound`] and [`Outbound`], and [`grpc`] has that
 //! protocol's framing and headers.
 //!
@@ -20,6 +21,7 @@ mod flow;
 pub mod grpc;
 mod http;
 mod inbound;
+mod listener;
 mod outbound;
 mod tcp;
 
@@ -27,5 +29,6 @@ pub use acceptor::{Acceptor, ConnectionInfo};
 pub use flow::{Flow, MIN_PROGRESS_BYTES};
 pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};
 pub use inbound::{Inbound, ReadError};
+pub use listener::{Bound, Listener};
 pub use outbound::{Chunk, Outbound};
 pub use tcp::accept;

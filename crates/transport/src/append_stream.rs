@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_catalog::Version;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, ReplicaId};
 use drover_rafttypes::{LogId, TypeConfig};
@@ -29,6 +30,7 @@ use crate::options::Tuning;
 use crate::outbox::Slot;
 use crate::peer::Peer;
 use crate::pending::LinkBody;
+use crate::version::VersionFloor;
 
 /// Maximum number of requests that the receiver buffers per stream. The sender's window is never larger.
 pub(crate) const MAX_WINDOW: usize = 1_024;
@@ -54,6 +56,8 @@ struct InFlight {
 
 struct Flow<S> {
     peer: Arc<Peer>,
+    version: Version,
+    floor: VersionFloor,
     tuning: Tuning,
     /// The input stream, or `None` once it has ended.
     requests: Option<S>,
@@ -68,6 +72,7 @@ struct Flow<S> {
 pub(crate) fn stream_append<S>(
     peer: Result<Arc<Peer>, CallError>,
     to: (GroupId, ReplicaId),
+    floor: VersionFloor,
     tuning: Tuning,
     mut requests: S,
     connect: Duration,
@@ -77,7 +82,7 @@ where
 {
     let start = async move {
         let Some(first) = requests.next().await else { return stream::empty().boxed() };
-        match Flow::open(peer, to, tuning, requests, connect).await {
+        match Flow::open(peer, to, floor, tuning, requests, connect).await {
             Err(error) => stream::once(async { Err(error) }).boxed(),
             Ok(mut flow) => {
                 flow.enqueue(first);
@@ -95,6 +100,7 @@ where
     async fn open(
         peer: Result<Arc<Peer>, CallError>,
         (group, replica): (GroupId, ReplicaId),
+        floor: VersionFloor,
         tuning: Tuning,
         requests: S,
         connect: Duration,
@@ -110,7 +116,17 @@ where
             Err(_) => return Err(unreachable("the link is stalled")),
         }
         let (outgoing, in_flight) = (VecDeque::new(), VecDeque::new());
-        Ok(Self { peer, tuning, requests: Some(requests), stream, outgoing, reserving: None, in_flight })
+        Ok(Self {
+            peer,
+            version: connection.version,
+            floor,
+            tuning,
+            requests: Some(requests),
+            stream,
+            outgoing,
+            reserving: None,
+            in_flight,
+        })
     }
 
     fn enqueue(&mut self, request: AppendEntriesRequest<TypeConfig>) {
@@ -164,6 +180,7 @@ where
         if self.reserving.is_some() || self.in_flight.len() >= window {
             return Ok(());
         }
+        self.floor.check(self.version).map_err(unreachable)?;
         self.stream.check_size(&next.message).map_err(unreachable)?;
         let bytes = next.message.encoded_len();
         let permits = u32::try_from(bytes.clamp(1, self.tuning.append_window_bytes.max(1))).unwrap_or(u32::MAX);

@@ -30,6 +30,8 @@ use crate::stats::PeerStats;
 pub(crate) struct Connection {
     client: InternalClient<Channel>,
     session: Bytes,
+    /// The peer's release.
+    pub(crate) version: drover_catalog::Version,
     /// Votes, heartbeats, timestamps.
     pub(crate) control: Link,
     /// Group operations.
@@ -91,7 +93,7 @@ impl Connection {
             .map_err(|error| Error::definite(Reason::Internal, error.to_string()))??;
 
         let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));
-        let session = response.session;
+        let (session, version) = (response.session, crate::version::of_handshake(&response.version));
         let (control, control_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
         let (operations, operation_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
         let (bulk, bulk_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
@@ -105,7 +107,18 @@ impl Connection {
             spawn_reader(operations.clone(), operations_in, lost.clone(), Arc::clone(&cause)),
             spawn_reader(bulk.clone(), bulk_in, lost.clone(), Arc::clone(&cause)),
         ];
-        Ok(Self { client, session, control, operations, bulk, lost, cause, _readers: readers, _promise: promise })
+        Ok(Self {
+            client,
+            session,
+            version,
+            control,
+            operations,
+            bulk,
+            lost,
+            cause,
+            _readers: readers,
+            _promise: promise,
+        })
     }
 
     /// Returns a client for calls that do not use a link.

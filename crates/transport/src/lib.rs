@@ -67,6 +67,7 @@ mod service;
 mod sessions;
 mod snapshot;
 mod stats;
+mod version;
 
 pub use error::{CallError, EndpointError, Sent};
 pub use identities::{IdentityError, PeerIdentities};

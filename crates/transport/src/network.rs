@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_catalog::Version;
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
 use drover_wire::proto::v1;
@@ -19,6 +20,7 @@ use crate::codec::{self, AppendSpan, MessageError};
 use crate::pending::LinkBody;
 use crate::pool::PeerPool;
 use crate::service::Snapshot;
+use crate::version::VersionFloor;
 use crate::{CallError, snapshot};
 
 /// Creates the clients through which a group's Raft reaches the other replicas.
@@ -26,6 +28,7 @@ use crate::{CallError, snapshot};
 pub struct GroupNetworkFactory {
     pool: Arc<PeerPool>,
     group: GroupId,
+    floor: VersionFloor,
 }
 
 /// The client for one replica of one group.
@@ -36,6 +39,7 @@ pub struct GroupNetwork {
     /// The target replica on that node.
     replica: ReplicaId,
     what: Purpose,
+    floor: VersionFloor,
 }
 
 /// The kind of traffic that a client carries.
@@ -50,13 +54,26 @@ enum Purpose {
 
 impl GroupNetworkFactory {
     pub(crate) fn new(pool: Arc<PeerPool>, group: GroupId) -> Self {
-        Self { pool, group }
+        Self { pool, group, floor: VersionFloor::default() }
+    }
+
+    /// Sends no entry or snapshot to a peer whose handshake states a release below `floor()`.
+    #[must_use]
+    pub fn with_version_floor(self, floor: impl Fn() -> Version + Send + Sync + 'static) -> Self {
+        Self { floor: VersionFloor(Arc::new(floor)), ..self }
     }
 
     fn client(&self, target: u64, node: &Node, what: Purpose) -> GroupNetwork {
         let target = NodeId(target);
         self.pool.peer_or_start(target, &node.addr);
-        GroupNetwork { pool: Arc::clone(&self.pool), node: target, group: self.group, replica: node.replica, what }
+        GroupNetwork {
+            pool: Arc::clone(&self.pool),
+            node: target,
+            group: self.group,
+            replica: node.replica,
+            what,
+            floor: self.floor.clone(),
+        }
     }
 }
 
@@ -168,8 +185,14 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         }
         let tuning = self.pool.options().tuning.clone();
         let connect = Duration::from_millis(tuning.connect_timeout_ms);
-        let responses =
-            append_stream::stream_append(self.pool.peer(self.node), (self.group, self.replica), tuning, input, connect);
+        let responses = append_stream::stream_append(
+            self.pool.peer(self.node),
+            (self.group, self.replica),
+            self.floor.clone(),
+            tuning,
+            input,
+            connect,
+        );
         Box::pin(async move {
             let responses: BoxStream<'s, _> = responses;
             Ok(responses)
@@ -216,7 +239,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.pool, self.node, (self.group, self.replica), vote, snapshot) => {
+            sent = snapshot::send(&self.pool, self.node, (self.group, self.replica), &self.floor, vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

@@ -388,9 +388,10 @@ fn decode_scan(scan: v1::GroupScan) -> Result<ScanRequest, WireError> {
 }
 
 /// Encodes a group response.
-pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResponse {
+pub fn encode_group_response(mut result: Result<GroupReply, Error>) -> v1::GroupResponse {
     use v1::group_response::Body;
     let lock = result.as_ref().err().and_then(|error| error.lock.as_deref()).map(encode_lock);
+    let error_key = result.as_mut().err().and_then(crate::error_key::encode);
     let body = match result {
         Err(error) => Body::Error(error_to_status_bytes(&error)),
         Ok(GroupReply::Written(outcome)) => Body::Written(v1::GroupWritten { outcome: Some(encode_outcome(outcome)) }),
@@ -436,7 +437,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
             Body::JobProgress(v1::GroupJobProgress { jobs: jobs.iter().map(encode_job_progress).collect() })
         }
     };
-    v1::GroupResponse { body: Some(body), lock, newer_routes: Vec::new() }
+    v1::GroupResponse { body: Some(body), lock, error_key, newer_routes: Vec::new() }
 }
 
 /// Removes and returns a response's route deltas. Stops at the first delta that cannot be decoded, since the rest also
@@ -492,7 +493,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
     match response.body.ok_or(WireError::Missing("body"))? {
         Body::Error(bytes) => {
             let lock = response.lock.map(decode_lock).transpose()?.map(Box::new);
-            Ok(Err(Error { lock, ..status_bytes_to_error(&bytes) }))
+            Ok(Err(Error { lock, ..crate::error_key::decode(status_bytes_to_error(&bytes), response.error_key) }))
         }
         Body::Written(v1::GroupWritten { outcome }) => {
             Ok(Ok(GroupReply::Written(decode_outcome(outcome.ok_or(WireError::Missing("outcome"))?))))

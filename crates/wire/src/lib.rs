@@ -27,6 +27,7 @@ mod base_checksum;
 mod catalog_refusal;
 mod changes;
 mod error;
+mod error_key;
 mod group;
 mod jobs;
 mod keyspace_state;

@@ -1,4 +1,4 @@
-use drover_keys::escape;
+use drover_kv::named_key::name_key;
 use drover_kv::{Error, Reason, Refusal};
 
 /// Converts a gate's refusal to a caller-facing error. The refused proposal had no effect and never will. Only
@@ -44,7 +44,7 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
                 format!(
                     "transaction {} holds a lock on {}; nothing was changed; retry",
                     lock.txn.id,
-                    escape(&lock.key)
+                    name_key(&lock.key)
                 ),
             )
         },
@@ -53,7 +53,7 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
             format!(
                 "{} changed at {changed_at}, after the snapshot that the transaction reads; nothing was changed; run the \
                  transaction again",
-                escape(key)
+                name_key(key)
             ),
         ),
         Refusal::TxnTooOld { start_ts, oldest } => Error::definite(

@@ -1,6 +1,6 @@
-//! The Rust API of release 0.3. Nothing here runs: the crate stops compiling if a released item is removed or changed.
+//! The Rust API of the releases since 0.3. Nothing here runs: the crate stops compiling if a released item changes.
 //!
-//! `record.py` wrote `release-0.3/` from the release's rustdoc output, one file per crate. Never edit those files to make
+//! `record.py` wrote each `release-*/` from its rustdoc output, one file per crate. Never edit those files to make
 //! them compile. They name every public path, method, field and variant, except for test tooling and generated protobuf
 //! code. For the crates that applications call, they also pin types, common traits, and that futures are `Send`.
 
@@ -49,11 +49,21 @@ fn send<T: Send>(future: T) -> T {
     future
 }
 
-macro_rules! crates {
-    ($($name:ident)*) => { $(fn $name() { include!(concat!("../release-0.3/", stringify!($name), ".rs")) })* };
+macro_rules! release {
+    ($version:literal: $($name:ident)*) => {
+        $(const _: fn() = || include!(concat!("../release-", $version, "/", stringify!($name), ".rs"));)*
+    };
 }
 
-crates! {
+release! {
+    "0.3":
     backup bench ca catalog client coordinator fsm hlc journal keys kv migrator mvcc oracle planner raftgroup
     raftlog rafttypes records recovery seams server tls transport wire
+}
+
+release! {
+    "0.4":
+    adapter aws awsclient backup bench ca catalog client config coordinator datadir dynamodb dynamotypes etcd etcdtypes
+    front fsm hlc journal keys kv lua metrics migrator mvcc oracle planner raftgroup raftlog rafttypes records recovery
+    redis report resp seams server socket sqs tls transport txn wire
 }

@@ -60,12 +60,69 @@ fn the_servers_modules_import_each_other_in_one_direction() {
     }
 }
 
+/// The crates of Drover's own gRPC, which nodes also speak among themselves.
+const NATIVE: [&str; 7] = ["client", "coordinator", "migrator", "seams", "tls", "transport", "wire"];
+/// The messages and encodings of other protocols.
+const CODECS: [&str; 5] = ["awsclient", "dynamotypes", "etcdtypes", "lua", "resp"];
+/// Parts of the command line that are clients of another protocol, or read its rows.
+const TOOLS: [&str; 2] = ["backup", "bench"];
+
+fn is_one_of(package: &str, names: &[&str]) -> bool {
+    package.strip_prefix("drover-").is_some_and(|name| names.contains(&name))
+}
+
+/// `package`, and all that it depends on through any chain of the workspace's crates.
+fn closure(dependencies: &Imports, package: &str) -> BTreeSet<String> {
+    let (mut found, mut next) = (BTreeSet::new(), vec![package.to_owned()]);
+    while let Some(package) = next.pop() {
+        if found.insert(package.clone()) {
+            next.extend(dependencies.get(&package).into_iter().flatten().cloned());
+        }
+    }
+    found
+}
+
+/// Each way in which the core reaches a wire protocol. The core is every crate but the codecs, the tools, the server and
+/// its ports. A port is a crate on `socket` that only the server and other ports use.
+fn leaks(dependencies: &Imports) -> Vec<String> {
+    let reaches = |package: &str, other: &str| closure(dependencies, package).contains(other);
+    let is_port = |package: &str| {
+        let has = |name| dependencies[package].contains(name);
+        (has("drover-socket") || has("drover-aws"))
+            && dependencies["drover-server"].contains(package)
+            && !reaches("drover-adapter", package)
+    };
+    let is_wire =
+        |package: &str| is_one_of(package, &CODECS) || is_one_of(package, &["server", "socket"]) || is_port(package);
+    let mut core = closure(dependencies, "drover");
+    core.retain(|one| one.starts_with("drover-") && !is_wire(one) && !is_one_of(one, &TOOLS));
+    let mut leaks = Vec::new();
+    for package in core {
+        for used in closure(dependencies, &package).iter().filter(|used| dependencies.contains_key(*used)) {
+            let has_http = ["axum", "hyper", "tonic"].iter().any(|library| dependencies[used].contains(*library));
+            if is_wire(used) || (has_http && !is_one_of(used, &NATIVE)) {
+                leaks.push(format!("{package} depends on {used}"));
+            }
+        }
+    }
+    leaks
+}
+
 #[test]
 fn only_the_server_knows_the_wire_protocols() {
     let dependencies = dependencies();
-    for package in ["drover-front", "drover-txn", "drover-config", "drover-datadir", "drover-recovery"] {
-        for banned in ["axum", "drover-server", "hyper", "tonic"] {
-            assert!(!dependencies[package].contains(banned), "{package} depends on {banned}");
-        }
+    assert_eq!(leaks(&dependencies), [""; 0]);
+    for added in ["drover-resp", "drover-sqs", "drover-socket", "drover-backup", "axum"] {
+        let mut changed = dependencies.clone();
+        changed.get_mut("drover-hlc").unwrap().insert(added.to_owned());
+        assert!(leaks(&changed).iter().any(|leak| leak.starts_with("drover-fsm ")), "{added} goes unnoticed");
     }
+}
+
+#[test]
+fn only_the_server_depends_on_the_migrator() {
+    let dependencies = dependencies();
+    let mut users = closure(&dependencies, "drover");
+    users.retain(|package| closure(&dependencies, package).contains("drover-migrator"));
+    assert_eq!(Vec::from_iter(users), ["drover", "drover-migrator", "drover-server"]);
 }

@@ -2,18 +2,19 @@
 
 use toml::{Table, Value};
 
-fn profile(name: &str) -> Value {
+fn profiles() -> Value {
     let manifest: Table = std::fs::read_to_string(crate::root().join("Cargo.toml")).unwrap().parse().unwrap();
-    manifest["profile"][name].clone()
+    manifest["profile"].clone()
 }
 
 #[test]
-fn the_tests_compile_dependencies_as_the_release_profile_does() {
-    let (dev, release) = (profile("dev"), profile("release"));
+fn the_tests_compile_dependencies_as_the_quick_profile_does() {
+    let profiles = profiles();
+    let (dev, quick) = (&profiles["dev"], &profiles["quick"]);
     for setting in ["opt-level", "lto", "panic", "build-override"] {
-        assert_eq!(dev.get(setting), release.get(setting), "{setting}");
+        assert_eq!(dev.get(setting), quick.get(setting), "{setting}");
     }
-    for (package, settings) in release["package"].as_table().unwrap() {
+    for (package, settings) in quick["package"].as_table().unwrap() {
         if !package.starts_with("drover") {
             assert_eq!(dev["package"].get(package), Some(settings), "{package}");
         }
@@ -21,14 +22,12 @@ fn the_tests_compile_dependencies_as_the_release_profile_does() {
 }
 
 #[test]
-fn dist_inherits_no_shortcut_from_the_release_profile() {
-    let dist = profile("dist");
-    for (package, settings) in profile("release")["package"].as_table().unwrap() {
-        for (setting, best) in [("opt-level", 3), ("codegen-units", 1)] {
-            if settings.get(setting).is_some_and(|value| value.as_integer() != Some(best)) {
-                let own = dist["package"].get(package).and_then(|settings| settings.get(setting));
-                assert!(own.is_some(), "dist must set the {setting} of {package}");
-            }
-        }
-    }
+fn release_and_dist_take_no_shortcut() {
+    assert_eq!(profiles().get("release"), None, "`cargo install` must optimize everything");
+    assert_eq!(profiles()["dist"]["inherits"].as_str(), Some("release"));
+}
+
+#[test]
+fn the_scripts_optimize_luau() {
+    assert!(profiles()["quick"]["package"]["mlua-sys"]["opt-level"].as_integer() >= Some(2));
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cache::Cache;
 use drover_front::{Received, Session};
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
@@ -269,14 +270,14 @@ impl Txn {
 
     /// Keeps a job's writes if it succeeded and its user may make them.
     pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
-        if result.is_ok() {
+        if result.is_ok() && guards::on(Guard::JobWritesAuthorized) {
             let doubtful = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
             let doubtful: Vec<_> = doubtful.cloned().map(Interval::point).collect();
             result = self.check(&[], &doubtful).await;
         }
         match result {
-            Ok(()) => self.writes.release(savepoint.depth),
-            Err(_) => self.rollback(savepoint),
+            Err(_) if guards::on(Guard::FailedJobRolledBack) => self.rollback(savepoint),
+            _ => self.writes.release(savepoint.depth),
         }
         result
     }

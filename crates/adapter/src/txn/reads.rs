@@ -3,6 +3,7 @@
 use std::slice;
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -82,7 +83,10 @@ impl Txn {
     }
 
     fn validate(&mut self, key: &Bytes) -> Result<()> {
-        if key.len() <= self.limits.key_bytes && !self.read_keys.contains_key(key) {
+        if key.len() <= self.limits.key_bytes
+            && !self.read_keys.contains_key(key)
+            && guards::on(Guard::GuardingRowValidated)
+        {
             self.count_read(key.len())?;
             self.read_keys.insert(key.clone(), self.may_write(key));
         }

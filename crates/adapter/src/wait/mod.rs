@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::Session;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use futures::future::BoxFuture;
@@ -84,7 +85,7 @@ impl<T> Waiting<T> {
             error = closed(&self.store) => Err(error),
         };
         let parked = self.store.lines.lock().remove(self.id);
-        if parked.is_some() {
+        if parked.is_some() || !guards::on(Guard::WaiterAwaitsCommit) {
             return stopped;
         }
         (&mut self.response).await.map_err(lost)?.map_or(stopped, |result| result.map(Some))

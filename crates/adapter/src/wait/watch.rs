@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::WatchRequest;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use futures::TryStreamExt;
 use tokio::time::sleep;
@@ -45,7 +46,8 @@ async fn follow(store: &Store, row: &Bytes, after: Timestamp) {
 /// Without `after`, the watch starts now, and assumes that it has missed a change.
 async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<()> {
     let mut request = WatchRequest::key(row.clone());
-    (request.keyspace, request.after) = (store.attachment().id(), after);
+    (request.keyspace, request.after) =
+        (store.attachment().id(), after.filter(|_| guards::on(Guard::WaitFromSnapshot)));
     let mut updates = Box::pin(store.background.watch(request, None)).await?;
     let mut has_gap = after.is_none();
     while let Some((update, _charge)) = updates.try_next().await? {

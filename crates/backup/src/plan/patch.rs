@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_client::Timestamp;
+use drover_guards::{self as guards, Guard};
 
 use crate::{Existing, Row};
 
@@ -99,7 +100,7 @@ pub struct Later {
     versions: u64,
     /// Whether the newest has the state that is to be written.
     is_done: bool,
-    /// Whether the oldest is indistinguishable from the job's own write.
+    /// Whether the oldest is the job's own write.
     is_own: bool,
 }
 
@@ -124,10 +125,11 @@ impl Rules {
         if self.undo { edit.found } else { edit.wanted }
     }
 
-    /// Adds the next older version.
-    pub fn observe(&self, edit: &Edit<'_>, later: &mut Later, version: &Row) {
+    /// Adds the next older version. Without `is_own`, an equal one counts as written, which is good enough for a tally.
+    pub fn observe(&self, edit: &Edit<'_>, later: &mut Later, version: &Row, is_own: Option<bool>) {
         later.is_done |= later.versions == 0 && self.state(version) == self.state(self.row(edit));
-        later.is_own = version.commit_ts > self.began && self.state(version) == self.state(edit.wanted);
+        let is_own = is_own.filter(|_| guards::on(Guard::OwnWritesByReceipt));
+        later.is_own = is_own.unwrap_or_else(|| self.state(version) == self.state(edit.wanted));
         later.versions += 1;
     }
 

@@ -2,6 +2,7 @@
 
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_etcdtypes::row::{CLOCK_KEY, Envelope, IMPORT_KEY, user_key};
+use drover_protocols::Protocol;
 
 use super::pieces::Piece;
 use crate::error::refuse;
@@ -13,10 +14,6 @@ const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
 /// The last row that a restore writes to a keyspace without revisions.
 pub const MARK_KEY: &[u8] = b"\0\0r";
-/// A protocol's internal rows. Most are of no use in another cluster or at another time.
-const INTERNAL_PREFIX: &[u8] = b"\0\0";
-/// The exceptions: Redis's scripts, and the progress of DynamoDB's backfills.
-const KEPT_PREFIXES: [(&str, &[u8]); 2] = [("redis", b"\0\0s"), ("dynamodb", b"\0\0t")];
 
 /// A served keyspace to restore.
 #[derive(Debug)]
@@ -27,6 +24,7 @@ pub struct ServedPiece {
     pub revisions: Option<Revisions>,
     /// Every mapping that the repository has under either name. A later one may have reached higher revisions.
     known: Vec<Revisions>,
+    rules: &'static Protocol,
 }
 
 /// Whether the rows that `keyspace` had at `at` are not a state that its clients saw under the recorded mapping.
@@ -59,7 +57,8 @@ impl ServedPiece {
             return Ok(None);
         };
         let (from, protocol, revisions) = (&source.name, &served.protocol, served.revisions);
-        if !matches!((protocol.as_str(), revisions), ("etcd", Some(_)) | ("redis" | "dynamodb" | "sqs", None)) {
+        let rules = Protocol::named(protocol);
+        if !rules.is_restorable() || rules.has_revisions() != revisions.is_some() {
             refuse!("this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed");
         }
         if piece.stored != Interval::all() || piece.target != Interval::all() {
@@ -74,15 +73,14 @@ impl ServedPiece {
             target: Keyspace { name: name.to_owned(), ..source.clone() },
             revisions,
             known: known.collect(),
+            rules,
         }))
     }
 
     /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.
     pub fn convert(&self, mut row: Row) -> Option<Row> {
         let Some(revisions) = self.revisions else {
-            let protocol = self.target.served.as_ref().map(|served| served.protocol.as_str());
-            let is_kept = KEPT_PREFIXES.iter().any(|&(of, prefix)| protocol == Some(of) && row.key.starts_with(prefix));
-            return (!row.key.starts_with(INTERNAL_PREFIX) || is_kept).then_some(row);
+            return self.rules.restores_unchanged(&row.key).then_some(row);
         };
         // A native client may have written something else while the keyspace was detached. That stays as it is.
         if let Some((key, envelope)) = user_key(&row.key).zip(Envelope::decode(row.value.clone()?).ok()) {

@@ -293,7 +293,12 @@ impl Runner {
     ) -> Result<Tally> {
         let rules =
             in_place.map(|how| Rules { existing: how.existing, cutoff: how.began, began: how.began, undo: false });
-        let patcher = rules.map(|rules| Patcher { cluster: self.cluster.clone(), rules, dry_run: self.is_dry_run });
+        let patcher = rules.map(|rules| Patcher {
+            cluster: self.cluster.clone(),
+            rules,
+            receipts: None,
+            dry_run: self.is_dry_run,
+        });
         let mut source = Rows::new(self, &piece.stored, job.at, parts);
         let mut batcher = Batcher::new(piece.target.clone(), self.cluster.route_starts().await?, self.batch_rows);
         let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone(), patcher), Instant::now());

@@ -149,8 +149,12 @@ impl Model {
         {
             return Err(Error::definite(Reason::TxnConflict, "changed"));
         }
+        let commit_ts = data.tick();
         for row in rows {
-            data.commit(self.stored(row.clone()));
+            // A put that commits after its expiry is stored as a deletion.
+            let row = self.stored(row.clone());
+            let row = if row.is_live_at(commit_ts) { row } else { Row { value: None, expire_at: None, ..row } };
+            data.versions.insert((row.key.clone(), Reverse(commit_ts)), Row { commit_ts, ..row });
         }
         self.steps.commits.fetch_add(1, SeqCst);
         let Some(left) = data.lost_responses.checked_sub(1) else { return Ok(()) };

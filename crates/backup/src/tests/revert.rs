@@ -59,6 +59,30 @@ async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
     }
 }
 
+/// Hazard H76.
+#[tokio::test]
+async fn an_undo_keeps_a_clients_write_that_equals_the_planned_one() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    cluster.write("b", Some("old"), Some(LATER_MS));
+    cluster.write("e", None, None);
+    for undo in [false, true] {
+        let tally = revert(Arc::new(cluster.clone()), to, until).undo(undo).run(until, &progress).await.unwrap();
+        assert_eq!(tally.written(), 2);
+    }
+    assert_eq!(listed(&cluster), "a=new b=old d=old");
+}
+
+#[tokio::test]
+async fn an_undo_takes_back_a_value_that_expired_before_the_revert_wrote_it() {
+    let cluster = Model::default();
+    let [to, until] = [("trial", Some(100)), ("paid", None)].map(|(value, ms)| cluster.write("k", Some(value), ms));
+    cluster.data().now_ms += 200;
+    for (undo, expected) in [(false, ""), (true, "k=paid")] {
+        revert(Arc::new(cluster.clone()), to, until).undo(undo).run(until, &Progress::default()).await.unwrap();
+        assert_eq!(listed(&cluster), expected);
+    }
+}
+
 #[tokio::test]
 async fn a_revert_leaves_locks_alone_and_revives_nothing_that_has_expired() {
     let cluster = Model::default();

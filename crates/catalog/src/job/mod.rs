@@ -13,6 +13,7 @@
 //! - Every step is idempotent, so a driver may crash at any point, and two drivers may overlap.
 
 mod lifecycle;
+mod migrator;
 mod options;
 mod progress;
 mod step;
@@ -26,6 +27,7 @@ use crate::{Route, RouteMap};
 #[cfg(test)]
 pub(crate) use lifecycle::tests::all_events;
 pub use lifecycle::{JobEvent, JobRefusal};
+pub use migrator::MigratorOptions;
 pub use progress::JobProgress;
 pub use step::{Closed, ImportView, JobStep, Observed, SourceView, WaitingFor, next_step};
 

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_keys::{KeyMapping, KeyspaceId, escape};
+use drover_kv::named_key::take_key;
 use drover_kv::{Error, Reason};
 
 use super::layout::marker_of;
-use crate::retry::EARLIER_ATTEMPT;
 use crate::txn::PreparedTxn;
 
 /// Translates the keys of a page in place.
@@ -21,9 +21,9 @@ pub(crate) fn to_user_keys<'k>(mapping: &KeyMapping, keys: impl Iterator<Item = 
     Ok(())
 }
 
-/// Rewrites the key in an error of a request in `id`. Groups send their errors as text.
+/// Rewrites the key in an error of a request in `id`.
 pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error) -> Error {
-    let Some((marker, at)) = marker_of(routes).zip(key_offset(&error)) else { return error };
+    let Some((marker, at)) = marker_of(routes).zip(take_key(&mut error).map(|key| key.start)) else { return error };
     let mut replace = |stored: &[u8], user: &[u8]| {
         let stored = escape(stored);
         let is_found = error.message[at..].starts_with(&stored);
@@ -43,15 +43,6 @@ pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error
         _ => replace(&marker.prefix_of(id), &[]) || replace(prefix_of(id), &[]),
     };
     error
-}
-
-/// Where the route key starts in the message of a conflict or a lock.
-fn key_offset(error: &Error) -> Option<usize> {
-    let message = &error.message;
-    if error.reason == Reason::TxnConflict && message.contains(", after the snapshot that the transaction reads") {
-        return Some(if message.starts_with(EARLIER_ATTEMPT) { EARLIER_ATTEMPT.len() } else { 0 });
-    }
-    [" holds a lock on ", " is about to write "].iter().filter_map(|lead| Some(message.find(lead)? + lead.len())).min()
 }
 
 impl PreparedTxn {

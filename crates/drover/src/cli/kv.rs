@@ -263,7 +263,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 wildcard::check_key(&text);
                 // Only a hint, so it must not delay or fail the read.
                 let names = KeyNames::fetch(&client.with_deadline(Duration::from_secs(1))).await;
-                if let Ok(Some(hint)) = names.map(KeyNames::hint) {
+                if let Ok(Some(hint)) = names.map(|names| names.protocol.hint()) {
                     notice(hint);
                 }
             }

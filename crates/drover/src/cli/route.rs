@@ -119,7 +119,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Show { key } => {
             let key = notation.parse(&key)?;
             let client = global.connect().await?;
-            let key = KeyNames::fetch(&client).await?.first_row(&key);
+            let key = KeyNames::fetch(&client).await?.protocol.first_row(&key);
             let printer = Printer::new(global, &client);
             match client.route_ownership(key.clone()).await {
                 Ok(found) => printer.ownership(output, &found)?,
@@ -136,7 +136,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::Split { route, key, expect_version, to_group: Some(group), options } => {
             let key = notation.parse(&key)?;
-            let what = |_: &[Route], names: KeyNames| Ok(MoveWhat::From(names.first_row(&key)));
+            let what = |_: &[Route], names: KeyNames| Ok(MoveWhat::From(names.protocol.first_row(&key)));
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
         Command::Move { route, from, to_key, to_group: group, expect_version, options } => {
@@ -146,7 +146,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 // A boundary that is no row's key is printed as it is stored, so it is accepted in that form.
                 let bound = |key: &bytes::Bytes| match routes.iter().any(|route| route.start == key) {
                     true => key.clone(),
-                    false => names.first_row(key),
+                    false => names.protocol.first_row(key),
                 };
                 let (from, to) = (from.as_ref().map(bound), to.as_ref().map(bound));
                 within(routes, route, from, to, |key| names.format(notation, key)).map(MoveWhat::Range)
@@ -161,7 +161,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Split { route, key, expect_version, .. } => {
             let key = notation.parse(&key)?;
             let client = global.connect().await?;
-            let key = KeyNames::fetch(&client).await?.first_row(&key);
+            let key = KeyNames::fetch(&client).await?.protocol.first_row(&key);
             let split = split(&client, route, key, expect_version, &global.actor()).await?;
             let halves: Vec<Route> = split.left.into_iter().chain(split.right).collect();
             Printer::new(global, &client).list(output, CatalogVersion(split.version), &halves)?;
@@ -319,14 +319,20 @@ async fn run_move(
 
 async fn watch(global: &Global, from: Option<CatalogVersion>, output: &mut Output) -> anyhow::Result<()> {
     let (client, mut known) = (global.connect().await?, from);
+    let mut events = client.watch_routes(known).await?;
     loop {
-        let mut events = client.watch_routes(known).await?;
         // The stream closes when its node stops. Resume on another node from the last known version.
         while let Ok(Some(event)) = events.next().await {
             known = Printer::new(global, &client).event(output, &event)?.or(known);
             output.flush()?;
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        events = loop {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            match client.watch_routes(known).await {
+                Err(error) if error.is_transient() || error.reason == Reason::Timeout => {}
+                resumed => break resumed?,
+            }
+        };
     }
 }
 

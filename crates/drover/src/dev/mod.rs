@@ -15,6 +15,7 @@
 
 mod created;
 mod plan;
+mod ports;
 mod process;
 mod ready;
 mod supervisor;
@@ -26,12 +27,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drover_config::{Config, ConfigError, Sources};
+use drover_config::{Config, ConfigError, PORTS, Sources};
 use drover_datadir::durable;
-use drover_keys::NodeId;
 
 use created::CreatedPaths;
 use plan::{Plan, PlanArgs};
+use ports::ProtocolPorts;
 use process::NodeSpec;
 use supervisor::{Announce, Options, supervise};
 
@@ -54,44 +55,6 @@ pub struct DevArgs {
     /// How long to wait for the nodes to become ready.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     ready_timeout: u64,
-}
-
-/// The ports of node 1 for other protocols.
-#[derive(Debug, Default, Args)]
-struct ProtocolPorts {
-    /// Serve etcd's API, node N on this port plus N - 1 [default: 2379]. Give it on every start.
-    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379")]
-    etcd: Option<u16>,
-    /// Serve Redis clients, node N on this port plus N - 1 [default: 6379]. Give it on every start.
-    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "6379")]
-    redis: Option<u16>,
-    /// Serve DynamoDB and SQS, node N on this port plus N - 1 [default: 8000]. Give it on every start.
-    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "8000")]
-    aws: Option<u16>,
-}
-
-impl ProtocolPorts {
-    /// The listen settings of a node.
-    fn settings(&self, plan: &Plan, id: NodeId) -> Result<Vec<(&'static str, String)>, UsageError> {
-        let all = [
-            ("etcd.listen", "--etcd", self.etcd),
-            ("redis.listen", "--redis", self.redis),
-            ("aws.listen", "--aws", self.aws),
-        ];
-        let mut settings = Vec::new();
-        for (index, (setting, flag, port)) in all.into_iter().enumerate() {
-            let Some(port) = port else { continue };
-            let overlaps = |other: u16| u64::from(other.abs_diff(port)) < plan.nodes;
-            if let Some((_, other, _)) = all[..index].iter().find(|(_, _, other)| other.is_some_and(overlaps)) {
-                return Err(UsageError(format!(
-                    "{other} and {flag} overlap; choose ports at least {} apart",
-                    plan.nodes
-                )));
-            }
-            settings.push((setting, plan.protocol_address(flag, port, id)?));
-        }
-        Ok(settings)
-    }
 }
 
 /// Runs a cluster until a signal stops it.
@@ -117,9 +80,9 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
         ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
-        ready::ensure_ports_free(node.id, node.etcd.as_ref().as_slice(), "--etcd PORT")?;
-        ready::ensure_ports_free(node.id, node.redis.as_ref().as_slice(), "--redis PORT")?;
-        ready::ensure_ports_free(node.id, node.aws.as_ref().as_slice(), "--aws PORT")?;
+        for (port, address) in &node.ports {
+            ready::ensure_ports_free(node.id, &[address], &format!("--{} PORT", port.name))?;
+        }
     }
     let options = Options {
         restart: args.restart,
@@ -179,9 +142,7 @@ fn prepare_nodes(
             id,
             grpc: config.advertised_grpc(),
             admin: config.advertised_admin(),
-            etcd: config.etcd.listen.map(Into::into),
-            redis: config.redis.listen.map(Into::into),
-            aws: config.aws.listen.map(Into::into),
+            ports: config.ports().map(|(port, listen)| (port, listen.into())).collect(),
             config: file,
             certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
@@ -198,11 +159,8 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     if let Some(dir) = &node.certs_dir {
         command.arg("--certs-dir").arg(dir);
     }
-    for (flag, address) in [("--etcd-listen", &node.etcd), ("--redis-listen", &node.redis), ("--aws-listen", &node.aws)]
-    {
-        if let Some(address) = address {
-            command.args([flag, address.as_str()]);
-        }
+    for (port, address) in &node.ports {
+        command.arg(format!("--{}-listen", port.name)).arg(address.as_str());
     }
     Ok(command)
 }
@@ -218,17 +176,19 @@ impl Announce for ClusterRecord<'_> {
         let nodes: Vec<_> = nodes
             .iter()
             .map(|(node, pid)| {
-                serde_json::json!({
+                let mut object = serde_json::json!({
                     "id": node.id,
                     "grpc": node.grpc,
                     "admin": node.admin,
-                    "etcd": node.etcd,
-                    "redis": node.redis,
-                    "aws": node.aws,
                     "pid": pid,
                     "config": node.config,
                     "log": node.log,
-                })
+                });
+                for port in PORTS {
+                    let found = node.ports.iter().find(|(open, _)| open.name == port.name);
+                    object[port.name] = found.map(|(_, address)| address.as_str()).into();
+                }
+                object
             })
             .collect();
         let record = serde_json::json!({

@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use drover_config::Address;
+use drover_config::{Address, PortSpec};
 use drover_keys::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -21,12 +21,8 @@ pub struct NodeSpec {
     pub id: NodeId,
     pub grpc: Address,
     pub admin: Address,
-    /// The listen address of the etcd port.
-    pub etcd: Option<Address>,
-    /// The listen address of the Redis port.
-    pub redis: Option<Address>,
-    /// The listen address of the AWS port.
-    pub aws: Option<Address>,
+    /// The optional ports that are on, with their listen addresses.
+    pub ports: Vec<(&'static PortSpec, Address)>,
     pub config: PathBuf,
     pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,

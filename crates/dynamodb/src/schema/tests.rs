@@ -129,6 +129,7 @@ fn a_change_waits_for_a_whole_lease_within_one_suspension() {
     assert!(!ready(lease.protect(&mut keyspace.0)), "a lease does not cover a later table of the same name");
 }
 
+/// Hazard H84.
 #[test]
 fn indexes_and_expiries_match_the_items_in_any_order_of_changes_steps_and_leased_writes() {
     let mut completed = 0;

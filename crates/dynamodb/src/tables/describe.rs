@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use drover_aws::{Call, Reply, Result};
-use drover_front::{Answer, Request};
 use drover_keys::Interval;
 use drover_kv::ScanLimits;
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_wire::ScanPageRequest;
 use serde_json::{Value, json};
 
 use super::visible;
@@ -34,19 +33,11 @@ async fn count(db: &Database, call: &Call, table: &Lease) -> Option<u64> {
     if !call.session.caller().permissions().ok()?.keys.of(db.store.attachment().id()).read.covers(&interval) {
         return None;
     }
-    let request = ScanPageRequest {
-        interval,
-        reverse: false,
-        keys_only: false,
-        count_only: true,
-        limits: ScanLimits { rows: MAX_COUNTED_ITEMS, bytes: 0 },
-        cursor: None,
-        options: ReadOptions { read_ts: Some(table.snapshot), timeout_ms: None },
-    };
-    match db.store.execute(&call.session, Request::Scan(request), Some(COUNT_TIMEOUT)).await {
-        Ok(Answer::Scan { count, cursor: None, .. }) => Some(count),
-        _ => None,
-    }
+    let reader = call.session.reader(db.store.attachment().id(), Some(COUNT_TIMEOUT)).at(table.snapshot);
+    let limits = ScanLimits { rows: MAX_COUNTED_ITEMS, bytes: 0 };
+    let mut scan = ScanPageRequest { count_only: true, limits, ..reader.scan(interval) };
+    let page = reader.page(&mut scan).await.ok()?;
+    scan.cursor.is_none().then_some(page.count)
 }
 
 pub(super) fn set_count(description: &mut Value, count: u64) {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key, stored_key};
+use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
 use drover_txn::Transaction;
 
@@ -70,7 +71,9 @@ impl Attempt<'_> {
             if keys != Interval::point(keys.start().clone()) {
                 self.load_range(keys, max_rows).await?;
             } else if !self.rows.contains_key(keys.start()) {
-                self.txn.add_read_key(keys.start());
+                if guards::on(Guard::RevisionsValidated) {
+                    self.txn.add_read_key(keys.start());
+                }
                 self.rows.insert(keys.start().clone(), None);
                 points.push(keys.start().clone());
             }

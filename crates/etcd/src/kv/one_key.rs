@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_front::{Answer, Request};
-use drover_kv::{Expectation, Outcome, Update, Versioned, WriteKind};
+use drover_kv::{Expectation, Outcome, Update, WriteKind};
 
 use super::path::Path;
 use super::respond::{Applied, Plan};
@@ -21,7 +21,7 @@ pub(super) async fn commit<'a>(
 ) -> Result<Option<Applied<'a>>> {
     // A request that expects the key to be absent is usually right, which saves the read.
     let creates = !request.compare.is_empty() && plan(request, key, None).is_some();
-    let mut current = if creates { None } else { latest(call, key).await? };
+    let mut current = if creates { None } else { call.reader().get(key.clone()).await? };
     for _ in 0..ATTEMPTS {
         let expect = current.as_ref().map_or(Expectation::Absent, |version| Expectation::Version(version.commit_ts));
         call.hold(current.as_ref().map_or(0, |version| version.value.len()))?;
@@ -48,11 +48,4 @@ fn plan<'a>(request: &'a pb::TxnRequest, key: &Bytes, old: Option<pb::KeyValue>)
     let path = Path::choose(request, &rows);
     let [(_, update)] = mutations(&path, &rows, lease.as_slice()).ok()?.try_into().ok()?;
     Some((Plan { path, rows, past: Vec::new(), writes: true }, update))
-}
-
-async fn latest(call: &Call, key: &Bytes) -> Result<Option<Versioned>> {
-    match call.execute(Request::Get { key: key.clone(), options: Default::default() }).await? {
-        Answer::Get { version, .. } => Ok(version),
-        _ => Err(Error::unexpected()),
-    }
 }

@@ -4,6 +4,7 @@
 //! outage, a change of reaper, or a jump of cluster time. The first gap after a renewal restarts the TTL, and later ones
 //! only pause it, so a lease expires however many there are.
 
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::Versioned;
 use prost::Message;
@@ -61,7 +62,7 @@ impl Clock {
     /// Records the heartbeat at `at`, and returns whether it ends a gap. `elapsed_ms` is the time since this reaper's previous
     /// heartbeat, and `renewals` are those of all open leases.
     pub fn advance(&mut self, at: Timestamp, elapsed_ms: Option<u64>, renewals: impl Iterator<Item = Renewal>) -> bool {
-        let available_ms = elapsed_ms.filter(|ms| *ms <= OUTAGE_MS);
+        let available_ms = elapsed_ms.filter(|ms| *ms <= OUTAGE_MS || !guards::on(Guard::OutageSparesLeases));
         // A late heartbeat counts a little, so that leases also expire in a cluster that is always slow.
         self.now_ms = self.now_ms.saturating_add(available_ms.or(elapsed_ms.map(|_| HEARTBEAT_MS)).unwrap_or(0));
         let start_ts = std::mem::replace(&mut self.heartbeat_ts, at.raw());

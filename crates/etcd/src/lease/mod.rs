@@ -56,10 +56,7 @@ async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
 
 /// Reads a row without a call to the oracle.
 async fn read_latest(call: &Call, key: Bytes) -> Result<Option<Versioned>> {
-    match call.execute(Request::Get { key, options: Default::default() }).await? {
-        Answer::Get { version, .. } => Ok(version),
-        _ => Err(Error::unexpected()),
-    }
+    Ok(call.reader().get(key).await?)
 }
 
 /// Writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the expectation held.

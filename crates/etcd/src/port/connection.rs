@@ -33,11 +33,11 @@ pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: drover_f
     let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
     let serving = pin!(async {
         let opening = tokio::time::timeout(server.http.handshake_timeout, handshake(&server, socket));
-        let Some(opened) = server.stopping.run_until_cancelled(opening).await else { return Ok(()) };
+        let Some(opened) = server.listener.stopping().run_until_cancelled(opening).await else { return Ok(()) };
         let ((stream, is_http2), info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
         let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
         let version = if is_http2 { Version::Http2(server.http.http2.clone()) } else { Version::Http1 };
-        let stop = server.stopping.child_token();
+        let stop = server.listener.stopping().child_token();
         let connection = Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info };
         serve_http(stream, version, Box::new(Router(Arc::new(connection))), stop).await
     });

@@ -129,7 +129,7 @@ impl Head<'_> {
 
     /// Completes when a lasting call must end. Clients resume a stream after `Unavailable`.
     fn interrupted(&self, call: &Call) -> BoxFuture<'static, Error> {
-        let (node, stopping) = (Arc::clone(self.node), self.connection.server.stopping.child_token());
+        let (node, stopping) = (Arc::clone(self.node), self.connection.server.listener.stopping().child_token());
         let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());
         let (requires_leader, timeout) = (self.requires_leader(), self.timeout);
         let expired = async move {

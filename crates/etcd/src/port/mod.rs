@@ -28,11 +28,10 @@ use std::time::Duration;
 use drover_config::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics};
-use drover_socket::{Acceptor, HttpSettings, accept};
+use drover_socket::{Acceptor, HttpSettings, Listener};
 use tokio::net::TcpListener;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::Code;
 
 use crate::schema::Schema;
@@ -42,7 +41,7 @@ use methods::{METHODS, Method};
 pub(crate) use node::Node;
 
 /// The protocol's name in the catalog and in metrics.
-pub const PROTOCOL: &str = "etcd";
+pub const PROTOCOL: &str = drover_protocols::ETCD.name;
 /// Allowance for the parts of a request that are not written, such as its compares.
 const OVERHEAD_BYTES: usize = 1 << 20;
 /// How long a call waits for a starting node, because etcd's clients do not retry a write.
@@ -59,8 +58,7 @@ pub struct Server {
     grpc: HashMap<&'static str, Route>,
     gateway: HashMap<&'static str, Route>,
     node: SetOnce<Arc<Node>>,
-    stopping: CancellationToken,
-    connections: TaskTracker,
+    listener: Listener,
 }
 
 /// A supported method, or what to use instead.
@@ -107,20 +105,11 @@ impl Server {
             grpc,
             gateway,
             node: SetOnce::new(),
-            stopping: stop.child_token(),
-            connections: TaskTracker::new(),
+            listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
-        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).listen(listener, port)));
+        let shared = Arc::clone(&server);
+        server.listener.accept(listener, port, move |tcp, slot| connection::serve(Arc::clone(&shared), tcp, slot));
         server
-    }
-
-    async fn listen(self: Arc<Self>, listener: TcpListener, port: Port) {
-        loop {
-            let socket = accept(&listener).await;
-            if let Some(slot) = port.connect().await {
-                self.connections.spawn(connection::serve(Arc::clone(&self), socket, slot));
-            }
-        }
     }
 
     /// Serves `keyspace`, and runs its background tasks. `config` must have the node's ids.
@@ -130,16 +119,17 @@ impl Server {
     pub fn open(&self, config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) {
         let node = Arc::new(Node::new(config, keyspace, cluster));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
-        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(node.run()));
+        self.listener.spawn(node.run());
     }
 
-    /// Sends the clients to other nodes, and waits briefly for their calls in flight. Call it before the node refuses
-    /// requests: a call consists of several, and etcd's clients do not retry a write.
+    /// The port's tasks.
+    pub fn listener(&self) -> &Listener {
+        &self.listener
+    }
+
+    #[doc(hidden)]
     pub async fn drain(&self) {
-        self.stopping.cancel();
-        self.connections.close();
-        // A client that does not read keeps its connection open.
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+        self.listener.drain().await;
     }
 
     async fn started_node(&self) -> Result<&Arc<Node>> {

@@ -25,7 +25,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 fn health(server: &Server) -> Result<()> {
-    if server.stopping.is_cancelled() { Err(Error::STOPPED) } else { server.node()?.health() }
+    if server.listener.stopping().is_cancelled() { Err(Error::STOPPED) } else { server.node()?.health() }
 }
 
 /// `None` if the request is no probe.
@@ -61,7 +61,7 @@ pub(super) async fn grpc_watch(server: &Arc<Server>, body: Inbound) -> Result<Re
             if sent != Some(status) {
                 return Some((Ok(encode(&status)), (server, Some(status))));
             }
-            server.stopping.run_until_cancelled(tokio::time::sleep(WATCH_INTERVAL)).await?;
+            server.listener.stopping().run_until_cancelled(tokio::time::sleep(WATCH_INTERVAL)).await?;
         }
     });
     Ok(Reply::Stream(changes.chain(stream::iter([Err(Error::STOPPED)])).boxed()))

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drover_catalog::access::{ALL_KEYSPACES, Grant};
 use drover_catalog::keyspace::Keyspaces;
-use drover_keys::{KeyspaceId, Marker, memcomparable};
+use drover_keys::{KeyspaceId, Marker};
+use drover_protocols::Protocol;
 
 use super::key_set::KeySet;
 
@@ -62,7 +63,7 @@ impl Rights {
         for keyspace in keyspaces.iter() {
             if let Some(served) = &keyspace.served {
                 for (prefix, _) in named.entry(keyspace.id).or_insert_with(|| everywhere.clone()) {
-                    *prefix = stored_prefix(&served.protocol, prefix);
+                    *prefix = Protocol::named(&served.protocol).stored_prefix(prefix);
                 }
             }
             for (prefix, writes) in named.get(&keyspace.id).unwrap_or(&everywhere) {
@@ -93,17 +94,6 @@ impl Rights {
             KeyspaceId(id) => self.named.get(&id).unwrap_or(&self.others),
         }
     }
-}
-
-/// A grant names a protocol's keys as its clients do, but the rows escape zero bytes.
-fn stored_prefix(protocol: &str, prefix: &[u8]) -> Bytes {
-    let mut stored = Vec::new();
-    match (protocol, prefix) {
-        ("redis", _) => memcomparable::encode_open_into(prefix, &mut stored),
-        ("etcd", [0, rest @ ..]) => stored = [&[0, 1], rest].concat(),
-        _ => stored.extend(prefix),
-    }
-    stored.into()
 }
 
 impl KeyRights {

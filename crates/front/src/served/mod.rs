@@ -13,6 +13,7 @@
 
 mod attachment;
 mod binding;
+mod state;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ use drover_kv::{Error, Reason};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+pub use state::PerAttachment;
 
 use crate::{Front, Ingress};
 

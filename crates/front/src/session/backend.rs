@@ -9,7 +9,7 @@ use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::{Error, Reason, Reservation, Versioned};
 use drover_txn::{Backend, Commit, Reply, ScanPage};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_wire::ScanPageRequest;
 use futures::{FutureExt, TryFutureExt};
 
 use crate::{Answer, Request, Session};
@@ -48,18 +48,14 @@ impl Backend for InKeyspace {
         read_ts: Option<Timestamp>,
         timeout: Duration,
     ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
-        let request = Request::BatchGet { keys, options: ReadOptions { read_ts, timeout_ms: None } };
-        Box::pin(self.execute(request, timeout).map(|answer| match answer? {
-            Answer::BatchGet { versions, read_ts } => Ok((versions, read_ts)),
-            _ => Err(unexpected().for_read()),
-        }))
+        Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys))
     }
 
-    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
-        Box::pin(self.execute(Request::Scan(request), timeout).map(|answer| match answer? {
-            Answer::Scan { entries, cursor, read_ts, .. } => Ok(ScanPage::new(entries, cursor, read_ts)),
-            _ => Err(unexpected().for_read()),
-        }))
+    fn read_page(&self, mut scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
+        Box::pin(async move {
+            let page = self.session.reader(self.keyspace, Some(timeout)).page(&mut scan).await?;
+            Ok(ScanPage::new(page.entries, scan.cursor, page.read_ts))
+        })
     }
 
     fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
@@ -86,6 +82,6 @@ impl fmt::Debug for InKeyspace {
     }
 }
 
-fn unexpected() -> Error {
+pub(super) fn unexpected() -> Error {
     Error::unknown(Reason::Internal, "the coordinator returned a response of the wrong type")
 }

@@ -3,7 +3,8 @@
 //! # Model
 //!
 //! A [`Session`] is a caller and the memory of its connection. It has no other state, so its calls may run
-//! concurrently. `execute` runs requests, `txn` has the other steps of a transaction, `backend` connects both to the
+//! concurrently. `execute` runs requests, `reader` gives reads their types,
+//! `txn` has the other steps of a transaction, `backend` connects both to the
 //! transaction runner, `served` has what a bound session adds, and `crate::watch` has the watches.
 //!
 //! # Invariants
@@ -15,6 +16,7 @@
 
 mod backend;
 mod execute;
+mod reader;
 mod served;
 mod txn;
 
@@ -22,6 +24,7 @@ use std::sync::Arc;
 
 use drover_kv::Error;
 pub use execute::Reply;
+pub use reader::{Page, Reader};
 
 use crate::{Caller, Front, Memory};
 

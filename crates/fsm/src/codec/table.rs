@@ -62,7 +62,7 @@ struct MovePart {
 }
 
 /// Returns the file that an entry names, in constant time. A malformed entry names none; apply reports it.
-pub(crate) fn named_by(entry: &Entry) -> Option<TableId> {
+pub fn named_by(entry: &Entry) -> Option<TableId> {
     let Payload::Normal(command) = &entry.payload else { return None };
     decode_id(CommandPart::decode(&command.0[..]).ok()?.step?.table?.file).ok()
 }

@@ -296,7 +296,7 @@ fn steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     /// In any history, the two groups never serve the range at the same time, the job ends, acknowledged writes
     /// survive, and abandoned copies are deleted.

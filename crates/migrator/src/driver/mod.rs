@@ -29,10 +29,10 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use self::state::DriverState;
+use crate::MigratorOptions;
 use crate::cluster::Cluster;
 use crate::deferral::{DeferCause, Deferral};
 use crate::observation::Observation;
-use crate::options::MigratorOptions;
 use crate::stall::commits_are_slow;
 
 /// Timeouts for an observation and for a replicated step.

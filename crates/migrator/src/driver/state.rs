@@ -9,13 +9,13 @@ use drover_keys::ShardId;
 use drover_mvcc::CopyMarks;
 use drover_transport::RateLimit;
 
+use crate::MigratorOptions;
 use crate::chunk_size::ChunkSize;
 use crate::cluster::Lag;
 use crate::copy::PacingDelay;
 use crate::deferral::{Deferral, is_stable};
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerProgress};
-use crate::options::MigratorOptions;
 use crate::report::Report;
 use crate::stall::{ProgressSignals, should_fail, stall};
 use crate::throttle::Throttle;

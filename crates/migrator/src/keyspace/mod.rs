@@ -24,8 +24,8 @@ use futures::{FutureExt, StreamExt};
 use tokio::sync::{Semaphore, watch};
 
 use self::steps::Steps;
+use crate::MigratorOptions;
 use crate::cluster::Cluster;
-use crate::options::MigratorOptions;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {

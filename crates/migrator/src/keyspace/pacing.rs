@@ -5,7 +5,7 @@ use std::time::Duration;
 use drover_catalog::job::JobOptions;
 use drover_catalog::keyspace::{KeyspaceRecord, KeyspaceState};
 
-use crate::options::MigratorOptions;
+use crate::MigratorOptions;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);

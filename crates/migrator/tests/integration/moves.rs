@@ -243,6 +243,7 @@ async fn an_outrun_copy_fails_if_throttling_is_disabled() {
 
 /// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
     let fixture = Fixture::without_tables(SLOW).await;
     // If throttling is broken, this makes the job fail before the test times out.

@@ -149,6 +149,23 @@ impl TableDir {
         if TableId::of(&fs::read(self.path_of(id))?) == id { Ok(()) } else { Err(mismatch()) }
     }
 
+    /// Whether a file is complete and intact. One that is not can be received again.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn check(&self, id: TableId) -> io::Result<bool> {
+        let _no_writes = self.partial.lock();
+        let is_intact = match self.verify(id) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => false,
+            verified => verified.map(|()| true)?,
+        };
+        self.update(id, |state| match is_intact {
+            true => state.is_inherited = false,
+            false => state.received = 0,
+        });
+        Ok(is_intact)
+    }
+
     /// Durably adds a file's versions to `store`, and keeps the file. Repeating this changes no row.
     ///
     /// # Errors

@@ -213,8 +213,10 @@ mod tests {
 
     #[test]
     fn flipped_byte_is_a_torn_write_only_in_the_last_batch() {
-        let (file, starts) = five_batches();
+        let (mut file, starts) = five_batches();
         assert_eq!(check(&file, 1), Ok(()));
+        // Each check scans the preallocated zeros.
+        file.truncate(starts[5] + 8192);
         for at in (0..starts[5]).filter(|at| *at < 200 || *at % 7 == 0 || *at > starts[4]) {
             let mut flipped = file.clone();
             flipped[at] ^= 0x10;

@@ -15,6 +15,7 @@ use drover_catalog::keyspace::KeyspaceState::{Alias, Complete, Copying, Dropping
 use drover_catalog::keyspace::{Keyspace, Keyspaces};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, escape};
+use drover_protocols::Protocol;
 
 use super::evidence::Evidence;
 use crate::inspection::primary_of;
@@ -224,11 +225,7 @@ fn raise_floor(keyspace: &mut Keyspace, decided: &mut plan::Keyspace, ceiling: T
 fn detach_if_torn(keyspace: &mut Keyspace, condition: Condition) -> Option<String> {
     let is_torn = condition == Condition::Damaged && keyspace.state != Dropping;
     let served = keyspace.served.as_mut().filter(|served| is_torn && !served.importing)?;
-    let damage = match served.protocol.as_str() {
-        "dynamodb" => "an index may disagree with its table",
-        "sqs" => "a queue may lose, repeat or block messages",
-        _ => return None,
-    };
+    let damage = Protocol::named(&served.protocol).detaches_because()?;
     if served.attached {
         (served.attached, served.epoch) = (false, served.epoch.saturating_add(1));
     }
@@ -246,11 +243,10 @@ fn served_warning(keyspace: &Keyspace, findings: &Findings, condition: Condition
             "Keyspace {name} stays detached, because no survivor saw its import or restore finish. Drop it and repeat that."
         ));
     }
-    if served.protocol == "redis" && condition == Condition::Damaged {
-        return Some(format!(
-            "A Redis collection of keyspace {name} that spans groups may disagree with its own length. Delete such a key, \
-             or restore a backup."
-        ));
+    if condition == Condition::Damaged
+        && let Some(warning) = Protocol::named(&served.protocol).damage_warning(name)
+    {
+        return Some(warning);
     }
     (served.revisions.is_some() && !findings.is_certain && findings.primary.is_ahead).then(|| {
         format!(

@@ -27,8 +27,17 @@ struct Opened {
     wants_tls: bool,
 }
 
-pub(super) async fn serve(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
-    let (stream, opened) = match server.stopping.run_until_cancelled(open(server, tcp)).await {
+pub(super) async fn serve(server: Arc<Server>, tcp: TcpStream, slot: Slot) {
+    let slot = Arc::new(slot);
+    tokio::select! {
+        biased;
+        () = slot.replaced() => {}
+        () = run(&server, tcp, &slot) => {}
+    }
+}
+
+async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
+    let (stream, opened) = match server.listener.stopping().run_until_cancelled(open(server, tcp)).await {
         Some(Ok(opened)) => opened,
         Some(Err(end)) => return count(slot, &end),
         None => return,
@@ -70,7 +79,8 @@ async fn admit(server: &Server, slot: &Arc<Slot>, Opened { info, local, wants_tl
     let transport = server.acceptor.check_transport(&info, "a rediss:// URL or --tls, and the cluster's ca.crt");
     transport.map_err(|error| refused(error.into()))?;
     let node = timeout(START_TIMEOUT, server.node.wait()).await.map_err(|_| refused(STARTING))?;
-    let mut client = Client::new(Arc::clone(node), Arc::clone(slot), info, local, server.stopping.child_token());
+    let mut client =
+        Client::new(Arc::clone(node), Arc::clone(slot), info, local, server.listener.stopping().child_token());
     client.set_session(client.authenticate(None).await.map_err(refused)?);
     Ok(client)
 }

@@ -29,16 +29,15 @@ use std::time::Duration;
 use drover_config::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::Metrics;
-use drover_socket::{Acceptor, accept};
+use drover_socket::{Acceptor, Listener};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SetOnce};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::{Error, Host, Node};
 
 /// The protocol's name in the catalog and in metrics.
-pub const PROTOCOL: &str = "redis";
+pub const PROTOCOL: &str = drover_protocols::REDIS.name;
 /// Allowance for the arguments of a command that are not written.
 const OVERHEAD_BYTES: usize = 1 << 20;
 /// How long a stopping node waits for its connections to close.
@@ -53,8 +52,7 @@ pub struct Server {
     /// See `account`.
     overdraft: Arc<Semaphore>,
     node: SetOnce<Arc<Node>>,
-    stopping: CancellationToken,
-    connections: TaskTracker,
+    listener: Listener,
 }
 
 #[derive(Clone, Copy)]
@@ -110,26 +108,11 @@ impl Server {
             limits,
             overdraft: Arc::new(Semaphore::new(1)),
             node: SetOnce::new(),
-            stopping: stop.child_token(),
-            connections: TaskTracker::new(),
+            listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
-        tokio::spawn(server.stopping.clone().run_until_cancelled_owned(Arc::clone(&server).listen(listener, port)));
+        let shared = Arc::clone(&server);
+        server.listener.accept(listener, port, move |tcp, slot| handshake::serve(Arc::clone(&shared), tcp, slot));
         server
-    }
-
-    async fn listen(self: Arc<Self>, listener: TcpListener, port: Port) {
-        loop {
-            let socket = accept(&listener).await;
-            let Some(slot) = port.connect().await.map(Arc::new) else { continue };
-            let server = Arc::clone(&self);
-            self.connections.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = slot.replaced() => {}
-                    () = handshake::serve(&server, socket, &slot) => {}
-                }
-            });
-        }
     }
 
     /// Serves `keyspace` as database 0, and runs the background tasks. `config` must have the node's ids.
@@ -139,15 +122,16 @@ impl Server {
     pub fn open(&self, config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>) {
         let node = Arc::new(Node::new(config, keyspace, host, Arc::clone(&self.metrics)));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
-        tokio::spawn(self.stopping.clone().run_until_cancelled_owned(node.run()));
+        self.listener.spawn(node.run());
     }
 
-    /// Closes each connection after its running command. Call it before the node refuses requests, because a command
-    /// consists of several.
+    /// The port's tasks.
+    pub fn listener(&self) -> &Listener {
+        &self.listener
+    }
+
+    #[doc(hidden)]
     pub async fn drain(&self) {
-        self.stopping.cancel();
-        self.connections.close();
-        // A command may be waiting for a group that has no majority.
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.connections.wait()).await;
+        self.listener.drain().await;
     }
 }

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_adapter::{Layout, Store};
+use drover_guards::{self as guards, Guard};
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use head::{Head, Kind, decode_string, encode_string};
 pub(crate) use map::Map;
@@ -84,7 +85,9 @@ impl Layout for Generations {
 
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
         match Head::decode(head, None).and_then(|head| head.generation()) {
-            Ok(generation) => generation.is_some_and(|generation| prefix.ends_with(&generation)),
+            Ok(generation) => {
+                generation.is_some_and(|generation| prefix.ends_with(&generation)) && guards::on(Guard::SweepSparesLive)
+            }
             Err(_) => true,
         }
     }

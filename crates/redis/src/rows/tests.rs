@@ -71,6 +71,7 @@ async fn the_stored_bounds_follow_removals_by_name() {
     assert_eq!([&extents.all[0].low[..], &extents.all[0].high[..]], [256u16, 743].map(u16::to_be_bytes));
 }
 
+/// Hazard H83.
 #[tokio::test]
 async fn only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported() {
     let (mut txn, context) = (Txn::default(), Context::default());

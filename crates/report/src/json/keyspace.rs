@@ -1,5 +1,6 @@
 //! The parts of the keyspaces' status.
 
+use drover_protocols::Protocol;
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -35,6 +36,8 @@ impl Legacy {
 #[non_exhaustive]
 pub struct Served {
     protocol: String,
+    /// Whether each row's key starts with the memcomparable encoding of a name.
+    encodes_names: bool,
     state: ServedState,
     /// How long uncompacted versions are kept from garbage collection. Zero keeps none.
     history_ms: u64,
@@ -49,7 +52,13 @@ impl From<&v1::Served> for Served {
             step,
             floor: floor.to_string(),
         });
-        Self { protocol: served.protocol.clone(), state: served.into(), history_ms: served.history_ms, revisions }
+        Self {
+            protocol: served.protocol.clone(),
+            encodes_names: Protocol::named(&served.protocol).encodes_names(),
+            state: served.into(),
+            history_ms: served.history_ms,
+            revisions,
+        }
     }
 }
 

@@ -4,8 +4,6 @@ import { keyspaces } from "./data.js";
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\\": "\\", n: "\n", r: "\r", t: "\t", 0: "\0" };
-/** The protocols whose rows start with an encoded name. */
-const NAMED_ROWS = new Set(["redis", "dynamodb", "sqs"]);
 const encoder = new TextEncoder();
 
 /** One character for each byte of the key. @param {string} key */
@@ -68,7 +66,7 @@ export function keyLabel(key) {
   const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
   const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
   const stored = key.slice(owner?.route_prefix?.length);
-  if (owner) return `[${owner.name}]${NAMED_ROWS.has(owner.served?.protocol ?? "") ? rowLabel(stored) : stored}`;
+  if (owner) return `[${owner.name}]${owner.served?.encodes_names ? rowLabel(stored) : stored}`;
   const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
   return ended ? `[end of ${ended.name}]` : key;
 }

@@ -26,7 +26,7 @@ export function keysPage(address) {
     );
   }
   const asked = Object.keys(SEPARATORS).find((one) => one === address.get("separator"));
-  const place = { grants: chosen, separator: asked ?? (chosen.protocol === "redis" ? ":" : "/") };
+  const place = { grants: chosen, separator: asked ?? chosen.separator };
   const [key, prefix] = ["key", "prefix"].map((part) => canonical(address.get(part) ?? ""));
   const id = keysLink(place, { key, prefix });
   if (open?.id !== id) open = { id, draw: key ? keyPage(place, key) : folderPage(prefix) };

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_front::Front;
+use drover_socket::Listener;
 use drover_transport::PeerPool;
 use futures::FutureExt;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, join_all};
 use tokio_util::sync::CancellationToken;
 
 use super::health::set_health;
@@ -28,9 +29,7 @@ pub(super) struct Node {
     pub health: tonic_health::server::HealthReporter,
     /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
     pub leaving: CancellationToken,
-    pub etcd: Option<Arc<drover_etcd::Server>>,
-    pub redis: Option<Arc<drover_redis::Server>>,
-    pub aws: Option<Arc<drover_aws::Server>>,
+    pub listeners: Vec<Listener>,
 }
 
 impl Drain for Node {
@@ -38,11 +37,7 @@ impl Drain for Node {
         async move {
             self.leaving.cancel();
             set_health(&self.health, false).await;
-            tokio::join!(
-                OptionFuture::from(self.etcd.as_deref().map(drover_etcd::Server::drain)),
-                OptionFuture::from(self.redis.as_deref().map(drover_redis::Server::drain)),
-                OptionFuture::from(self.aws.as_deref().map(drover_aws::Server::drain)),
-            );
+            join_all(self.listeners.iter().map(Listener::drain)).await;
             // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
             let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
             let staying = Successors::Staying(&staying);

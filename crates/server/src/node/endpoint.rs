@@ -110,7 +110,7 @@ fn no_space() -> EndpointError {
 
 /// Returns once the request's entries may be appended.
 async fn admit(
-    request: &AppendEntriesRequest<TypeConfig>,
+    request: &mut AppendEntriesRequest<TypeConfig>,
     disk: &watch::Receiver<DiskState>,
     tables: &TableFetcher,
 ) -> Result<(), EndpointError> {
@@ -133,8 +133,8 @@ impl RaftEndpoint for GuardedRaft {
         let (refuse, mut refused) = oneshot::channel();
         let state = (requests, self.disk.clone(), Arc::clone(&self.tables), refuse);
         let admitted = stream::unfold(state, |(mut requests, disk, tables, refuse)| async move {
-            let request = requests.next().await?;
-            if let Err(refusal) = admit(&request, &disk, &tables).await {
+            let mut request = requests.next().await?;
+            if let Err(refusal) = admit(&mut request, &disk, &tables).await {
                 // The leader may have closed the stream.
                 let _ = refuse.send(refusal);
                 return None;
@@ -160,10 +160,10 @@ impl RaftEndpoint for GuardedRaft {
 
     async fn append(
         &self,
-        request: AppendEntriesRequest<TypeConfig>,
+        mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
-        admit(&request, &self.disk, &self.tables).await?;
+        admit(&mut request, &self.disk, &self.tables).await?;
         // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
@@ -192,6 +192,9 @@ impl RaftEndpoint for GuardedRaft {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
+        if self.group.holds_back() {
+            return Err(EndpointError("the replica lacks table files of its log; nothing was changed".to_owned()));
+        }
         self.inner.transfer_leader(request).await
     }
 

@@ -17,7 +17,6 @@ mod drain;
 mod endpoint;
 mod environment;
 mod error;
-mod etcd;
 mod forwarded;
 mod full_disk;
 mod gc_floor;
@@ -31,7 +30,6 @@ mod options;
 mod peers;
 mod ports;
 mod presence;
-mod redis;
 mod replicas;
 mod reversion;
 mod saved_keyspaces;
@@ -39,6 +37,7 @@ mod serve;
 mod stall;
 mod strays;
 mod tables;
+mod version_floor;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -86,6 +85,7 @@ use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, TimeParts};
 use reversion::Reversion;
 use stall::StallMonitor;
+use version_floor::VersionFloor;
 
 /// The outcome of a requested shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,8 +139,8 @@ pub(crate) async fn run_node(
     environment: Environment,
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
-    let started = Instant::now();
-    let Ports { grpc, admin, etcd, redis, aws, api, ingress, metrics, readiness, tls, stop } = ports;
+    let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
+    let Ports { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -161,8 +161,11 @@ pub(crate) async fn run_node(
         directory.set(group, Replica::Starting);
     }
     let dialer = tls.dialer().clone();
-    let peers =
-        PeerPool::with_dialer(peer_options(&config, &data), PeerIdentities::open(data.peers())?, dialer.clone());
+    let peers = PeerPool::with_dialer(
+        peer_options(&config, &data, version),
+        PeerIdentities::open(data.peers())?,
+        dialer.clone(),
+    );
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
@@ -246,7 +249,7 @@ pub(crate) async fn run_node(
             store: data.store_id(),
             address: config.advertised_grpc().as_str().to_owned(),
             admin_address: config.advertised_admin().as_str().to_owned(),
-            version: build::version().map_err(NodeError::Failed)?,
+            version,
             cluster: config.cluster.id,
             seeds: seeds(&config, &data),
             dialer: tls.dialer().clone(),
@@ -262,12 +265,7 @@ pub(crate) async fn run_node(
     nodes.repairs.follow(&peers);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
-    if let Some(server) = &etcd {
-        etcd::open(server, &config, &ingress, &nodes);
-    }
-    if let Some(server) = &redis {
-        redis::open(server, &config, &ingress, Arc::clone(&caches.topology));
-    }
+    let listeners = optional.into_iter().map(|port| port.join(&config, &nodes)).collect();
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
@@ -282,7 +280,10 @@ pub(crate) async fn run_node(
         stop.clone(),
     )?;
 
+    let version_floor = VersionFloor::new(version);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(version_floor.clone().follow(Arc::clone(front.coordinator()))));
     let parts = ReplicaParts {
+        version_floor,
         data: Arc::clone(&data),
         records,
         log: Arc::clone(&log),
@@ -319,7 +320,7 @@ pub(crate) async fn run_node(
     tokio::spawn(full_disk::shed_leadership(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
     let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
-    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, etcd, redis, aws };
+    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
     let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);
     let ended = shutdown.run(&node, failure).await;
 

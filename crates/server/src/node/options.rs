@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use drover_catalog::Version;
 use drover_config::Config;
 use drover_coordinator::{CoordinatorOptions, ParkingLimits};
 use drover_datadir::DataDir;
 use drover_transport::{LeaseTerms, PeerOptions, Tuning};
 
-pub(super) fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
+pub(super) fn peer_options(config: &Config, data: &DataDir, version: Version) -> PeerOptions {
     let server = &config.server;
     let window = u32::try_from(server.http2_stream_window_bytes.0).unwrap_or(u32::MAX);
     let batch = usize::try_from(config.limits.batch_bytes.0).unwrap_or(usize::MAX);
@@ -17,7 +18,7 @@ pub(super) fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
         cluster_id: config.cluster.id,
         node_id: config.node.id,
         store_id: data.store_id(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: format!("{version}.{}", env!("CARGO_PKG_VERSION_PATCH")),
         grpc_address: config.advertised_grpc().as_str().to_owned(),
         admin_address: config.advertised_admin().as_str().to_owned(),
         lease: LeaseTerms {

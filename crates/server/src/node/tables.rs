@@ -2,7 +2,7 @@
 //!
 //! A move sends the files ahead, so only a replica that was slow, down or not yet a member fetches one.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_datadir::disk::DiskState;
@@ -20,6 +20,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// A replica that holds back refuses uncommitted entries for this many seconds of each period.
+const REFUSAL_S: u64 = 2;
+const PERIOD_S: u64 = 20;
 
 /// Fetches one replica's missing files from its leader.
 pub struct TableFetcher {
@@ -28,22 +31,44 @@ pub struct TableFetcher {
     disk: watch::Receiver<DiskState>,
     /// A leader resends a request that takes long, and both requests would fetch the same file.
     fetching: Mutex<()>,
+    first_refusal: OnceLock<Instant>,
 }
 
 impl TableFetcher {
     pub fn new(group: Arc<Group>, peers: Arc<PeerPool>, disk: watch::Receiver<DiskState>) -> Self {
-        Self { group, peers, disk, fetching: Mutex::default() }
+        Self { group, peers, disk, fetching: Mutex::default(), first_refusal: OnceLock::new() }
     }
 
-    /// Returns once the request's files are durable here, and kept until their entries are purged.
-    pub async fn fetch_for(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), EndpointError> {
-        for entry in &request.entries {
-            let Some(id) = self.group.fsm().missing_table(entry) else { continue };
-            let (index, leader) = (entry.log_id.index, NodeId(request.vote.leader_id.voted_for));
+    /// Returns once the request's files are durable here, and kept until their entries are purged. The files of
+    /// logged entries come first, and a request commits nothing while one of those is missing.
+    pub async fn fetch_for(&self, request: &mut AppendEntriesRequest<TypeConfig>) -> Result<(), EndpointError> {
+        let leader = NodeId(request.vote.leader_id.voted_for);
+        let fetch = async |id, index| {
             let fetched = Box::pin(self.fetch(leader, id, index)).await;
-            fetched.map_err(|error| EndpointError(format!("entry {index} was not appended: {error}")))?;
+            fetched.map_err(|error| EndpointError(format!("entry {index} was not appended: {error}")))
+        };
+        let unreadable = |error| EndpointError(format!("the log cannot be read: {error}; nothing was appended"));
+        while let Some((id, index)) = self.group.next_missing_table().await.map_err(unreadable)? {
+            let Some(first) = request.entries.first().filter(|first| self.may_refuse(first.log_id.index, request))
+            else {
+                request.leader_commit = None;
+                break;
+            };
+            // A leader without the file purges through this index. It sends a snapshot only if that is a new entry.
+            fetch(id, index.max(first.log_id.index)).await?;
+        }
+        for entry in &request.entries {
+            if let Some(id) = self.group.fsm().missing_table(entry) {
+                fetch(id, entry.log_id.index).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Only an entry that commits without this replica leads to a snapshot. If none does, the majority needs it to append.
+    fn may_refuse(&self, index: u64, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let is_committed = request.leader_commit.is_some_and(|commit| commit.index >= index);
+        is_committed || self.first_refusal.get_or_init(Instant::now).elapsed().as_secs() % PERIOD_S < REFUSAL_S
     }
 
     async fn fetch(&self, leader: NodeId, id: TableId, entry_index: u64) -> Result<(), Error> {

@@ -23,7 +23,7 @@ mod waiting;
 use std::sync::Arc;
 
 use drover_config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
-use drover_datadir::{DataDir, NewDataDir, Opened, Role, StartRecord};
+use drover_datadir::{DataDir, NewDataDir, Opened, Role, StartRecord, require_hard_links};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
 use drover_seams::blocking;
@@ -69,6 +69,7 @@ async fn with_ids(config: Config, options: StartOptions, shutdown: Shutdown) -> 
     check_expected(config.cluster.id, options.expect_cluster)?;
     let may_be_new = options.found || !node::founds(&config);
     let data = blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
+    blocking::here(|| require_hard_links(data.root()))?;
     log_start(&config, &data);
     Ok(node::run(config, data, shutdown).await?)
 }
@@ -80,6 +81,7 @@ async fn without_ids(
 ) -> Result<Stopped, StartError> {
     let root = given.config.node.data_dir.clone();
     let owned = blocking::here(|| Opened::open(&root))?.owned();
+    blocking::here(|| require_hard_links(&root))?;
     let saved = blocking::here(|| StartRecord::load(&root))?;
     let mut config = given.config.clone();
     if let Some(saved) = saved.clone() {
@@ -219,6 +221,7 @@ fn initial_layout(config: &Config) -> Bootstrap {
 }
 
 fn log_start(config: &Config, data: &DataDir) {
+    let ports = config.ports().map(|(port, listen)| format!("{}:{}", port.name, listen.port()));
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         cluster = %config.cluster.id,
@@ -227,6 +230,8 @@ fn log_start(config: &Config, data: &DataDir) {
         new_directory = data.created(),
         address = %config.advertised_grpc(),
         console = %config.console_url(),
+        ports = ports.reduce(|list, port| format!("{list},{port}")).map(tracing::field::display),
+        // Release 0.4 has these three fields.
         etcd = config.advertised_etcd().map(tracing::field::display),
         redis = config.redis.listen.map(tracing::field::display),
         aws = config.aws.listen.map(tracing::field::display),

@@ -2,6 +2,7 @@
 
 use drover_adapter::Txn;
 use drover_aws::Result;
+use drover_guards::{self as guards, Guard};
 
 use super::{DEDUPLICATION_MS, Queue, Received};
 use crate::error;
@@ -21,7 +22,7 @@ impl Queue {
     /// Deleting a message that is gone succeeds. A stale receipt deletes nothing, which only FIFO queues report.
     pub async fn delete(&mut self, txn: &mut Txn, receipt: Receipt) -> Result<()> {
         let Some(delivery) = self.delivery(txn, receipt).await? else { return Ok(()) };
-        if delivery.token != receipt.token {
+        if delivery.token != receipt.token && guards::on(Guard::ReceiptIsLatest) {
             return if self.name.is_fifo() { Err(error::stale_receipt(&receipt.handle(&self.name))) } else { Ok(()) };
         }
         let sequence = receipt.sequence;

@@ -23,6 +23,7 @@ fn one_consumer_holds_a_message_until_its_timeout_ends() {
     }
 }
 
+/// Hazard H85.
 #[test]
 fn a_stale_receipt_does_not_change_a_later_delivery() {
     for mut q in both() {

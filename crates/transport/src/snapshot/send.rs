@@ -78,6 +78,7 @@ pub(crate) async fn send(
     pool: &PeerPool,
     node: NodeId,
     (group, replica): (GroupId, ReplicaId),
+    floor: &crate::version::VersionFloor,
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
@@ -86,6 +87,7 @@ pub(crate) async fn send(
     let connect = Duration::from_millis(pool.options().tuning.connect_timeout_ms);
     let transfer = async || {
         let connection = peer.connection(Instant::now() + connect).await?;
+        floor.check(connection.version).map_err(|why| CallError::not_sent(node, Reason::FailedPrecondition, why))?;
         let id = format!("{:032x}", rand::random::<u128>());
         Ok::<_, CallError>(Transfer { pool, peer, connection, group, replica, id })
     };

@@ -77,7 +77,12 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     });
     let responses = group_responses().into_iter().map(|body| {
         let newer_routes = vec![drover_wire::encode_route_delta(&sample_delta())];
-        Body::GroupResponse(v1::GroupResponse { body: Some(body), newer_routes, lock: Some(lock()) })
+        Body::GroupResponse(v1::GroupResponse {
+            body: Some(body),
+            newer_routes,
+            lock: Some(lock()),
+            error_key: Some(v1::ErrorKey { start: 0, end: 1 }),
+        })
     });
     let bodies = requests.chain(responses).chain(others).chain(raft_bodies());
     let frames = bodies.map(|body| v1::LinkFrame { messages: vec![v1::LinkMessage { id: 1, body: Some(body) }] });

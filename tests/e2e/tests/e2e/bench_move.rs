@@ -28,6 +28,7 @@ async fn row_count(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn the_benchmark_moves_a_range_both_ways_and_reports_client_latency() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let used = report(&cluster, "--megabytes 1 --moves 2 --clients 2 --seconds 1 --warm-up 1ms").await;

@@ -71,6 +71,7 @@ async fn a_replica_that_starts_empty_catches_up_by_snapshot() {
 /// Clients write more during the snapshot transfer than the log normally retains. If the leader purged the entries
 /// after the snapshot, the replica would need one snapshot after another.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_replica_catches_up_while_writes_exceed_log_retention() {
     let cluster = with_short_log().set("raft.snapshot_bytes_per_second", 256 << 10).prepare().unwrap();
     for id in [1, 2] {

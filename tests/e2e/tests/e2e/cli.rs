@@ -247,6 +247,20 @@ async fn a_route_watch_continues_without_gaps_when_its_node_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_route_watch_outlasts_an_outage_longer_than_its_timeout() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    let mut watch = Watch::start(&cli, "route watch --timeout 2s");
+    let first = watch.version().await;
+    cluster.kill_all().unwrap();
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    cluster.start_all(TIMEOUT).await.unwrap();
+    cli.json("route split 1 k").await;
+    while watch.version().await == first {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_and_replicas_are_added_and_removed() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     assert_eq!(cluster.join().await.unwrap(), NodeId(4));

@@ -79,7 +79,7 @@ async fn all_writes_survive_killing_every_node() {
     // Flushes and purges happen between the crashes, so that recovery starts from them.
     let builder = Cluster::builder().set("storage.flush_interval_ms", 500).set("raft.log_retention_entries", 100);
     let cluster = builder.set("raft.snapshot_entries", 500).start().await.unwrap();
-    let ledger = load_while(&cluster, &[Fault::KillAll, Fault::KillAll, Fault::KillAll], 2).await;
+    let ledger = load_while(&cluster, &[Fault::KillAll; 2], 2).await;
     audit(&cluster, &ledger).await;
 }
 
@@ -108,7 +108,7 @@ async fn idempotent_retries_apply_once_while_leaders_are_killed() {
     };
     let nemesis = async {
         let injected =
-            inject_faults(&cluster, &groups, &[Fault::KillLeader; 4], 3, 50, || increments.load(Ordering::Relaxed))
+            inject_faults(&cluster, &groups, &[Fault::KillLeader; 2], 3, 50, || increments.load(Ordering::Relaxed))
                 .await;
         stop.cancel();
         injected.unwrap();

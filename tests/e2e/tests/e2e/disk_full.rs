@@ -276,6 +276,7 @@ async fn wait_acknowledged(ledger: &Ledger, more: usize) {
 /// Without a reserve nothing is refused in advance, so a failing disk write is the first symptom.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
 async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
     let builder = Cluster::builder().data_groups(1).set("disk.reserve_bytes", 0).set("storage.flush_interval_ms", 500);
     let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);

@@ -264,6 +264,7 @@ async fn a_move_to_a_group_with_stopped_replicas_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_move_is_refused_while_the_cluster_version_is_too_old() {
     let builds = tempfile::tempdir().unwrap();
     let old = Some(build_with_version("0.1", builds.path()).unwrap());

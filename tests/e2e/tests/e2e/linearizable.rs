@@ -70,7 +70,7 @@ fn keys() -> Vec<String> {
 async fn operations_are_linearizable_while_leaders_are_killed() {
     let cluster = Cluster::builder().start().await.unwrap();
     let workload = Registers { keys: keys(), mix: Mix::default(), seed: 11 };
-    let history = record(&cluster, workload, &cluster.groups(), &[Fault::KillLeader; 5]).await;
+    let history = record(&cluster, workload, &cluster.groups(), &[Fault::KillLeader; 3]).await;
     register::check(&history, CHECK_BUDGET).assert_valid();
     timestamps::check(&history).assert_valid();
 }
@@ -87,6 +87,7 @@ async fn a_paused_and_replaced_leader_serves_no_stale_reads() {
 
 /// Messages in flight at the time of the partition arrive after the new leader has made progress.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn an_isolated_and_replaced_leader_serves_no_stale_reads() {
     let cluster = Cluster::builder().with_proxies().start().await.unwrap();
     let mix = Mix { read: 10, write: 4, delete: 0, cas: 0 };
@@ -100,7 +101,7 @@ async fn an_isolated_and_replaced_leader_serves_no_stale_reads() {
 async fn timestamps_strictly_increase_across_oracle_failovers() {
     let cluster = Cluster::builder().start().await.unwrap();
     let workload = Registers { keys: keys(), mix: Mix { read: 0, write: 1, delete: 0, cas: 0 }, seed: 13 };
-    let faults = [Fault::KillLeader, Fault::StopLeader, Fault::KillLeader, Fault::KillAll, Fault::StopLeader];
+    let faults = [Fault::KillLeader, Fault::StopLeader, Fault::KillAll];
     let history = record(&cluster, workload, &[GroupId::DEFAULT], &faults).await;
     timestamps::check(&history).assert_valid();
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_client::{End, GroupId, Interval, JobId, JobPhase, NodeId};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
@@ -86,6 +86,71 @@ async fn a_replica_that_was_down_fetches_the_files_or_gets_a_snapshot() {
         fixture.assert_intact().await;
         assert_eq!(down.log().contains(INSTALLED), are_lost);
     }
+}
+
+/// Release 0.3 leaves this state behind, because it acknowledges such an entry without its file.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_replica_that_logged_entries_without_their_files_fetches_them_or_gets_a_snapshot() {
+    let fixture = Fixture::start(Cluster::builder()).await;
+    let point = CrashPoint::At(Place::TableIngested);
+    for are_lost in [false, true] {
+        let (target, [driver, late, leader]) = fixture.spread().await;
+        let node = fixture.cluster.node(late);
+        node.arm(Some(point), None).unwrap();
+        let job = fixture.begin().await;
+        node.wait_crash(point, TIMEOUT).await.unwrap();
+        node.arm(None, None).unwrap();
+        fixture.finish(job).await;
+        fixture.cluster.lead(target, driver, TIMEOUT).await.unwrap();
+        fixture.shuttle.client.get("d/0").await.unwrap();
+        let losers = if are_lost { vec![late, driver, leader] } else { vec![late] };
+        losers
+            .into_iter()
+            .flat_map(|id| fixture.files(id, target))
+            .for_each(|file| std::fs::remove_file(file).unwrap());
+        node.start().unwrap();
+        fixture.assert_intact().await;
+        assert_eq!(node.log().matches("table files are missing").count(), 1 + usize::from(are_lost));
+        assert_eq!(node.log().contains(INSTALLED), are_lost);
+        fixture.cluster.lead(target, late, TIMEOUT).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_replica_that_waits_for_a_snapshot_still_counts_towards_the_majority() {
+    let fixture = Fixture::start(Cluster::builder().set("storage.flush_interval_ms", "1h")).await;
+    let (target, [_, late, other]) = fixture.spread().await;
+    // Only the other two flush the files' rows, as they stop.
+    fixture.finish(fixture.begin().await).await;
+    fixture.cluster.wait_caught_up(target, TIMEOUT).await.unwrap();
+    fixture.cluster.node(late).kill().unwrap();
+    for node in fixture.cluster.nodes() {
+        if node.id() != late {
+            node.terminate(TIMEOUT).await.unwrap();
+        }
+        fixture.files(node.id(), target).iter().for_each(|file| std::fs::remove_file(file).unwrap());
+    }
+    fixture.cluster.nodes().iter().filter(|node| node.id() != other).for_each(|node| node.start().unwrap());
+    fixture.cluster.node(late).wait_log("table files are missing", TIMEOUT).await.unwrap();
+    fixture.shuttle.client.with_deadline(TIMEOUT).delete("d/absent").await.unwrap();
+    fixture.cluster.node(other).start().unwrap();
+    fixture.assert_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_refuses_a_directory_without_hard_links_before_it_founds_a_cluster() {
+    let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
+    let (node, mut strace) = (&cluster.nodes()[0], tokio::process::Command::new("strace"));
+    strace.args(["-f", "-o", "/dev/null", "-e", "inject=linkat:error=EPERM", "timeout", "60"]);
+    strace
+        .arg(drover_binary().unwrap())
+        .args(["server", "--listen", &node.grpc_address(), "--data"])
+        .arg(node.data_dir());
+    let output = strace.output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("cannot create hard links in"), "{output:?}");
+    assert!(!output.status.success() && !node.data_dir().join("groups").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

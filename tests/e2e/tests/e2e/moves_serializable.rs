@@ -85,6 +85,7 @@ async fn registers_are_strictly_serializable_while_their_ranges_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn the_bank_total_is_constant_while_accounts_move() {
     let cluster = cluster().await;
     let client = cluster.client().await.unwrap();

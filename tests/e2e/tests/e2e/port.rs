@@ -50,11 +50,7 @@ impl<P: Protocol> Serving<P> {
 
     /// Waits until every running node with the port serves.
     pub async fn wait_serving(&self) {
-        let running = self.cluster.nodes().iter().filter(|node| node.state() == NodeState::Running);
-        for address in running.filter_map(P::address) {
-            let dialer = self.cluster.dialer();
-            wait_until("the port to serve", TIMEOUT, async || P::probe(&dialer, &address).await).await.unwrap();
-        }
+        wait_serving::<P>(&self.cluster).await;
     }
 
     /// The address of a node's port, as `host:port`.
@@ -71,6 +67,26 @@ impl<P: Protocol> Serving<P> {
     pub async fn churn(&self) -> Churn {
         Churn { client: self.native().await, groups: self.cluster.data_groups() }
     }
+}
+
+async fn wait_serving<P: Protocol>(cluster: &Cluster) {
+    let running = cluster.nodes().iter().filter(|node| node.state() == NodeState::Running);
+    for address in running.filter_map(P::address) {
+        let dialer = cluster.dialer();
+        wait_until("the port to serve", TIMEOUT, async || P::probe(&dialer, &address).await).await.unwrap();
+    }
+}
+
+/// Gives the nodes every port.
+pub fn with_all_ports(builder: ClusterBuilder) -> ClusterBuilder {
+    builder.etcd().redis().aws().set_default("limits.default_deadline_ms", 30_000)
+}
+
+/// Waits until every port of every running node serves.
+pub async fn wait_all_serving(cluster: &Cluster) {
+    wait_serving::<crate::etcd::EtcdApi>(cluster).await;
+    wait_serving::<crate::redis::Resp>(cluster).await;
+    wait_serving::<crate::aws::AwsJson>(cluster).await;
 }
 
 /// The seed of a differential test.

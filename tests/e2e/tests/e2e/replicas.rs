@@ -61,6 +61,7 @@ async fn wait_data_deleted(cluster: &Cluster, node: NodeId, group: GroupId) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_cluster_grows_from_three_nodes_to_five_and_back_under_traffic() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();

@@ -57,6 +57,7 @@ async fn histories(kind: Datatype, seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn list_appends_are_strictly_serializable() {
     histories(Datatype::List, 5).await;
 }

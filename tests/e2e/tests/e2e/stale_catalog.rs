@@ -57,6 +57,7 @@ fn url(cluster: &Cluster, node: NodeId) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn two_removed_replicas_that_follow_each_other_learn_of_their_removal() {
     let (cluster, pair) = (start().await, [NodeId(1), NodeId(2)]);
     pair.iter().for_each(|node| cut_from_majority(&cluster, *node));

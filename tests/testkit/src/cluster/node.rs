@@ -291,6 +291,7 @@ impl Node {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DROVER_")) {
             command.env_remove(name);
         }
+        command.envs(std::env::var_os(drover_guards::VARIABLE).map(|off| (drover_guards::VARIABLE, off)));
         if let Some(point) = &*self.crash_point.lock().unwrap_or_else(std::sync::PoisonError::into_inner) {
             command.env(CRASH_AT, point);
         }

@@ -253,6 +253,7 @@ fn a_move_requires_a_cluster_version_with_moves() {
 
 /// Hazard H31.
 #[test]
+#[ignore = "deep tier"]
 fn live_and_ended_jobs_are_bounded() {
     let mut world = World::stable();
     let key = |n: usize| format!("k{n:05}");

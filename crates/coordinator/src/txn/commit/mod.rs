@@ -28,6 +28,7 @@ use drover_fsm::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
+use drover_kv::named_key::name_key;
 use drover_kv::{
     Attempt, Error, Idempotency, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite, WriteKind,
     WriteOp,
@@ -37,7 +38,7 @@ use rand::Rng;
 
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
-use crate::keyspace::{Layout, Sender, StoredCommit};
+use crate::keyspace::{Layout, Sender, StoredCommit, with_user_keys};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
@@ -50,7 +51,7 @@ fn lock_conflict(lock: &LockInfo) -> Error {
     let message = format!(
         "transaction {} is about to write {}; nothing was changed; run the transaction again",
         lock.txn.id,
-        drover_keys::escape(&lock.key)
+        name_key(&lock.key)
     );
     Error::definite(Reason::TxnConflict, message)
 }
@@ -117,7 +118,8 @@ impl Coordinator {
     /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
     /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
-        self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, None, deadline).await
+        let committed = self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, None, deadline).await;
+        committed.map_err(|error| with_user_keys(&self.routes().peek(), KeyspaceId::DEFAULT, error))
     }
 
     pub(crate) async fn commit_in(

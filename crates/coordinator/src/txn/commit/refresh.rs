@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
+use drover_kv::named_key::name_key;
 use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest};
 use drover_wire::{GroupOp, GroupReply};
 
@@ -89,7 +90,7 @@ impl CommitAttempt<'_> {
             "transaction {}, which began earlier, is about to write {}, which this one has read; nothing was \
              changed; run the transaction again",
             lock.txn.id,
-            drover_keys::escape(&lock.key)
+            name_key(&lock.key)
         );
         Err(Error::definite(Reason::TxnConflict, message).into())
     }

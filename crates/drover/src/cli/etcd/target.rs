@@ -18,7 +18,7 @@ use crate::cli::load::chunks;
 
 /// The number of requests in flight.
 pub const PARALLEL: usize = 8;
-const PROTOCOL: &str = "etcd";
+const PROTOCOL: &str = drover_protocols::ETCD.name;
 
 /// Stored keys and their values. `None` deletes the key.
 pub type Rows = BTreeMap<Bytes, Option<Bytes>>;

@@ -102,14 +102,10 @@ async fn watch(
                 if let Some(node) = nodes.first() {
                     let scheme = if node.spec.certs_dir.is_some() { "https" } else { "http" };
                     crate::cli::notice(&format!("drover dev: the console is at {scheme}://{}/", node.spec.admin));
-                    if let Some(address) = &node.spec.aws {
-                        crate::cli::notice(&format!(
-                            "drover dev: the DynamoDB and SQS endpoint is {scheme}://{address}"
-                        ));
-                    }
-                    if let Some(address) = &node.spec.redis {
-                        let scheme = if node.spec.certs_dir.is_some() { "rediss" } else { "redis" };
-                        crate::cli::notice(&format!("drover dev: Redis clients connect to {scheme}://{address}"));
+                    for (port, address) in &node.spec.ports {
+                        let (clients, scheme) =
+                            (port.clients, port.schemes[usize::from(node.spec.certs_dir.is_some())]);
+                        crate::cli::notice(&format!("drover dev: {clients} clients connect to {scheme}://{address}"));
                     }
                 }
             }

@@ -91,6 +91,7 @@ fn a_lease_is_due_once_a_ttl_after_its_last_renewal() {
     assert_eq!(world.run(20_000), None);
 }
 
+/// Hazard H82.
 #[test]
 fn a_gap_restarts_a_short_ttl_and_adds_a_minute_to_a_long_one() {
     for gap in GAPS {

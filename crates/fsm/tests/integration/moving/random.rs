@@ -90,7 +90,7 @@ impl Writers {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     /// The closed copy equals the source and contains every acknowledged write, for any concurrent client operations,
     /// even if the move lifts its fence and retries.

@@ -39,7 +39,7 @@ use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
 use super::peers::PeerService;
 use super::reversion::Reversion;
-use super::{NodeError, catalog, millis};
+use super::{NodeError, VersionFloor, catalog, millis};
 use crate::planner::PlannerDriver;
 
 pub use bootstrap::founding;
@@ -61,6 +61,8 @@ pub struct ReplicaParts {
     pub directory: Arc<GroupDirectory>,
     /// Connections to the other nodes.
     pub peers: Arc<PeerPool>,
+    /// The oldest release among them that gets entries.
+    pub version_floor: VersionFloor,
     /// Sends requests to the catalog.
     pub coordinator: Arc<Coordinator>,
     /// The cached routes and topology.

@@ -53,14 +53,14 @@ impl Replicas {
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
+        let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
         Group::open(GroupParts {
             group: id,
             node: self.node,
             log: self.parts.log.group(id),
             state_machine,
             fsm,
-            network: AnyNetwork::new(self.parts.peers.raft_network(id))
-                .with_lease_check(self.parts.peers.lease_check()),
+            network: AnyNetwork::new(network).with_lease_check(self.parts.peers.lease_check()),
             timestamps: Arc::clone(&self.parts.time.timestamps),
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),

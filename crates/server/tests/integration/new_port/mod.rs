@@ -1,5 +1,6 @@
 //! A protocol that knows nothing of gRPC, on a real node. Like any protocol, it has only a `Port`.
 
+mod jobs;
 mod served;
 
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use super::*;
 
 impl Node {
     /// Attaches as a listener that has just started.
-    async fn attach(&self, name: &str) -> Result<Attachment, Error> {
+    pub async fn attach(&self, name: &str) -> Result<Attachment, Error> {
         self.ingress.serve(name, "test", Some(512)).attachment(None).await
     }
 

@@ -220,9 +220,13 @@ fn framed() -> Vec<Case> {
         body: Some(digest),
     };
     let body = Some(v1::group_response::Body::LatestCommitTs(300));
-    let response = v1::GroupResponse { body, newer_routes: vec![delta()], lock: None };
+    let response = v1::GroupResponse { body, newer_routes: vec![delta()], lock: None, error_key: None };
     vec![
         case("LinkFrame/group_request", link(Body::GroupRequest(request))),
         case("LinkFrame/group_response", link(Body::GroupResponse(response))),
+        case(
+            "GroupResponse/error_key",
+            v1::GroupResponse { error_key: Some(v1::ErrorKey { start: 1, end: 2 }), ..Default::default() },
+        ),
     ]
 }

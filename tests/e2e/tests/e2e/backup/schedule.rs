@@ -41,6 +41,7 @@ async fn a_new_chain_starts_although_a_drop_took_the_snapshot_of_the_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_schedule_of_a_dropped_keyspace_fails() {
     let site = Site::start(one_node()).await;
     site.run(&["keyspace create app"]).await;

@@ -97,6 +97,27 @@ async fn a_revert_asks_keeps_writes_made_meanwhile_and_says_how_to_undo_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_undo_knows_the_reverts_own_writes_and_a_watch_sees_only_those() {
+    let site = Site::start(one_node().data_groups(2)).await;
+    site.run(&["keyspace create a --from-prefix a/", "keyspace adopt a --wait", "keyspace legacy a refuse"]).await;
+    let to = site.client.now().await.unwrap();
+    site.run(&["put b bad", "put z bad"]).await;
+    let mut watch = site.client.watch(drover_client::Interval::prefix("b")).await.unwrap();
+    let mut terminal = Terminal::start(site.command(&format!("revert --start a/ --to {to}")).into_std()).unwrap();
+    terminal.wait_for("[y/N]", TIMEOUT).unwrap();
+    site.client.delete("b").await.unwrap();
+    terminal.press("y\n").unwrap();
+    site.expect(&format!("revert {} --yes", suggested(&terminal.end().unwrap().1)), 0, "1 key reverted").await;
+    assert_eq!(site.expect("scan", 0, "").await, "z\tbad\n");
+    site.run(&["put b/end v"]).await;
+    let mut keys = Vec::new();
+    while keys.len() < 2 {
+        keys.extend(watch.next().await.unwrap().events.into_iter().map(|event| event.key));
+    }
+    assert_eq!(keys, ["b", "b/end"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revert_past_a_drop_does_not_empty_the_keyspace_that_took_the_name() {
     let site = Site::start(one_node()).await;
     site.run(&["keyspace create app", "put k old --keyspace app"]).await;

@@ -65,5 +65,7 @@ fn describe(text: &str) -> Vec<String> {
 async fn released_routes_and_their_fields_still_exist() {
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
     let current = http_get(&cluster.nodes()[0].admin_address(), "/openapi.json").await.unwrap().body;
-    assert_kept("0.3", &describe(&recorded_text("0.3", "openapi.json")), &describe(&current));
+    for release in ["0.3", "0.4"] {
+        assert_kept(release, &describe(&recorded_text(release, "openapi.json")), &describe(&current));
+    }
 }

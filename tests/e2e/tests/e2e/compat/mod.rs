@@ -1,7 +1,7 @@
 //! Programs and data of earlier releases keep working.
 //!
 //! `tests/e2e/release-VERSION/` records each release. Most tests describe the recording and this build as lists of
-//! facts, and require every released fact to hold still. `tests/api` pins the Rust crates of release 0.3, and the Python
+//! facts, and require every released fact to hold still. `tests/api` pins the Rust crates since release 0.3, and the Python
 //! client's `test_released_api.py` pins that package.
 
 mod adoption;
@@ -14,9 +14,11 @@ mod stored_data;
 
 use std::path::PathBuf;
 
+use drover_testkit::cluster::Node;
+
 /// The version of [`released_binary`].
-pub const LAST_RELEASE: &str = "0.3";
-const RELEASES: [&str; 2] = ["0.2", LAST_RELEASE];
+pub const LAST_RELEASE: &str = "0.4";
+const RELEASES: [&str; 3] = ["0.2", "0.3", LAST_RELEASE];
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -34,6 +36,12 @@ fn recorded_lines(release: &str, name: &str) -> Vec<String> {
 /// Returns the binary of the last release, which `scripts/test --deep` builds.
 pub fn released_binary() -> PathBuf {
     std::env::var_os("RELEASED_DROVER").expect("RELEASED_DROVER is set; run scripts/test --deep").into()
+}
+
+/// The variables of `release-0.4/clients.sh`, and its path.
+fn port_variables(node: &Node) -> [(&'static str, String); 4] {
+    let clients = recorded("0.4", "clients.sh").canonicalize().unwrap().display().to_string();
+    [("CLIENTS", clients), ("ETCD", node.etcd_address()), ("REDIS", node.redis_address()), ("AWS", node.aws_address())]
 }
 
 /// Checks that every released fact still holds. Additions are allowed.

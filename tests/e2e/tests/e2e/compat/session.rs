@@ -8,13 +8,16 @@ use std::path::Path;
 use std::process::Stdio;
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, drover_binary};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary, http_get_with};
+use drover_testkit::etcd::ReferenceEtcd;
+use drover_testkit::valkey::ReferenceValkey;
 use drover_testkit::wait::wait_until;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::{check_kept, recorded_lines, recorded_text, released_binary};
+use super::{LAST_RELEASE, assert_kept, check_kept, port_variables, recorded_lines, recorded_text, released_binary};
+use crate::port::{wait_all_serving, with_all_ports};
 use crate::registered::all_can_move;
 
 /// Lists the path of each value, with and without its type.
@@ -34,11 +37,12 @@ fn fields(path: &str, value: &Value) -> Vec<String> {
 }
 
 /// Runs one command of the session, and checks the facts below it.
-async fn run(cluster: &Cluster, binary: &Path, step: &str) -> Result<(), String> {
+async fn run(cluster: &Cluster, binary: &Path, variables: &[(&str, String)], step: &str) -> Result<(), String> {
     let (line, released) = step.split_once('\n').unwrap();
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(format!(r#"drover() {{ exec "$0" --json --timeout 1m "$@"; }}; {}"#, &line[2..])).arg(binary);
-    shell.env("DROVER_ENDPOINTS", cluster.endpoints().join(",")).env("DROVER_CERTS_DIR", cluster.certs().dir());
+    shell.env("DROVER_ENDPOINTS", cluster.endpoints().join(","));
+    shell.envs(cluster.certs_dir().map(|dir| ("DROVER_CERTS_DIR", dir))).envs(variables.iter().cloned());
     shell.current_dir(cluster.dir()).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = shell.spawn().unwrap();
     let (mut lines, mut facts) = (BufReader::new(child.stdout.take().unwrap()).lines(), Vec::new());
@@ -52,7 +56,8 @@ async fn run(cluster: &Cluster, binary: &Path, step: &str) -> Result<(), String>
     }
     facts.extend(child.wait().await.unwrap().code().map(|code| format!("exit={code}")));
     let released: Vec<_> = released.split_whitespace().map(str::to_owned).collect();
-    check_kept("0.3", &released, &facts).map_err(|error| format!("{line}: {error}"))
+    eprintln!("{line}\n  {}", facts.join(" "));
+    check_kept(LAST_RELEASE, &released, &facts).map_err(|error| format!("{line}: {error}"))
 }
 
 /// Describes a scrape: the type of each metric, and the names of its labels.
@@ -63,36 +68,72 @@ fn metrics(scrape: &str) -> impl Iterator<Item = String> {
     })
 }
 
-async fn assert_session_is_kept(binary: &Path) {
-    let cluster = Cluster::builder().data_groups(2).with_tls().prepare().unwrap();
+async fn start(builder: ClusterBuilder, binary: &Path) -> Cluster {
+    let cluster = builder.prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(Some(binary.to_owned())));
     cluster.start_all(TIMEOUT).await.unwrap();
-    all_can_move(&cluster.client().await.unwrap()).await;
-    let session = recorded_text("0.3", "session.txt");
-    let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
-    let run_all = async |steps: &str| {
-        for step in steps.split("\n\n") {
-            let attempt = async || run(&cluster, binary, step).await;
-            let result = match step.starts_with('~') {
-                true => wait_until("the released output", TIMEOUT, attempt).await.map_err(|error| error.to_string()),
-                false => attempt().await,
-            };
-            result.unwrap_or_else(|error| panic!("{error}"));
-        }
-    };
-    run_all(online).await;
+    cluster
+}
 
+async fn run_all(cluster: &Cluster, binary: &Path, variables: &[(&str, String)], steps: &str) {
+    for step in steps.split("\n\n") {
+        let attempt = async || run(cluster, binary, variables, step).await;
+        let result = match step.starts_with('~') {
+            true => wait_until("the released output", TIMEOUT, attempt).await.map_err(|error| error.to_string()),
+            false => attempt().await,
+        };
+        result.unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
+async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
     // Some series appear only with their first event, or only on a leader.
     let scraped = wait_until("the released metrics", TIMEOUT, async || {
         let mut current = Vec::new();
         for node in cluster.nodes() {
-            current.extend(metrics(&crate::tls::metrics(&cluster, node).await.map_err(|error| error.to_string())?));
+            let scrape = http_get_with(&cluster.dialer(), &node.admin_address(), "/metrics").await;
+            current.extend(metrics(&scrape.map_err(|error| error.to_string())?.body));
         }
-        check_kept("0.3", &recorded_lines("0.3", "metrics.txt"), &current)
+        check_kept(LAST_RELEASE, &recorded_lines(LAST_RELEASE, file), &current).map(|()| current)
     });
-    scraped.await.unwrap();
+    eprintln!("{file}: {:?}", std::collections::BTreeSet::from_iter(scraped.await.unwrap()));
+}
+
+async fn assert_session_is_kept(binary: &Path) {
+    let cluster = start(Cluster::builder().data_groups(2).with_tls(), binary).await;
+    all_can_move(&cluster.client().await.unwrap()).await;
+    let session = recorded_text(LAST_RELEASE, "session.txt");
+    let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
+    run_all(&cluster, binary, &[], online).await;
+    assert_metrics_are_kept(&cluster, "metrics.txt").await;
     cluster.kill_all().unwrap();
-    run_all(offline).await;
+    run_all(&cluster, binary, &[], offline).await;
+}
+
+async fn assert_session_with_ports_is_kept(binary: &Path) {
+    let cluster = start(with_all_ports(Cluster::builder().nodes(1).data_groups(1)), binary).await;
+    let (etcd, redis) = tokio::try_join!(ReferenceEtcd::start(&[]), ReferenceValkey::start(&[])).unwrap();
+    wait_all_serving(&cluster).await;
+    let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];
+    variables.extend(port_variables(&cluster.nodes()[0]));
+    run_all(&cluster, binary, &variables, &recorded_text(LAST_RELEASE, "ports-session.txt")).await;
+    assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
+}
+
+#[test]
+fn the_last_session_includes_that_of_release_0_3() {
+    let facts = |release| {
+        let session = recorded_text(release, "session.txt");
+        let steps = session.split("\n\n").filter_map(|step| step.split_once('\n'));
+        let facts = steps.flat_map(|(line, facts)| facts.split_whitespace().map(move |fact| format!("{line}: {fact}")));
+        Vec::from_iter(facts.chain(recorded_lines(release, "metrics.txt")))
+    };
+    assert_kept("0.3", &facts("0.3"), &facts(LAST_RELEASE));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
+    assert_session_with_ports_is_kept(&drover_binary().unwrap().canonicalize().unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,5 +144,6 @@ async fn released_exit_codes_json_fields_and_metrics_still_exist() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_recorded_session_matches_the_released_binary() {
-    assert_session_is_kept(&released_binary()).await;
+    let binary = released_binary();
+    tokio::join!(assert_session_is_kept(&binary), assert_session_with_ports_is_kept(&binary));
 }

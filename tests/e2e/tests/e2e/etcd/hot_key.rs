@@ -1,7 +1,9 @@
 //! Concurrent puts of one key.
 
 use drover_etcdtypes::pb;
+use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
 use futures::future::try_join_all;
 
 use super::{Etcd, put, range};
@@ -28,4 +30,23 @@ async fn puts_with_and_without_a_lease_form_one_chain_of_versions() {
     clients[1].call(put("k", "detached")).await.unwrap();
     clients[2].call(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
     assert_eq!(clients[0].call(range("k")).await.unwrap().kvs[0].version, 62);
+}
+
+/// Hazard H81.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_txn_fails_if_a_compared_revision_changes_before_its_commit() {
+    let etcd = Etcd::start(Cluster::builder().nodes(2).data_groups(1)).await;
+    let (node, point) = (&etcd.cluster.nodes()[0], CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent));
+    let (target, target_union) =
+        (pb::compare::CompareTarget::Mod.into(), Some(pb::compare::TargetUnion::ModRevision(0)));
+    let compare = vec![pb::Compare { key: "k".into(), target, target_union, ..Default::default() }];
+    let (client, txn) =
+        (etcd.client(1), pb::TxnRequest { compare, success: vec![put("l", "v").into()], failure: vec![] });
+    node.arm(None, Some(point)).unwrap();
+    let overtake = async {
+        node.wait_held(point, 1, TIMEOUT).await.unwrap();
+        etcd.client(2).call(put("k", "v")).await.unwrap();
+        node.arm(None, None).unwrap();
+    };
+    assert!(!tokio::join!(client.call(txn), overtake).0.unwrap().succeeded);
 }

@@ -33,6 +33,7 @@ async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
     let mut cluster = Cluster::builder().start_alone(Some("east")).await.unwrap();
     let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));

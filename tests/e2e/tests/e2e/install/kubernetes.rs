@@ -110,6 +110,7 @@ fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
 async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
     let sandbox = Sandbox::new();
     let image = Image::build(&sandbox);

@@ -50,6 +50,7 @@ fn verify_unit(root: &Path) {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
 async fn the_tarball_runs_the_first_session_with_only_glibc_as_root() {
     let sandbox = Sandbox::new();
     let (tarball, prefix) = (package("tar", sandbox.dir()), sandbox.root().join("usr/local"));

@@ -99,6 +99,7 @@ async fn a_batch_applies_once_if_its_leader_dies_earlier() {
     applies_once_if_the_leader_dies(Moment::Committed).await;
 }
 
+/// Hazard H78.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn an_outcome_that_cannot_be_settled_closes_the_connection() {

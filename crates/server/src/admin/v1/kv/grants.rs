@@ -3,6 +3,7 @@
 use axum::{Extension, Json};
 use drover_catalog::keyspace::KeyspaceState;
 use drover_keys::{Interval, KeyspaceId};
+use drover_protocols::Protocol;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -20,8 +21,10 @@ pub struct Grants {
 #[derive(Serialize, ToSchema)]
 struct KeyspaceGrants {
     name: String,
-    /// `etcd`, `redis`, `dynamodb` or `sqs` if the keyspace holds that protocol's rows.
+    /// The protocol whose rows the keyspace holds, such as `redis`.
     protocol: Option<String>,
+    /// What usually stands between the parts of a key.
+    separator: &'static str,
     readable: Vec<KeyRange>,
     writable: Vec<KeyRange>,
 }
@@ -49,6 +52,7 @@ pub async fn get_grants(Extension(call): Extension<Call>) -> Reply<Grants> {
         KeyspaceGrants {
             name: name.to_owned(),
             protocol: served.map(|served| served.protocol.clone()),
+            separator: Protocol::of(served.map(|served| served.protocol.as_str())).separator,
             readable,
             writable,
         }

@@ -7,7 +7,6 @@ use drover_front::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Change, ChangesQuery, Error, Reason, Versioned};
-use drover_wire::ReadOptions;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -62,7 +61,8 @@ async fn page(store: &Store, key: &Bytes, at: Option<Ts>, rows: u32) -> Result<R
     let mut query = ChangesQuery::new(Interval::point(key.clone()), oldest, through).page(rows.into(), PAGE_BYTES);
     let (mut changes, mut has_more, mut _held) = (Vec::new(), oldest < through, None);
     while has_more && changes.is_empty() {
-        let (answer, _charge) = store.read(Request::Changes { query: query.clone(), timeout_ms: None }).await?;
+        let request = Request::Changes { query: query.clone(), timeout_ms: None }.in_keyspace(store.keyspace);
+        let answer = Box::pin(store.call.session.execute(request, None)).await?.answer;
         _held = Some(store.call.session.memory().receive(answer.memory_bytes())?);
         let Answer::Changes(page) = answer else { return Err(wrong_answer()) };
         (changes, has_more, query.cursor) = (page.changes, page.cursor.is_some(), page.cursor);
@@ -72,9 +72,7 @@ async fn page(store: &Store, key: &Bytes, at: Option<Ts>, rows: u32) -> Result<R
     if has_more {
         return Ok(store.json(&KeyHistory { versions, next }));
     }
-    let options = ReadOptions { read_ts: Some(oldest), timeout_ms: None };
-    let (answer, _charge) = store.read(Request::Get { key: key.clone(), options }).await?;
-    let Answer::Get { version, .. } = answer else { return Err(wrong_answer()) };
+    let version = store.reader().at(oldest).get(key.clone()).await?;
     match version.filter(|first| first.commit_ts <= through) {
         Some(_) if versions.len() == rows as usize => return Ok(store.json(&KeyHistory { versions, next })),
         first => versions.extend(first.map(|first| KeyVersion::new(key.clone(), first))),
@@ -107,8 +105,5 @@ async fn oldest_snapshot(store: &Store, key: &Bytes, now: Timestamp) -> Result<T
 
 /// Reads the key without its value, and returns the snapshot.
 async fn probe(store: &Store, key: &Bytes, at: Option<Timestamp>) -> Result<Timestamp, Error> {
-    match store.read(Request::Scan(first_keys(Interval::point(key.clone()), 1, at))).await?.0 {
-        Answer::Scan { read_ts, .. } => Ok(read_ts),
-        _ => Err(wrong_answer()),
-    }
+    Ok(store.reader().page(&mut first_keys(Interval::point(key.clone()), 1, at)).await?.read_ts)
 }

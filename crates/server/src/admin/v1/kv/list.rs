@@ -6,14 +6,14 @@ use axum::Extension;
 use axum::response::Response;
 use bytes::Bytes;
 use drover_coordinator::cursor::Cursor;
-use drover_front::{Answer, Request};
+use drover_front::Page;
 use drover_keys::{End, Interval, KeyspaceId};
 use drover_kv::Entry;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{KeyVersion, QueryKey};
-use super::{Store, first_keys, wrong_answer};
+use super::{Store, first_keys};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
 use crate::admin::v1::fields::{InQuery, Key, limit};
@@ -75,10 +75,10 @@ pub async fn list_keys(Extension(call): Extension<Call>, query: InQuery<ListQuer
             walk.listing.next = Some(Key(part.start().clone()));
             break;
         }
-        let (answer, _charge) = store.read(Request::Scan(first_keys(part.clone(), SCAN_ROWS, snapshot))).await?;
-        let Answer::Scan { entries, cursor, read_ts, .. } = answer else { return Err(wrong_answer().into()) };
+        let mut scan = first_keys(part.clone(), SCAN_ROWS, snapshot);
+        let Page { entries, read_ts, .. } = store.reader().page(&mut scan).await?;
         snapshot = Some(read_ts);
-        walk.add(entries, cursor.as_ref().map(Cursor::start_of).transpose()?.map_or(part.end().clone(), End::Key));
+        walk.add(entries, scan.cursor.as_ref().map(Cursor::start_of).transpose()?.map_or(part.end().clone(), End::Key));
     }
     Ok(store.json(&walk.listing))
 }

@@ -22,8 +22,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use drover_catalog::RouteMap;
+use drover_front::Reader;
 use drover_front::budget::Charge;
-use drover_front::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Reason, ScanLimits};
@@ -57,9 +57,8 @@ impl Store {
         Ok(Self { call, keyspace })
     }
 
-    async fn read(&self, request: Request) -> Result<(Answer, Option<Charge>), Error> {
-        let reply = Box::pin(self.call.session.execute(request.in_keyspace(self.keyspace), None)).await?;
-        Ok((reply.answer, reply.charge))
+    fn reader(&self) -> Reader<'_> {
+        self.call.session.reader(self.keyspace, None)
     }
 
     fn json(&self, body: &impl Serialize) -> Response {

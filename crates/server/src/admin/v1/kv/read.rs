@@ -3,15 +3,15 @@
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
-use drover_front::{Answer, Request};
+use drover_front::Page;
 use drover_keys::{End, Interval};
 use drover_kv::Entry;
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_wire::ScanPageRequest;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{Hex, KeyVersion, QueryKey, Ts};
-use super::{Store, first_keys, wrong_answer};
+use super::{Store, first_keys};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
 use crate::admin::v1::fields::{InQuery, limit};
@@ -40,10 +40,7 @@ pub struct GetQuery {
 pub async fn get_key(Extension(call): Extension<Call>, query: InQuery<GetQuery>) -> Result<Response, ApiError> {
     let GetQuery { key: QueryKey(key), keyspace, at, raw } = query?.0;
     let store = Store::open(call, keyspace.as_deref()).await?;
-    let options = ReadOptions { read_ts: at.map(|at| at.0), timeout_ms: None };
-    let (answer, _charge) = store.read(Request::Get { key: key.clone(), options }).await?;
-    let Answer::Get { version, .. } = answer else { return Err(wrong_answer().into()) };
-    match version {
+    match store.reader().at(at.map(|at| at.0)).get(key.clone()).await? {
         Some(version) if raw == Some(true) => Ok(store.respond("application/octet-stream", version.value)),
         Some(version) => Ok(store.json(&KeyVersion::new(key, version))),
         None => Err(ApiError::refused(StatusCode::NOT_FOUND, "KEY_NOT_FOUND", "the key has no value")),
@@ -97,13 +94,12 @@ pub async fn scan_keys(Extension(call): Extension<Call>, query: InQuery<ScanQuer
     };
     let (reverse, keys_only) = (query.reverse == Some(true), query.keys_only == Some(true));
     let first = first_keys(interval, limit(query.limit.unwrap_or(100), 1_000)?, query.at.map(|at| at.0));
-    let scan = ScanPageRequest { reverse, keys_only, cursor: query.cursor.map(|cursor| cursor.0), ..first };
+    let mut scan = ScanPageRequest { reverse, keys_only, cursor: query.cursor.map(|cursor| cursor.0), ..first };
     let store = Store::open(call, query.keyspace.as_deref()).await?;
-    let (answer, _charge) = store.read(Request::Scan(scan)).await?;
-    let Answer::Scan { entries, cursor, read_ts, .. } = answer else { return Err(wrong_answer().into()) };
+    let Page { entries, read_ts, .. } = store.reader().page(&mut scan).await?;
     let entries = entries.into_iter().map(|Entry { key, version }| match keys_only {
         true => KeyVersion::without_value(key, &version),
         false => KeyVersion::new(key, version),
     });
-    Ok(store.json(&KeyPage { entries: entries.collect(), read_ts: Ts(read_ts), cursor: cursor.map(Hex) }))
+    Ok(store.json(&KeyPage { entries: entries.collect(), read_ts: Ts(read_ts), cursor: scan.cursor.map(Hex) }))
 }

@@ -4,6 +4,7 @@
 //! of the kill, so that no expiry or retention depends on today's date. In every archive, `e/` is moving to group 3.
 
 mod keyspaces;
+mod ports;
 mod transactions;
 
 use std::path::Path;

@@ -18,6 +18,7 @@ async fn run_script(builder: ClusterBuilder) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn every_command_works_or_gives_advice_in_plaintext() {
     run_script(Cluster::builder()).await;
 }

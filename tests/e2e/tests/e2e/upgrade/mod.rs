@@ -1,5 +1,7 @@
 //! A new version is rolled out, rolled back and rolled out again, under traffic.
 
+mod ports;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::Cli;
 use crate::compat::{LAST_RELEASE, released_binary};
+use crate::port::with_all_ports;
 
 const ACTOR: &str = "test";
 /// The version of this build.
@@ -92,7 +95,7 @@ async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
     upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
 }
 
-/// Uses what requires cluster version 0.3, which a cluster that is frozen there must still offer.
+/// Uses what requires cluster version 0.3 or 0.4, which a frozen cluster must still offer.
 async fn use_released_features(cluster: &Cluster, name: &str) {
     for line in [
         "put NAME/count 1 --ttl 1h",
@@ -118,10 +121,14 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
 type Build = (Option<PathBuf>, &'static str);
 
 async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
-    let cluster = Cluster::builder().prepare().unwrap();
+    let is_deep = old_version == LAST_RELEASE;
+    let cluster = if is_deep { with_all_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
+    if is_deep {
+        ports::prepare(&cluster).await;
+    }
     let (bank, report) = (Bank { accounts: 9, initial_balance: 100 }, Arc::default());
     bank.fill(&client).await.unwrap();
     let interval = Interval::new("c", End::Key("d".into())).unwrap();
@@ -141,7 +148,9 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     let ledger = Arc::new(Ledger::new());
     let stop = CancellationToken::new();
     let rows = (0u64..).map(|n| (format!("k{n:08}").into(), "value".into()));
-    let load = Load { rows, on_row: Arc::new(|_, _| {}) };
+    // The default tier mostly waits for timers, so its load is light.
+    let pause = Duration::from_millis(if is_deep { 0 } else { 100 });
+    let load = Load { rows, on_row: Arc::new(move |_, _| tokio::task::block_in_place(|| std::thread::sleep(pause))) };
     let writers = Client::connect(cluster.endpoints()).await.unwrap();
     let rolling = async {
         let assert_version = async |wanted: &str| {
@@ -198,9 +207,10 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         assert_eq!(crate::elastic::planner_actions(&client).await, [""; 0]);
         stop.cancel();
     };
-    let transfers = bank.run(vec![writers.clone()], Vec::new(), &report, &stop);
-    tokio::join!(load.run(vec![writers; 4], &ledger, &stop), transfers, rolling);
-    assert!(report.transfers() > 10, "only {} transfers", report.transfers());
+    let transfers = bank.run(vec![writers.clone(); is_deep.into()], Vec::new(), &report, &stop);
+    let on_ports = futures::future::OptionFuture::from(is_deep.then(|| ports::run(&cluster, &stop)));
+    tokio::join!(on_ports, load.run(vec![writers; 4], &ledger, &stop), transfers, rolling);
+    assert!(!is_deep || report.transfers() > 10, "only {} transfers", report.transfers());
     bank.audit(&client).await.unwrap();
     let (acknowledged, refused, unknown) = ledger.tally();
     assert!(acknowledged > 100, "only {acknowledged} writes");

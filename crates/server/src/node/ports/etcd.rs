@@ -5,28 +5,40 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_config::Config;
-use drover_etcd::{Cluster, Member, PROTOCOL, Server};
-use drover_front::Ingress;
+use drover_etcd::{Cluster, Member, Server};
 use drover_keys::{GroupId, KeyspaceId, NodeId};
+use drover_socket::Bound;
 use drover_wire::proto::v1;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 
+use super::Started;
 use crate::services::keyspaces::sizes;
 use crate::status::Nodes;
 
 /// How long a listing waits for a node that has responded before. Patroni lists the members when one of them hangs.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Advertises the port, and connects it to the running node.
-pub(super) fn open(server: &Server, config: &Config, ingress: &Arc<Ingress>, nodes: &Arc<Nodes>) {
+pub(super) fn start(
+    config: &Config,
+    Bound { socket, port, mut keyspaces, acceptor, metrics, stop, .. }: Bound,
+) -> Started {
+    let server = Server::start(config, socket, port, acceptor, metrics, &stop);
+    Started {
+        listener: server.listener().clone(),
+        on_join: Box::new(move |config, nodes| {
+            server.open(config, keyspaces.remove(0), Box::new(advertise(config, nodes)));
+        }),
+    }
+}
+
+fn advertise(config: &Config, nodes: &Arc<Nodes>) -> Peers {
     let (keyspace, scheme) =
         (config.etcd_keyspace(), if nodes.view().tls.dialer().is_tls() { "https" } else { "http" });
     let address = config.advertised_etcd().expect("the port has a listen address");
     nodes.advertise(keyspace, format!("{scheme}://{address}"));
-    let cluster = Peers { nodes: Arc::clone(nodes), keyspace: keyspace.to_owned(), scheme, reported: Mutex::default() };
-    server.open(config, ingress.serve(keyspace, PROTOCOL, Some(config.etcd_timestamp_step())), Box::new(cluster));
+    Peers { nodes: Arc::clone(nodes), keyspace: keyspace.to_owned(), scheme, reported: Mutex::default() }
 }
 
 struct Peers {

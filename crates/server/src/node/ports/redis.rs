@@ -3,16 +3,26 @@
 use std::sync::Arc;
 
 use drover_config::Config;
-use drover_front::Ingress;
-use drover_redis::{Host, PROTOCOL, Server};
+use drover_redis::{Host, Server};
+use drover_socket::Bound;
 
+use super::Started;
 use crate::connections::ConnectionLimits;
 use crate::status::topology::TopologyCache;
 
-/// Connects the port to the running node.
-pub(super) fn open(server: &Server, config: &Config, ingress: &Arc<Ingress>, topology: Arc<TopologyCache>) {
-    let host = ThisNode { limits: ConnectionLimits::per_port(config), topology };
-    server.open(config, ingress.serve(&config.redis_keyspaces()[0], PROTOCOL, None), Box::new(host));
+pub(super) fn start(
+    config: &Config,
+    Bound { socket, port, mut keyspaces, acceptor, metrics, stop, .. }: Bound,
+) -> Started {
+    let server = Server::start(config, socket, port, acceptor, metrics, &stop);
+    Started {
+        listener: server.listener().clone(),
+        on_join: Box::new(move |config, nodes| {
+            let host =
+                ThisNode { limits: ConnectionLimits::per_port(config), topology: Arc::clone(&nodes.view().topology) };
+            server.open(config, keyspaces.remove(0), Box::new(host));
+        }),
+    }
 }
 
 struct ThisNode {

@@ -1,8 +1,6 @@
-//! Migrator settings and the pacing derived from them.
+//! Migrator settings and the pacing derived from them. They lie below both the migrator and the configuration.
 
 use std::time::Duration;
-
-use crate::convergence::SLOWEST_WRITERS;
 
 /// Settings of a migrator.
 #[derive(Debug, Clone)]
@@ -35,7 +33,7 @@ impl Default for MigratorOptions {
             scanned_bytes: 8 << 20,
             share_percent: 50,
             jobs_at_once: 4,
-            slowest_writers: SLOWEST_WRITERS,
+            slowest_writers: 64 << 10,
             old_lock: Duration::from_secs(1),
             failed_copy_kept: Duration::from_secs(3_600),
             catch_up: Duration::from_secs(600),
@@ -45,26 +43,26 @@ impl Default for MigratorOptions {
 
 impl MigratorOptions {
     /// The duty cycle in percent for a rate limit of `max` bytes per second (zero: unlimited).
-    pub(crate) fn share(&self, max: u64) -> u32 {
+    pub fn share(&self, max: u64) -> u32 {
         if max == 0 { 100 } else { self.share_percent.clamp(1, 100) }
     }
 
     /// The number of chunks to send concurrently: at most one second's worth at `max` bytes per second (zero:
     /// unlimited).
-    pub(crate) fn streams_for(&self, chunk_bytes: usize, max: u64) -> usize {
+    pub fn streams_for(&self, chunk_bytes: usize, max: u64) -> usize {
         let max = usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
         self.streams.min(max / chunk_bytes.max(1)).max(1)
     }
 
     /// The pacing delay after working for `worked`, with a rate limit of `max` bytes per second (zero: unlimited).
-    pub(crate) fn pacing_delay(&self, worked: Duration, max: u64) -> Duration {
+    pub fn pacing_delay(&self, worked: Duration, max: u64) -> Duration {
         let share = self.share(max);
         worked * (100 - share) / share
     }
 
     /// The effective copy rate after applying the duty cycle and the limit `max` (zero: unlimited), in bytes per
     /// second.
-    pub(crate) fn paced_rate(&self, bytes_per_second: u64, max: u64) -> u64 {
+    pub fn paced_rate(&self, bytes_per_second: u64, max: u64) -> u64 {
         let paced = bytes_per_second / 100 * u64::from(self.share(max));
         if max == 0 { paced } else { paced.min(max) }
     }

@@ -1,0 +1,74 @@
+//! The optional ports in `start.toml`. The setting `redis.listen` is the field `redis_listen`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use drover_config::{Config, KeyspaceName, KeyspaceSpec, PORTS};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "toml::Table")]
+pub(crate) struct RecordedPorts {
+    #[serde(flatten)]
+    listens: BTreeMap<String, SocketAddr>,
+    #[serde(flatten)]
+    keyspaces: BTreeMap<String, KeyspaceName>,
+}
+
+impl RecordedPorts {
+    pub fn of(config: &Config) -> Self {
+        let given = |served: &KeyspaceSpec| Some((field(served.setting), (served.given)(config)?.clone()));
+        Self {
+            listens: config.ports().map(|(port, listen)| (field(port.setting), listen)).collect(),
+            keyspaces: keyspaces().filter_map(given).collect(),
+        }
+    }
+
+    /// Fills in what `config` omits. A node that `has_addresses` gets no port back.
+    pub fn restore(mut self, config: &mut Config, has_addresses: bool) {
+        for port in PORTS.iter().filter(|_| !has_addresses) {
+            let listen = (port.listen_mut)(config);
+            *listen = listen.or(self.listens.remove(&field(port.setting)));
+        }
+        // A new address must not lead clients to another, empty keyspace.
+        for served in keyspaces() {
+            let name = (served.given_mut)(config);
+            *name = name.take().or(self.keyspaces.remove(&field(served.setting)));
+        }
+    }
+}
+
+/// Ignores the fields of later releases.
+impl TryFrom<toml::Table> for RecordedPorts {
+    type Error = toml::de::Error;
+
+    fn try_from(mut table: toml::Table) -> Result<Self, Self::Error> {
+        let mut take = |setting| table.remove_entry(&field(setting));
+        let listens: toml::Table = PORTS.iter().filter_map(|port| take(port.setting)).collect();
+        let keyspaces: toml::Table = keyspaces().filter_map(|served| take(served.setting)).collect();
+        Ok(Self { listens: listens.try_into()?, keyspaces: keyspaces.try_into()? })
+    }
+}
+
+fn keyspaces() -> impl Iterator<Item = &'static KeyspaceSpec> {
+    PORTS.iter().flat_map(|port| port.serves)
+}
+
+fn field(setting: &str) -> String {
+    setting.replace('.', "_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_fields_round_trip_and_a_bad_one_is_refused() {
+        let golden = "aws_listen = \"0.0.0.0:1\"\nredis_listen = \"[::1]:2\"\nsqs_keyspace = \"jobs\"\n";
+        let ports: RecordedPorts = toml::from_str(&format!("{golden}later_listen = 7")).unwrap();
+        assert_eq!(toml::to_string(&ports).unwrap(), golden);
+        for bad in ["aws_listen = 'x'", "sqs_keyspace = 'default'"] {
+            assert!(toml::from_str::<RecordedPorts>(bad).is_err(), "{bad}");
+        }
+    }
+}

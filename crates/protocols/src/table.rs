@@ -1,0 +1,85 @@
+//! One row for each protocol.
+
+use crate::{Damage, Names, Protocol, Restore};
+
+macro_rules! protocols {
+    ($($NAME:ident = $row:expr;)+) => {
+        $( #[doc = "A row of the table."] pub static $NAME: Protocol = $row; )+
+        pub(crate) static ALL: &[&Protocol] = &[$(&$NAME),+];
+    };
+}
+
+protocols! {
+    ETCD = Protocol {
+        name: "etcd",
+        databases: 1,
+        separator: "/",
+        names: Names::LeadingZeroEscaped,
+        restore: Restore::Revisions,
+        damage: Damage::Repaired,
+    };
+    REDIS = Protocol {
+        name: "redis",
+        databases: 16,
+        separator: ":",
+        names: Names::Encoded {
+            stay_together: true,
+            may_contain_zero: true,
+            json_field: "redis_key",
+            hint: "this keyspace stores Redis keys under encoded names; read them with redis-cli",
+        },
+        // The scripts.
+        restore: Restore::Rows { keep_internal: &[b"\0\0s"] },
+        damage: Damage::Warn(
+            "A Redis collection of keyspace {keyspace} that spans groups may disagree with its own length. Delete such \
+             a key, or restore a backup.",
+        ),
+    };
+    DYNAMODB = Protocol {
+        name: "dynamodb",
+        databases: 1,
+        separator: "/",
+        names: Names::Encoded {
+            stay_together: false,
+            may_contain_zero: false,
+            json_field: "table",
+            hint: "this keyspace stores tables as encoded rows; read them with a DynamoDB client",
+        },
+        // The progress of backfills.
+        restore: Restore::Rows { keep_internal: &[b"\0\0t"] },
+        damage: Damage::Detach("an index may disagree with its table"),
+    };
+    SQS = Protocol {
+        name: "sqs",
+        databases: 1,
+        separator: "/",
+        names: Names::Encoded {
+            stay_together: true,
+            may_contain_zero: false,
+            json_field: "queue",
+            hint: "this keyspace stores queues as encoded rows; read them with an SQS client",
+        },
+        restore: Restore::Rows { keep_internal: &[] },
+        damage: Damage::Detach("a queue may lose, repeat or block messages"),
+    };
+}
+
+/// A keyspace that no port serves. Its rows are independent, and all belong to its clients.
+pub(crate) static NATIVE: Protocol = Protocol {
+    name: "native",
+    databases: 1,
+    separator: "/",
+    names: Names::Plain,
+    restore: Restore::Rows { keep_internal: &[b""] },
+    damage: Damage::Repaired,
+};
+
+/// A protocol of a later release, or of a program that embeds a node.
+pub(crate) static UNKNOWN: Protocol = Protocol {
+    name: "unknown",
+    databases: 1,
+    separator: "/",
+    names: Names::Plain,
+    restore: Restore::Refused,
+    damage: Damage::Detach("this release does not know how its rows depend on each other"),
+};

@@ -1,0 +1,103 @@
+//! The node's ports, which stay open from before it has an id until it exits.
+
+mod etcd;
+mod redis;
+
+use std::sync::Arc;
+
+use drover_config::{Config, PORTS};
+use drover_front::{Authority, Ingress};
+use drover_metrics::Metrics;
+use drover_seams::is_simulated;
+use drover_socket::{Bound, Listener};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::admin::{AdminServer, Api, ReadinessSlot};
+use crate::connections::ConnectionLimits;
+use crate::listen::{Incoming, ListenError, listen, listen_for_nodes};
+use crate::status::Nodes;
+use crate::tls::NodeTls;
+
+/// How each of [`PORTS`] starts.
+const STARTS: [(&str, Start); PORTS.len()] = [("etcd", etcd::start), ("redis", redis::start), ("aws", start_aws)];
+
+type Start = fn(&Config, Bound) -> Started;
+/// Runs once the node has joined its cluster, with a configuration that has the ids.
+type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>) + Send + Sync>;
+
+/// An optional port that accepts connections.
+pub(crate) struct Started {
+    listener: Listener,
+    on_join: OnJoin,
+}
+
+impl Started {
+    /// Connects the port to the running node.
+    pub fn join(self, config: &Config, nodes: &Arc<Nodes>) -> Listener {
+        (self.on_join)(config, nodes);
+        self.listener
+    }
+}
+
+/// For a port that needs nothing of the cluster but its keyspaces.
+impl From<Listener> for Started {
+    fn from(listener: Listener) -> Self {
+        Self { listener, on_join: Box::new(|_, _| {}) }
+    }
+}
+
+/// The bound gRPC port, and the running servers of the others.
+pub(crate) struct Ports {
+    pub grpc: Incoming,
+    /// A simulated node has no admin server.
+    pub admin: Option<JoinHandle<std::io::Result<()>>>,
+    pub optional: Vec<Started>,
+    pub api: Arc<Api>,
+    pub ingress: Arc<Ingress>,
+    pub metrics: Arc<Metrics>,
+    pub readiness: Arc<ReadinessSlot>,
+    pub tls: Arc<NodeTls>,
+    /// Stops the running servers.
+    pub stop: CancellationToken,
+}
+
+impl Ports {
+    pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
+        let stop = CancellationToken::new();
+        let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
+        let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
+        let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
+        let api = Api::new(config, Arc::clone(&tls), Arc::clone(&ingress));
+        let admin = match is_simulated() {
+            true => None,
+            false => Some(AdminServer::bind(config.node.admin_listen).await?.with_api(Arc::clone(&api))),
+        };
+        let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
+        let mut optional = Vec::new();
+        for (spec, address) in config.ports() {
+            let (socket, limits) = (listen(spec.setting, address).await?, ConnectionLimits::per_port(config));
+            let port = ingress.port(spec.name, limits.clients, limits.reserved);
+            let keyspaces = spec.serves.iter().map(|served| {
+                let step = served.protocol.has_revisions().then(|| config.etcd_timestamp_step());
+                ingress.serve(served.name(config), served.protocol.name, step)
+            });
+            let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
+            let (_, start) = STARTS.iter().find(|(name, _)| *name == spec.name).expect("every port has a row");
+            optional
+                .push(start(config, Bound::new(socket, port, keyspaces.collect(), acceptor, metrics, stop.clone())));
+        }
+        tls.report(&metrics, stop.clone());
+        let readiness = Arc::new(ReadinessSlot::new());
+        let admin = admin.map(|admin| {
+            let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
+            tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
+        });
+        Ok(Self { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop })
+    }
+}
+
+fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
+    let apis = [drover_dynamodb::api(), drover_sqs::api()].into_iter().zip(keyspaces).collect();
+    drover_aws::Server::start(config, socket, port, apis, acceptor, metrics, &stop).listener().clone().into()
+}
