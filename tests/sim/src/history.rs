@@ -94,6 +94,20 @@ pub enum EventKind {
         /// Why either request failed.
         error: Option<String>,
     },
+    /// A push to the adapter's queue had a definite outcome.
+    Pushed {
+        /// The element, which is unique.
+        element: u64,
+        /// Its position, unless the push failed.
+        position: Option<u64>,
+    },
+    /// A pop from that queue succeeded.
+    Popped {
+        /// The position.
+        position: u64,
+        /// The element, unless its row was missing.
+        element: Option<u64>,
+    },
     /// A client requested or abandoned a move.
     MoveChange(String),
     /// A client requested adding or removing a replica.

@@ -24,6 +24,7 @@ mod net;
 mod node;
 mod plan;
 mod properties;
+mod queue;
 mod scenario;
 mod steps;
 mod trace;

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 
 use crate::machine::now;
+use crate::queue::Queue;
 use crate::scenario::Scenario;
 
 /// The gRPC port of every node.
@@ -127,7 +128,7 @@ impl Machine {
     ///
     /// # Errors
     /// Returns the node's fatal error.
-    pub async fn run(self: Arc<Self>) -> Result<()> {
+    pub async fn run(self: Arc<Self>, queue: Option<Arc<Queue>>) -> Result<()> {
         let config = self.config()?;
         let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, true)?;
         let machine = Arc::clone(&self);
@@ -139,7 +140,12 @@ impl Machine {
             clock_lead: Arc::new(|| Duration::ZERO),
             open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(pace))),
             stores_in_step: true,
-            observe: Box::new(move |view| *shown.replicas.lock() = Arc::downgrade(&view.directory)),
+            observe: Box::new(move |view| {
+                *shown.replicas.lock() = Arc::downgrade(&view.directory);
+                if let Some(queue) = queue {
+                    tokio::spawn(queue.serve(name(view.node), Arc::clone(&view.front)));
+                }
+            }),
         };
         let shutdown = Shutdown::new(DRAIN_TIMEOUT);
         *self.stop.lock() = Some(shutdown.trigger());

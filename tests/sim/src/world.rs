@@ -16,6 +16,7 @@ use crate::net::SimulatedNetwork;
 use crate::node::{Machine, NODES, name};
 use crate::plan::{self, FAULTS_END, Fault, Planned, Trigger, Victim};
 use crate::properties::{self, Property, Replica, Tick};
+use crate::queue::Queue;
 use crate::scenario::Scenario;
 use crate::steps::{self, AppliedStep};
 use crate::trace::Trace;
@@ -51,15 +52,18 @@ pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace
         .build();
     let machines: Vec<Arc<Machine>> =
         (1..=scenario.nodes()).map(|node| Machine::new(NodeId(node), scenario, root)).collect();
+    let history = History::new(trace.clone());
+    let has_queue = matches!(scenario, Scenario::Random) && seed.is_multiple_of(2);
+    let queue = has_queue.then(|| Queue::new(history.clone(), scenario.healed() + clients::RUN_AFTER_FAULTS));
     for machine in &machines {
-        let machine = Arc::clone(machine);
+        let (machine, queue) = (Arc::clone(machine), queue.clone());
         sim.host(name(machine.node), move || {
-            let machine = Arc::clone(&machine);
-            async move { machine.run().await.map_err(|error| format!("{error:#}").into()) }
+            let (machine, queue) = (Arc::clone(&machine), queue.clone());
+            async move { machine.run(queue).await.map_err(|error| format!("{error:#}").into()) }
         });
     }
-    let history = History::new(trace.clone());
-    let shared = Shared { seed, scenario: scenario.clone(), history: history.clone(), active_clients: Arc::default() };
+    let shared =
+        Shared { seed, scenario: scenario.clone(), history: history.clone(), queue, active_clients: Arc::default() };
     for (name, work) in clients::all(&shared) {
         sim.client(name, async move { work.await.map_err(|error| format!("{error:#}").into()) });
     }
@@ -75,7 +79,7 @@ pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace
         plan,
         triggers,
         active_faults: Vec::new(),
-        properties: properties::all(scenario),
+        properties: properties::all(scenario, has_queue),
         seen: BTreeMap::new(),
     };
     let verdict = world.run_to_end();

@@ -99,3 +99,8 @@ fn writes_that_ignore_locks_are_detected() {
 fn reads_that_overtake_pending_writes_are_detected() {
     assert_detected("ReadsWait", &["snapshots stay as they are"]);
 }
+
+#[test]
+fn unvalidated_guarding_rows_are_detected() {
+    assert_detected("GuardingRowValidated", &["the adapter's commands apply once"]);
+}

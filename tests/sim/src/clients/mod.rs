@@ -9,6 +9,7 @@ mod changes;
 mod lists;
 mod liveness;
 mod numbers;
+mod queue;
 mod verify;
 
 use std::sync::Arc;
@@ -23,13 +24,14 @@ use rand::{Rng, SeedableRng};
 use crate::history::{EventKind, History, Outcome};
 use crate::machine::now;
 use crate::node::PORT;
+use crate::queue::Queue;
 use crate::scenario::Scenario;
 
 pub use bank::{ACCOUNTS, INITIAL_BALANCE};
 pub use lists::LISTS;
 
 /// How long clients keep running after the last fault ends.
-const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);
+pub const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);
 /// Request deadline. Kept short so that some outcomes are unknown.
 const DEADLINE: Duration = Duration::from_millis(2_500);
 /// How long to wait for the initial connection, and for the cluster to quiesce at the end.
@@ -46,6 +48,8 @@ pub struct Shared {
     pub scenario: Scenario,
     /// The history of client operations.
     pub history: History,
+    /// The adapter's queue, if the nodes serve it.
+    pub queue: Option<Arc<Queue>>,
     /// Number of workload clients still running.
     pub active_clients: Arc<AtomicUsize>,
 }
@@ -72,6 +76,10 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
     clients.push(worker(shared, "auditor".to_owned(), Worker::audit));
     clients.push(worker(shared, "appender0".to_owned(), Worker::append));
     clients.push(worker(shared, "appender1".to_owned(), Worker::append));
+    if let Some(queue) = shared.queue.clone() {
+        clients
+            .push(worker(shared, "queue".to_owned(), async move |worker: &mut Worker| worker.tend_queue(&queue).await));
+    }
     match &shared.scenario {
         Scenario::Random => {
             clients.push(worker(shared, "operator".to_owned(), Worker::replace_replicas));

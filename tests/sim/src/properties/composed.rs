@@ -12,6 +12,8 @@ use super::{Newest, Property, Tick};
 pub struct Composed {
     newest: Newest,
     catalogs: BTreeMap<CatalogVersion, Arc<Catalog>>,
+    /// Creating a keyspace raises the versions of intervals without moving them.
+    has_keyspaces: bool,
 }
 
 impl Composed {
@@ -35,6 +37,7 @@ impl Property for Composed {
             if let Some(catalog) = &replica.catalog
                 && let Some(map) = catalog.routes()
             {
+                self.has_keyspaces |= catalog.keyspace_registry().is_some_and(|registry| registry.marker.is_some());
                 self.catalogs.entry(map.version()).or_insert_with(|| Arc::clone(catalog));
             }
         }
@@ -51,6 +54,7 @@ impl Property for Composed {
                 }
                 let before = since.0.checked_sub(1).map(CatalogVersion);
                 if since > CatalogVersion::FIRST
+                    && !self.has_keyspaces
                     && before.and_then(|before| self.routes_to(before, interval, *group)) == Some(true)
                 {
                     return Err(format!(

@@ -13,6 +13,7 @@ mod leftovers;
 mod lists;
 mod liveness;
 mod one_owner;
+mod queue;
 mod repeatable;
 mod routes_tile;
 mod timestamps;
@@ -71,8 +72,8 @@ pub trait Property {
 }
 
 /// Returns the properties of a scenario.
-pub fn all(scenario: &Scenario) -> Vec<Box<dyn Property>> {
-    vec![
+pub fn all(scenario: &Scenario, has_queue: bool) -> Vec<Box<dyn Property>> {
+    let mut all: Vec<Box<dyn Property>> = vec![
         Box::<acknowledged::Acknowledged>::default(),
         Box::<one_owner::OneOwner>::default(),
         Box::<routes_tile::RoutesTile>::default(),
@@ -87,7 +88,11 @@ pub fn all(scenario: &Scenario) -> Vec<Box<dyn Property>> {
             Scenario::Liveness(episode) => Box::new(liveness::Liveness::new(episode)),
         },
         Box::<digests::Digests>::default(),
-    ]
+    ];
+    if has_queue {
+        all.push(Box::<queue::Queue>::default());
+    }
+    all
 }
 
 /// The newest state of each group observed on any replica. Applied entries are committed, so the group has reached it.
