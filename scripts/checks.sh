@@ -1,4 +1,4 @@
-# Runs checks so that a failure hides no other result. Sourced by scripts/test.
+# Runs checks so that a failure hides no other result. Sourced by scripts/test and scripts/lint.
 # shellcheck shell=bash
 
 WORK="$(mktemp -d)"

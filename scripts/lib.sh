@@ -106,18 +106,18 @@ conda_install() {
         touch "$prefix/.complete"
 }
 
-# Runs `cargo build` with the `release` profile, but keeps the intermediate files with those of the tests, so that both
+# Runs `cargo build` with the `quick` profile, but keeps the intermediate files with those of the tests, so that both
 # use one build of the dependencies. Cargo chooses that directory by the profile's name, hence the name `test`. The
 # programs go to DIRECTORY/debug, apart from those of the tests.
-#   cargo_release DIRECTORY [options of cargo build]
-cargo_release() {
+#   cargo_quick DIRECTORY [options of cargo build]
+cargo_quick() {
     CARGO_BUILD_BUILD_DIR="$(target_dir)" \
-        cargo build --locked --profile test --config 'profile.test.inherits="release"' --target-dir "$@"
+        cargo build --locked --profile test --config 'profile.test.inherits="quick"' --target-dir "$@"
 }
 
 # Builds programs without fault injection, and sets BIN to their directory. Every call selects the same packages, so that
 # cargo resolves the same features.
-#   build_programs release|dist PROGRAM...
+#   build_programs quick|dist PROGRAM...
 build_programs() {
     local profile="$1" target program options=(--package drover --package drover-testkit)
     shift
@@ -130,7 +130,7 @@ build_programs() {
         step "build" cargo build --locked --profile dist "${options[@]}"
         return
     fi
-    step "build" cargo_release "$target/quick" "${options[@]}"
+    step "build" cargo_quick "$target/quick" "${options[@]}"
     mkdir -p "$BIN"
     for program; do
         ln -f "$target/quick/debug/$program" "$BIN"
