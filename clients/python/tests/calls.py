@@ -36,7 +36,7 @@ CALLS = {
     "touch": (lambda db, key: db.touch(key, LOCK_TTL), True, b"1"),
     "transaction": (lambda db, key: db.transaction(lambda txn: rewrite(txn, key)), True, b"2"),
     "watch": (lambda db, key: db.watch(prefix=key).resolved_ts > 0, True, b"1"),
-    "lock": (lambda db, key: db.lock(key + "lock", ttl=LOCK_TTL).release(), None, b"1"),
+    "lock": (lambda db, key: db.lock(key + "lock", ttl=LOCK_TTL, wait=LOCK_TTL).release(), None, b"1"),
     "holder": (lambda db, key: db.holder(key + "lock") is not None, False, b"1"),
 }
 

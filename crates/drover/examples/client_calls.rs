@@ -105,8 +105,8 @@ async fn call(db: Client, name: &str, key: String) -> Outcome {
         }
         "watch" => json!(db.watch(range).await?.start_ts().raw() > 0),
         "lock" => {
-            let lock = db.lock_with(key + "lock", LockOptions::default().ttl(LOCK_TTL)).await?;
-            lock.expect("the wait has no limit").release().await.map(|()| Value::Null)?
+            let lock = db.lock_with(key + "lock", LockOptions::default().ttl(LOCK_TTL).wait(LOCK_TTL)).await?;
+            lock.expect("the lock is free").release().await.map(|()| Value::Null)?
         }
         "holder" => json!(db.holder(key + "lock").await?.is_some()),
         _ => panic!("there is no call {name}"),
