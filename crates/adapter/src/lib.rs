@@ -32,6 +32,7 @@ mod sweep;
 mod txn;
 mod wait;
 
+pub use drover_catalog::Version;
 use drover_kv::{Error, Reason};
 pub use job::{Command, Done, Job};
 pub use store::Store;

@@ -51,6 +51,11 @@ pub trait Layout: Sync {
 
     /// Whether a head with this value names the generation. True if the value cannot be decoded.
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
+
+    /// Deletes the rows that a live generation no longer uses. The head's value may be outdated by now.
+    fn prune(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 impl Store {
@@ -112,15 +117,19 @@ impl Sweeper<'_> {
             let (entries, at, is_last) = self.page(&range).await?;
             let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
             generations.dedup();
-            let mut dead = Vec::new();
+            let (mut dead, mut live) = (Vec::new(), Vec::new());
             // All heads come first, because deleting may outlast the snapshot.
-            for (head, prefix) in generations {
-                if !self.get(head, Some(at)).await?.is_some_and(|head| self.layout.is_live(&prefix, head.value)) {
-                    dead.push(prefix);
+            for (key, prefix) in generations {
+                match self.get(key.clone(), Some(at)).await? {
+                    Some(head) if self.layout.is_live(&prefix, head.value.clone()) => live.push((key, head.value)),
+                    _ => dead.push(prefix),
                 }
             }
             for prefixes in dead.chunks(PARALLEL) {
                 try_join_all(prefixes.iter().map(|prefix| self.delete(prefix))).await?;
+            }
+            for (key, head) in live {
+                self.layout.prune(key, head).await?;
             }
             clean_pages -= usize::from(dead.is_empty());
             match entries.last().filter(|_| !is_last).and_then(|last| self.rest(&range, &last.key)) {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
@@ -18,6 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::describe::Keys;
+use crate::source::cluster_version;
+
+const VERSION_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Why a founder refuses clients.
 pub const DISPUTED: &str = "this node founded a new cluster in an empty data directory, but a node of another \
@@ -47,14 +51,28 @@ pub struct Front {
     draining: AtomicBool,
     disputed: AtomicBool,
     drained: CancellationToken,
+    /// The cluster version, which never falls, and when it was read.
+    version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
 }
 
 impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(parts.max_requests));
-        let (draining, disputed) = Default::default();
-        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new() })
+        let (draining, disputed, version) = Default::default();
+        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new(), version })
+    }
+
+    /// Whether the cluster version has reached `wanted`. A refusal may be [`VERSION_MAX_AGE`] old.
+    pub(crate) async fn has_version(&self, wanted: Version) -> Result<bool, Error> {
+        let known = self.version.lock().filter(|(known, read)| *known >= wanted || read.elapsed() < VERSION_MAX_AGE);
+        if let Some((known, _)) = known {
+            return Ok(known >= wanted);
+        }
+        let version = Box::pin(cluster_version(self.coordinator(), self.deadline(0, None))).await?.unwrap_or_default();
+        let mut known = self.version.lock();
+        *known = Some((version, tokio::time::Instant::now())).max(*known);
+        Ok(version >= wanted)
     }
 
     /// The coordinator.

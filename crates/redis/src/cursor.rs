@@ -12,7 +12,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::memcomparable;
 
-use crate::rows::{Kind, Map, Span, head_key};
+use crate::rows::{Kind, Map, Span, common_bytes, head_key};
 use crate::{Args, Db, Error, Reply, Result, glob};
 
 /// JavaScript and Lua can convert these to a number and back.
@@ -143,10 +143,12 @@ pub(crate) async fn scan_map(
         let Options { pattern, count, type_name: None } = Options::parse(args)? else { return Err(Error::SYNTAX) };
         let mut span = Span::prefix([prefix, &pattern.prefix()].concat());
         span.start = span.start.max(cursor.position(db).await?);
-        let (mut page, mut page_bytes) = (Vec::new(), 0);
+        let (mut page, mut page_bytes) = (Vec::<(Bytes, Bytes)>::new(), 0);
         let mut visit = |element: Bytes, value: &Bytes| {
             if page.len() == count || page_bytes >= PAGE_BYTES {
-                next = Some(element);
+                // The shortest position that is after the page, since an element can fill a row.
+                let shared = page.last().map_or(0, |(last, _)| common_bytes(last, &element[prefix.len()..]));
+                next = Some(element.slice(..=prefix.len() + shared));
                 return ControlFlow::Break(());
             }
             page.push((element.slice(prefix.len()..), value.clone()));

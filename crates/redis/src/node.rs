@@ -7,7 +7,9 @@ use drover_config::Config;
 use drover_front::ServedKeyspace;
 use drover_metrics::Metrics;
 
+use crate::contact::Contact;
 use crate::databases::Databases;
+use crate::draws::SpareDraws;
 use crate::pubsub::{self, PubSub};
 use crate::registry::Registry;
 use crate::script::Scripts;
@@ -26,6 +28,8 @@ pub trait Host: Send + Sync {
 pub(crate) struct Node {
     pub databases: Databases,
     pub scripts: Scripts,
+    pub contact: Contact,
+    pub draws: SpareDraws,
     pub pubsub: PubSub,
     pub clients: Registry,
     pub statistics: Statistics,
@@ -39,6 +43,8 @@ impl Node {
         Self {
             databases: Databases::new(keyspace),
             scripts: Scripts::default(),
+            contact: Contact::default(),
+            draws: SpareDraws::default(),
             pubsub: PubSub::default(),
             clients: Registry::new(config.node.id),
             statistics: Statistics::new(metrics),
@@ -55,6 +61,6 @@ impl Node {
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>) {
         let closing = self.clients.close_abandoned_transactions(self.config.server.slow_client_timeout);
-        tokio::join!(closing, self.databases.run(), pubsub::run(Arc::clone(&self)));
+        tokio::join!(closing, self.contact.run(&self), self.databases.run(), pubsub::run(Arc::clone(&self)));
     }
 }

@@ -23,13 +23,13 @@ use cache::Cache;
 use drover_front::{Received, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
 use snapshot::Snapshot;
 use writes::Writes;
 
 use crate::job::Receipt;
-use crate::{Result, Store, commit};
+use crate::{Result, Store, Version, commit};
 
 /// The memory of a row besides its key and value.
 const ROW_BYTES: usize = 96;
@@ -143,6 +143,23 @@ impl Txn {
     /// The size limits of rows and transactions.
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// Whether further writes of this size would take at most half of what the limits still allow.
+    pub fn can_spare(&self, rows: usize, bytes: usize) -> bool {
+        rows <= self.limits.txn_mutations.saturating_sub(self.writes.rows().len()) / 2
+            && bytes <= self.limits.batch_bytes.saturating_sub(self.writes.payload_bytes() + self.read_bytes) / 2
+    }
+
+    /// The keyspace, if it exists.
+    pub fn keyspace(&self) -> Option<KeyspaceId> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.store.attachment().id())
+    }
+
+    /// Whether rows may have the formats of this release. Always true for an [empty](Txn::empty) transaction.
+    pub async fn has_version(&self, version: Version) -> Result<bool> {
+        let Some(snapshot) = &self.snapshot else { return Ok(true) };
+        snapshot.store.attachment().has_version(version).await
     }
 
     /// Whether any job has written a row.

@@ -90,6 +90,24 @@ impl Txn {
         Ok(rows.into_iter().map(|(key, _)| key).collect())
     }
 
+    /// Like [`Txn::page`], with one request and without the values. The keys are not charged.
+    pub async fn key_page(
+        &mut self,
+        range: Interval,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<(Vec<Bytes>, Option<Interval>)> {
+        let mut keys = Vec::new();
+        let mut visit = |key: &Bytes, _: &Row| {
+            keys.push(key.clone());
+            if keys.len() < limit { ControlFlow::Continue(0) } else { ControlFlow::Break(()) }
+        };
+        let walk = Walk { reverse, keys_only: true, expected_rows: limit };
+        let unread = self.visit_within(range.clone(), walk, 1, &mut visit).await?;
+        let last = keys.last().filter(|_| keys.len() >= limit).cloned().map(Interval::point);
+        Ok((keys, last.map_or(unread, |last| remainder(&range, &last, reverse))))
+    }
+
     /// Counts rows. The leaders count them if the transaction has not written the range.
     pub async fn count(&mut self, range: Interval) -> Result<u64> {
         let is_written = self.writes.rows().range::<Bytes, _>(bounds(&range)).next().is_some();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_catalog::Version;
 use drover_catalog::keyspace::{Served, ServedCommand};
 use drover_coordinator::keyspace::Sender;
 use drover_hlc::Timestamp;
@@ -59,6 +60,14 @@ impl Attachment {
     /// The size limits of requests.
     pub fn limits(&self) -> &Limits {
         self.0.front.coordinator().limits()
+    }
+
+    /// Whether the cluster version has reached `version`, so that every node reads the rows of that release.
+    ///
+    /// # Errors
+    /// If the catalog must be read, and is unavailable.
+    pub async fn has_version(&self, version: Version) -> Result<bool, Error> {
+        self.0.front.has_version(version).await
     }
 
     /// The timeout of a request that has none.

@@ -125,7 +125,7 @@ pub(super) async fn remove(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> R
     let values = map.get_many(db, &elements).await?;
     for (element, value) in elements.iter().zip(values) {
         if value.is_some() {
-            map.delete(db, element)?;
+            map.delete(db, element).await?;
         }
     }
     let removed = old_len - map.len();

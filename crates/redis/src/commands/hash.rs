@@ -34,8 +34,8 @@ async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>, command: &str) -> Resul
     let (old_len, old_values) = (hash.len(), hash.get_many(db, &fields).await?);
     for ((field, value), old) in pairs.into_iter().zip(old_values) {
         match old {
-            Some(_) => hash.update(db, field, value)?,
-            None => hash.insert(db, field, value)?,
+            Some(_) => hash.update(db, field, value).await?,
+            None => hash.insert(db, field, value).await?,
         }
     }
     let added = hash.len() - old_len;
@@ -48,7 +48,7 @@ pub(crate) async fn hsetnx(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     let mut hash = open(db, name).await?;
     let is_new = hash.get(db, field).await?.is_none();
     if is_new {
-        hash.insert(db, field.clone(), value.clone())?;
+        hash.insert(db, field.clone(), value.clone()).await?;
         hash.save(db).await?;
     }
     Ok(is_new.into())

@@ -57,20 +57,14 @@ impl Sample {
 }
 
 /// Up to `count` different ranks below `len`, in random order.
-pub(super) fn distinct_ranks(db: &mut Db<'_>, len: u64, count: usize) -> Result<Vec<u64>> {
+fn distinct_ranks(db: &mut Db<'_>, len: u64, count: usize) -> Result<Vec<u64>> {
     let count = count.min(len as usize);
     db.txn.hold(count * ELEMENT_BYTES)?;
     Ok(rand::seq::index::sample(&mut rand::rng(), len as usize, count).iter().map(|rank| rank as u64).collect())
 }
 
 /// The element at each of `ranks` in `span`, which has `len` elements.
-pub(super) async fn read_ranks(
-    db: &mut Db<'_>,
-    map: &Map,
-    span: &Span,
-    len: u64,
-    ranks: &[u64],
-) -> Result<Vec<(Bytes, Bytes)>> {
+async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[u64]) -> Result<Vec<(Bytes, Bytes)>> {
     let (Some(&low), Some(&high)) = (ranks.iter().min(), ranks.iter().max()) else { return Ok(Vec::new()) };
     let end = End::nearer(&(low..high + 1), len);
     let distances: Vec<_> = ranks.iter().map(|&rank| end.orient(rank..rank + 1, len).start).collect();

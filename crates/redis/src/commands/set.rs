@@ -1,16 +1,15 @@
 //! Sets. An element is a member, and its value is empty.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use super::algebra::{self, Aggregate, Operand, Operation};
 use super::collection::{self, distinct, key_count, pop_count};
-use super::sample::{Sample, distinct_ranks, read_ranks};
+use super::sample::Sample;
+use crate::draws::{Draws, Sampler, Source};
 use crate::rows::{Kind, Map, Span};
 use crate::{Args, Db, Error, Reply, Result, cursor};
-
-/// `SPOP` chooses among the first members: its count, and this many more. A uniform choice would scan the whole set, and
-/// leave tombstones throughout it.
-const POP_WINDOW: u64 = 512;
 
 async fn open(db: &mut Db<'_>, name: &[u8]) -> Result<Map> {
     Map::open(db, name, Kind::Set).await
@@ -30,7 +29,7 @@ async fn add(db: &mut Db<'_>, mut set: Map, members: Vec<Bytes>) -> Result<u64> 
     let (old_len, found) = (set.len(), set.get_many(db, &members).await?);
     for (member, found) in members.into_iter().zip(found) {
         if found.is_none() {
-            set.insert(db, member, Bytes::new())?;
+            set.insert(db, member, Bytes::new()).await?;
         }
     }
     let added = set.len() - old_len;
@@ -50,7 +49,7 @@ pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
         // A target of another type is an error even if there is nothing to move.
         let target = open(db, to).await?;
         if is_member {
-            source.delete(db, member)?;
+            source.delete(db, member).await?;
             source.save(db).await?;
             add(db, target, vec![member.clone()]).await?;
         }
@@ -60,15 +59,40 @@ pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
 
 pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, count) = (args.next()?, pop_count(args)?);
-    let (mut set, wanted) = (open(db, name).await?, count.unwrap_or(1));
-    let ranks = distinct_ranks(db, set.len().min(wanted as u64 + POP_WINDOW), wanted)?;
-    let mut members = Vec::new();
-    for (member, _) in read_ranks(db, &set, &Span::all(), set.len(), &ranks).await? {
-        set.delete(db, &member)?;
-        members.push(member);
+    let mut set = open(db, name).await?;
+    let (wanted, source) = (count.unwrap_or(1).min(set.len() as usize), set.generation().map(Source::Members));
+    let (mut draws, mut members) = (Draws::spare(db, source), Vec::new());
+    while members.len() < wanted {
+        let (missing, is_current) = (wanted - members.len(), draws.is_empty());
+        if is_current {
+            draws = draw(db, &set, draws.resume, missing).await?;
+        }
+        let mut drawn = draws.take(missing);
+        if !is_current {
+            let mut found = set.get_many(db, &drawn).await?.into_iter();
+            drawn.retain(|_| found.next().flatten().is_some());
+        }
+        for member in &drawn {
+            set.delete(db, member).await?;
+        }
+        members.extend(drawn);
     }
+    draws.keep(db, source);
     set.save(db).await?;
     Ok(if count.is_some() { set_reply(members) } else { members.pop().into() })
+}
+
+async fn draw(db: &mut Db<'_>, set: &Map, start: Bytes, wanted: usize) -> Result<Draws> {
+    let (mut sampler, mut resume) = (Sampler::new(wanted, Some(set.len())), Bytes::new());
+    let mut visit = |member: Bytes, _: &Bytes| {
+        if sampler.is_done() {
+            resume = member;
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(sampler.offer(&member))
+    };
+    set.walk(db, &Span { start, end: None }, false, usize::MAX, &mut visit).await?;
+    Ok(sampler.finish(&resume))
 }
 
 pub(crate) async fn scard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {

@@ -11,10 +11,11 @@ use rand::{Rng, SeedableRng};
 use crate::testing::{golden, run, words};
 use crate::{Context, Db, Reply, dispatch};
 
-/// Runs a script twice. Each `~` is first nothing, and then so long that its collection moves out of the head.
+/// Each `~` is first nothing, then too long for a head, and then too long for the key of a row.
 async fn small_and_large(script: &str) {
-    golden(&script.replace('~', "")).await;
-    golden(&script.replace('~', &"~".repeat(2100))).await;
+    for bytes in [0, 2100, 5000] {
+        golden(&script.replace('~', &"~".repeat(bytes))).await;
+    }
 }
 
 /// Members that sort like their numbers, each after `before`.

@@ -73,6 +73,9 @@ fn is_subscriber(client: &Client) -> bool {
 
 async fn run_alone(client: &mut Client, spec: &Spec, command: Vec<Bytes>) -> Result<Reply> {
     let args = Args(&command[1..]);
+    if spec.name == "ping" {
+        client.node.contact.check()?;
+    }
     match spec.function {
         Function::Connection(function) => function(client, args).await,
         Function::Data(_) if spec.has(Flag::Blocking) => Box::pin(blocking::run(client, command)).await,

@@ -17,7 +17,7 @@ use super::span::{Span, successor};
 pub(super) const MAX_DELETED: u64 = 128;
 const MAX_PER_ORDER: usize = 4;
 /// Bounds keep this much of an element, which limits the size of the head.
-const BOUND_BYTES: usize = 128;
+pub(super) const BOUND_BYTES: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Extent {
@@ -47,6 +47,12 @@ pub(super) struct Extents {
 }
 
 impl Extents {
+    /// One extent of `live` elements.
+    pub fn between(first: &[u8], last: &[u8], live: u64) -> Self {
+        let [low, high] = [first, last].map(|element| Bytes::copy_from_slice(bound(element)));
+        Self { all: vec![Extent { low, high, live, deleted: 0 }], has_gaps: false }
+    }
+
     pub fn len(&self) -> u64 {
         self.all.iter().map(|extent| extent.live).sum()
     }

@@ -1,20 +1,28 @@
 //! Fuzz entry points and seed inputs for the rows. Not part of the API.
 
+use super::tree::Node;
 use super::{Head, Kind};
 
-/// Whether the bytes are the value of a head.
+/// Whether the bytes are the value of a head, or of a node in the generation `NODENODE`.
 ///
 /// # Panics
 /// If a collection does not survive a round trip.
 pub fn head(bytes: &[u8]) -> bool {
+    if let Some(generation @ b"NODENODE") = bytes.first_chunk() {
+        let Some(node) = Node::decode(generation, bytes.to_vec().into()) else { return false };
+        assert_eq!(Node::decode(generation, node.encode(generation)), Some(node));
+        return true;
+    }
     let Ok(head) = Head::decode(bytes.to_vec().into(), None) else { return false };
     let Ok((meta, elements)) = head.collection() else { return head.kind() == Kind::String };
     assert_eq!(Head::of_collection(head.kind(), &meta, &elements, None).collection(), Ok((meta, elements)));
     true
 }
 
-/// Seeds for [`head`]: a string, a small hash and a large list.
+/// Seeds for [`head`]: a string, a small hash, a large list, a set with long members and its branch.
 pub fn heads() -> Vec<Vec<u8>> {
     let list = b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07";
-    vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec()]
+    let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
+    let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";
+    vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec(), set.to_vec(), branch.to_vec()]
 }

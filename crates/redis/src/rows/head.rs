@@ -3,21 +3,20 @@
 //! ```text
 //! string              00 | value
 //! small collection    kind | meta | (element | value)*
-//! large collection    10 + kind | meta | generation (8) | has gaps | (low | high | live | deleted)*
+//! large collection    10 + kind | meta | generation (8) | extents
+//!   from 0.5 also     30 + kind | meta | generation (8) | width, or 0 | deletions | is trimmed | extents
 //! meta                a count, and that many integers; the others are zero
 //! ```
-//!
-//! Integers are LEB128. Elements, their values and bounds start with their length.
 
 use bytes::{Buf, Bytes};
 
-use super::extents::{Extent, Extents};
+use super::codec::{put_bytes, put_extents, put_integer, take_bytes, take_extents, take_integer};
+use super::tree::Tree;
 use super::{Generation, damaged};
 use crate::{Error, Result};
 
 const LARGE: u8 = 0x10;
-/// No collection comes near this, and sums of such counts cannot overflow.
-const MAX_COUNT: u64 = 1 << 40;
+const EXTENDED: u8 = 0x20;
 
 /// The type of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +46,7 @@ pub(crate) type Meta = [u64; 6];
 pub(super) enum Elements {
     /// In the head, ascending.
     Inline(Vec<(Bytes, Bytes)>),
-    Rows(Generation, Extents),
+    Rows(Tree),
 }
 
 /// A key's type, expiry and encoded content.
@@ -82,16 +81,15 @@ impl Head {
             Elements::Inline(pairs) => {
                 pairs.iter().flat_map(|(element, value)| [element, value]).for_each(|bytes| put_bytes(&mut out, bytes));
             }
-            Elements::Rows(generation, extents) => {
+            Elements::Rows(tree) => {
                 out[0] |= LARGE;
-                out.extend(generation);
-                out.push(extents.has_gaps.into());
-                for Extent { low, high, live, deleted } in &extents.all {
-                    put_bytes(&mut out, low);
-                    put_bytes(&mut out, high);
-                    put_integer(&mut out, *live);
-                    put_integer(&mut out, *deleted);
+                out.extend(tree.generation);
+                let extension = [tree.width.unwrap_or(0) as u64, tree.deletions, tree.is_trimmed.into()];
+                if extension != [0; 3] {
+                    out[0] |= EXTENDED;
+                    extension.into_iter().for_each(|integer| put_integer(&mut out, integer));
                 }
+                put_extents(&mut out, &tree.extents);
             }
         }
         Self { expire_at, kind, value: out.into() }
@@ -99,8 +97,8 @@ impl Head {
 
     /// Reads only the type. The rest is decoded on demand.
     pub(super) fn decode(value: Bytes, expire_at: Option<u64>) -> Result<Self> {
-        let kind = value.first().filter(|tag| **tag != LARGE).and_then(|tag| Kind::ALL.get(usize::from(tag & !LARGE)));
-        Ok(Self { expire_at, kind: *kind.ok_or_else(damaged)?, value })
+        let Some(tag @ (0x00..=0x05 | 0x11..=0x15 | 0x31..=0x35)) = value.first() else { return Err(damaged()) };
+        Ok(Self { expire_at, kind: Kind::ALL[usize::from(tag & !(LARGE | EXTENDED))], value })
     }
 
     pub fn kind(&self) -> Kind {
@@ -123,89 +121,62 @@ impl Head {
     }
 
     pub(super) fn collection(&self) -> Result<(Meta, Elements)> {
-        decode_collection(&mut self.value.slice(1..), self.is_large()).ok_or_else(damaged)
+        decode_collection(&mut self.value.slice(1..), self.value[0]).ok_or_else(damaged)
     }
 
     pub(super) fn generation(&self) -> Result<Option<Generation>> {
+        Ok(self.tree()?.map(|tree| tree.generation))
+    }
+
+    pub(super) fn tree(&self) -> Result<Option<Tree>> {
         Ok(match self.is_large().then(|| self.collection()).transpose()? {
-            Some((_, Elements::Rows(generation, _))) => Some(generation),
+            Some((_, Elements::Rows(tree))) => Some(tree),
             Some((_, Elements::Inline(_))) | None => None,
         })
     }
 }
 
-fn decode_collection(input: &mut Bytes, is_large: bool) -> Option<(Meta, Elements)> {
+fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(Meta, Elements)> {
     let mut meta = Meta::default();
     for integer in meta.get_mut(..usize::from(input.try_get_u8().ok()?))? {
         *integer = take_integer(input)?;
     }
-    if !is_large {
+    if tag & LARGE == 0 {
         let mut pairs = Vec::new();
         while !input.is_empty() {
             pairs.push((take_bytes(input)?, take_bytes(input)?));
         }
         return pairs.is_sorted_by(|a, b| a.0 < b.0).then_some((meta, Elements::Inline(pairs)));
     }
-    let generation = input.try_get_u64().ok()?.to_be_bytes();
-    let mut extents = Extents { all: Vec::new(), has_gaps: input.try_get_u8().ok()? != 0 };
-    while !input.is_empty() {
-        let (low, high) = (take_bytes(input)?, take_bytes(input)?);
-        let (live, deleted) = (take_integer(input)?, take_integer(input)?);
-        let is_in_order = low <= high && extents.all.last().is_none_or(|last| last.high < low);
-        if !is_in_order || live == 0 || live.max(deleted) > MAX_COUNT {
-            return None;
-        }
-        extents.all.push(Extent { low, high, live, deleted });
+    let mut tree = Tree::new(input.try_get_u64().ok()?.to_be_bytes());
+    if tag & EXTENDED != 0 {
+        tree.width = Some(usize::try_from(take_integer(input)?).ok()?).filter(|width| *width > 0);
+        (tree.deletions, tree.is_trimmed) = (take_integer(input)?, take_integer(input)? != 0);
     }
-    Some((meta, Elements::Rows(generation, extents)))
-}
-
-fn put_integer(out: &mut Vec<u8>, mut integer: u64) {
-    while integer >= 0x80 {
-        out.push(integer as u8 | 0x80);
-        integer >>= 7;
-    }
-    out.push(integer as u8);
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_integer(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
-
-fn take_integer(input: &mut Bytes) -> Option<u64> {
-    let mut integer = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = input.try_get_u8().ok()?;
-        integer |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(integer);
-        }
-    }
-    None
-}
-
-fn take_bytes(input: &mut Bytes) -> Option<Bytes> {
-    let length = usize::try_from(take_integer(input)?).ok()?;
-    (length <= input.len()).then(|| input.split_to(length))
+    tree.extents = take_extents(input)?;
+    Some((meta, Elements::Rows(tree)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rows::extents::{Extent, Extents};
 
     #[test]
     fn golden_bytes() {
         assert_eq!(encode_string(b"ab"), b"\0ab"[..]);
         let inline = Elements::Inline(vec![("".into(), "v".into()), ("ab".into(), "".into())]);
         let extent = Extent { low: "a".into(), high: "bc".into(), live: 300, deleted: 7 };
-        let rows = Elements::Rows(*b"12345678", Extents { all: vec![extent], has_gaps: true });
+        let tree = Tree { extents: Extents { all: vec![extent], has_gaps: true }, ..Tree::new(*b"12345678") };
+        let extended = Elements::Rows(Tree { width: Some(256), deletions: 9, is_trimmed: true, ..tree.clone() });
+        let rows = Elements::Rows(tree);
         let empty = Elements::Inline(Vec::new());
         for (kind, meta, elements, bytes) in [
             (Kind::Hash, [0; 6], &inline, &b"\x01\0\0\x01v\x02ab\0"[..]),
             (Kind::Set, [0; 6], &inline, b"\x02\0\0\x01v\x02ab\0"),
             (Kind::List, [0, 128, 0, 0, 0, 0], &rows, b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07"),
             (Kind::SortedSet, [0; 6], &rows, b"\x14\x0012345678\x01\x01a\x02bc\xac\x02\x07"),
+            (Kind::Set, [0; 6], &extended, b"\x32\x0012345678\x80\x02\x09\x01\x01\x01a\x02bc\xac\x02\x07"),
             (Kind::Stream, [u64::MAX, 0, 0, 0, 0, 0], &empty, b"\x05\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
         ] {
             assert_eq!(Head::of_collection(kind, &meta, elements, None).value, bytes);

@@ -6,8 +6,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 
-use super::span::successor;
-use super::{Generation, Head, Kind, elements_prefix, head_key};
+use super::{Generation, Head, Kind, head_key, tree};
 use crate::{Db, Result};
 
 /// The latest expiry that a row can have, in the year 4199. A later one becomes this.
@@ -81,25 +80,22 @@ impl Db<'_> {
     pub fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
         let key = head_key(name);
         if let Some(generation) = &outline.generation {
-            self.txn.discard(Interval::prefix(elements_prefix(&key, generation)));
+            self.txn.discard(tree::rows_of(&key, generation));
         }
         Ok(self.txn.delete(key)?)
     }
 
-    /// Returns the names among the first `rows` rows of `range`, and the rest of the range. That starts after the last
-    /// key's elements, so a collection of any size takes one page. The names are neither validated nor charged.
+    /// Returns the names that one request for `rows` rows finds in `range`, and the rest of the range. That starts after
+    /// the last key's elements and tombstones, so any collection takes one page. The names are neither validated nor charged.
     pub async fn names(
         &mut self,
         range: Interval,
         rows: usize,
     ) -> drover_adapter::Result<(Vec<Bytes>, Option<Interval>)> {
-        let savepoint = self.txn.savepoint();
-        let keys = self.txn.keys(range.clone(), rows).await;
-        self.txn.release(savepoint);
-        let keys = keys?;
-        let next = keys.get(rows - 1).and_then(|last| match memcomparable::decode(last) {
-            Ok((_, head_bytes)) => Interval::prefix(last.slice(..head_bytes)).end().as_key().cloned(),
-            Err(_) => Some(successor(last)),
+        let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
+        let next = rest.as_ref().map(Interval::start).and_then(|next| match memcomparable::decode(next) {
+            Ok((_, head)) if head < next.len() => Interval::prefix(next.slice(..head)).end().as_key().cloned(),
+            _ => Some(next.clone()),
         });
         let heads =
             keys.iter().filter_map(|key| memcomparable::decode(key).ok().filter(|(_, used)| *used == key.len()));

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `N`, the [`Head`] | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection |
+//! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
 //! | `00 00 c …` | the position of a scan |
 //! | `00 00 m …` | a published message |
 //! | `00 00 r` | the mark that ends a restore |
@@ -20,6 +21,7 @@
 //! - A generation is random, and begins in the transaction whose head first names it. Once the head is deleted, expires
 //!   or names another, its rows are dead for good.
 
+mod codec;
 mod extents;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -27,22 +29,26 @@ mod head;
 mod heads;
 mod map;
 mod span;
+mod sweep;
 #[cfg(test)]
 mod tests;
+mod tree;
 
-use std::sync::Arc;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_adapter::{Layout, Store};
-use drover_guards::{self as guards, Guard};
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use head::{Head, Kind, decode_string, encode_string};
 pub(crate) use map::Map;
 pub(crate) use span::Span;
+pub(crate) use sweep::sweep;
 
 use crate::Error;
 
 type Generation = [u8; 8];
+
+/// Sees an element and its value, and continues with the number of bytes that it kept.
+type Visitor<'a> = dyn FnMut(Bytes, &Bytes) -> ControlFlow<(), usize> + Send + 'a;
 
 /// The key of a name's first row.
 pub(crate) fn head_key(name: &[u8]) -> Bytes {
@@ -61,34 +67,15 @@ pub(crate) fn with_prefix(prefix: &[u8]) -> Interval {
     Interval::prefix(start)
 }
 
-fn elements_prefix(head_key: &[u8], generation: &Generation) -> Bytes {
-    [head_key, generation].concat().into()
-}
-
 pub(crate) fn damaged() -> Error {
     Error::fatal("the rows of this key are damaged; nothing was changed; delete the key, or restore a backup")
 }
 
-/// Deletes dead generations until the store's attachment ends.
-pub(crate) async fn sweep(store: Arc<Store>) {
-    store.sweep(&Generations).await;
+/// The length of the common prefix.
+pub(crate) fn common_bytes(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-struct Generations;
-
-impl Layout for Generations {
-    fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        let (_, head_bytes) = memcomparable::decode(row).ok()?;
-        let prefix_bytes = head_bytes + size_of::<Generation>();
-        (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
-    }
-
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
-        match Head::decode(head, None).and_then(|head| head.generation()) {
-            Ok(generation) => {
-                generation.is_some_and(|generation| prefix.ends_with(&generation)) && guards::on(Guard::SweepSparesLive)
-            }
-            Err(_) => true,
-        }
-    }
+fn directed<I: DoubleEndedIterator>(mut items: I, reverse: bool) -> impl Iterator<Item = I::Item> {
+    std::iter::from_fn(move || if reverse { items.next_back() } else { items.next() })
 }

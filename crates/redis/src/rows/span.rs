@@ -45,6 +45,20 @@ impl Span {
         Span { start: (&self.start).max(&other.start).clone(), end }
     }
 
+    /// What follows `path` in the elements that start with it.
+    pub(super) fn after(&self, path: &[u8]) -> Option<Span> {
+        let strip = |bound: &Bytes| bound.starts_with(path).then(|| bound.slice(path.len()..));
+        let start = strip(&self.start).or_else(|| (self.start < path).then(Bytes::new))?;
+        let end = self.end.as_ref();
+        end.is_none_or(|end| path < end).then(|| Span { start, end: end.and_then(strip) })
+    }
+
+    /// The first `width` bytes of these elements.
+    pub(super) fn truncated(self, width: usize) -> Span {
+        let end = self.end.map(|end| if end.len() > width { successor(&end[..width]) } else { end });
+        Span { start: self.start.slice(..self.start.len().min(width)), end }
+    }
+
     /// The rows of these elements under `prefix`, or `None` if there can be none. No row is longer than `key_bytes`, so
     /// the bounds keep one byte more than that, which is all that a request allows.
     pub(super) fn rows(&self, prefix: &Bytes, key_bytes: usize) -> Option<Interval> {

@@ -4,14 +4,14 @@ use std::slice;
 
 use bytes::Bytes;
 use drover_keys::Interval;
-use rand::seq::IndexedRandom;
 
 use crate::cursor::{Cursor, Options, Pattern};
+use crate::draws::{Draws, Sampler, Source};
 use crate::error::denied;
 use crate::{Args, Db, Reply, Result, rows};
 
 const PAGE_ROWS: usize = 1024;
-/// `SCAN` and `RANDOMKEY` stop after this many pages, even if they were mostly elements.
+/// `SCAN` stops after this many pages, even if they were mostly elements or tombstones.
 const MAX_PAGES: usize = 8;
 
 pub(crate) async fn dbsize(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
@@ -36,13 +36,34 @@ pub(crate) async fn keys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     Ok(Reply::array(found))
 }
 
-/// Chooses among the first keys, because a uniform choice would have to count them all.
 pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
-    let (mut rest, mut found) = (Some(readable(db, Pattern::ALL).await?), Vec::new());
-    while rest.is_some() && found.is_empty() {
-        found = next_names(db, &mut rest, Pattern::ALL, PAGE_ROWS).await?;
+    let (all, source) = (readable(db, Pattern::ALL).await?, db.txn.keyspace().map(Source::Keys));
+    let mut draws = Draws::spare(db, source);
+    loop {
+        if let Some(name) = draws.take(1).pop() {
+            if db.txn.peek(&rows::head_key(&name)).await?.is_some() {
+                draws.keep(db, source);
+                return Ok(name.into());
+            }
+        } else {
+            let is_whole = draws.resume.is_empty();
+            let rest = Interval::new(draws.resume.max(all.start().clone()), all.end().clone()).ok();
+            draws = draw(db, rest).await?;
+            if is_whole && draws.is_empty() {
+                return Ok(Reply::Null);
+            }
+        }
     }
-    Ok(found.choose(&mut rand::rng()).cloned().into())
+}
+
+async fn draw(db: &mut Db<'_>, mut rest: Option<Interval>) -> Result<Draws> {
+    let mut sampler = Sampler::new(1, None);
+    while let Some(range) = rest.take_if(|_| !sampler.is_done()) {
+        let names;
+        (names, rest) = db.names(range, PAGE_ROWS).await?;
+        db.txn.hold(names.iter().map(|name| sampler.offer(name)).sum())?;
+    }
+    Ok(sampler.finish(rest.as_ref().map_or(&[], |rest| rest.start())))
 }
 
 /// Validates nothing: a scan promises only the keys that exist from its start to its end.

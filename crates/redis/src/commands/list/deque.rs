@@ -99,16 +99,16 @@ impl List {
         Ok(found)
     }
 
-    pub fn set(&mut self, db: &mut Db<'_>, index: u64, value: Bytes) -> Result<()> {
-        self.0.update(db, self.element(index), value)
+    pub async fn set(&mut self, db: &mut Db<'_>, index: u64, value: Bytes) -> Result<()> {
+        self.0.update(db, self.element(index), value).await
     }
 
-    pub fn push(&mut self, db: &mut Db<'_>, end: End, values: impl IntoIterator<Item = Bytes>) -> Result<()> {
+    pub async fn push(&mut self, db: &mut Db<'_>, end: End, values: &[Bytes]) -> Result<()> {
         for value in values {
             if end == End::Front {
                 self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_sub(1);
             }
-            self.0.insert(db, self.element(if end.is_back() { self.len() } else { 0 }), value)?;
+            self.0.insert(db, self.element(if end.is_back() { self.len() } else { 0 }), value.clone()).await?;
         }
         Ok(())
     }
@@ -117,7 +117,7 @@ impl List {
     pub async fn pop(&mut self, db: &mut Db<'_>, end: End, count: u64) -> Result<Vec<Bytes>> {
         let count = count.min(self.len());
         let values = self.read(db, end.orient(0..count, self.len()), end).await?;
-        self.shorten(db, end, count)?;
+        self.shorten(db, end, count).await?;
         Ok(values)
     }
 
@@ -126,7 +126,8 @@ impl List {
         let end = End::nearer(&(index..index), self.len());
         let mut values = self.pop(db, end, index.min(self.len() - index)).await?;
         values.push(value);
-        self.push(db, end, values.into_iter().rev())
+        values.reverse();
+        self.push(db, end, &values).await
     }
 
     /// Removes the values at ascending `indexes`. The longest run between them stays, and both sides close up to it.
@@ -137,7 +138,8 @@ impl List {
             let values = self.pop(db, end, count).await?;
             let is_kept = |distance| indexes.binary_search(&end.orient(distance..distance + 1, len).start).is_err();
             let outward = (0..count).rev().zip(values.into_iter().rev());
-            self.push(db, end, outward.filter_map(|(distance, value)| is_kept(distance).then_some(value)))?;
+            let kept: Vec<_> = outward.filter_map(|(distance, value)| is_kept(distance).then_some(value)).collect();
+            self.push(db, end, &kept).await?;
         }
         Ok(())
     }
@@ -145,18 +147,23 @@ impl List {
     /// Keeps only the values at `indexes`.
     pub async fn trim(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<()> {
         let kept = indexes.end - indexes.start;
+        if self.0.should_narrow(db, self.len() - kept).await? {
+            self.0.narrow(db, &self.element(indexes.start), &self.element(indexes.end - 1), kept);
+            self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_add(indexes.start);
+            return Ok(());
+        }
         if should_rebuild(db, self.len() - kept, kept) {
             let values = self.read(db, indexes, End::Front).await?;
             self.0.clear(db);
-            return self.push(db, End::Back, values);
+            return self.push(db, End::Back, &values).await;
         }
-        self.shorten(db, End::Back, self.len() - indexes.end)?;
-        self.shorten(db, End::Front, indexes.start)
+        self.shorten(db, End::Back, self.len() - indexes.end).await?;
+        self.shorten(db, End::Front, indexes.start).await
     }
 
-    fn shorten(&mut self, db: &mut Db<'_>, end: End, count: u64) -> Result<()> {
+    async fn shorten(&mut self, db: &mut Db<'_>, end: End, count: u64) -> Result<()> {
         for index in end.orient(0..count, self.len()) {
-            self.0.delete(db, &self.element(index))?;
+            self.0.delete(db, &self.element(index)).await?;
         }
         if end == End::Front {
             self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_add(count);

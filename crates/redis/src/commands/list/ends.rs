@@ -33,7 +33,7 @@ async fn push_existing(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Repl
 
 async fn push(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
     let mut list = List::open(db, args.next()?).await?;
-    list.push(db, end, args.iter().cloned())?;
+    list.push(db, end, args.rest()).await?;
     Ok(list.save(db).await?.into())
 }
 
@@ -135,7 +135,7 @@ impl<'a> Move<'a> {
             list.save(db).await?;
             list = List::open(db, self.target).await?;
         }
-        list.push(db, self.to, [value.clone()])?;
+        list.push(db, self.to, std::slice::from_ref(&value)).await?;
         list.save(db).await?;
         Ok(Some(value))
     }

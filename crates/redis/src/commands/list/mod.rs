@@ -58,7 +58,7 @@ pub(crate) async fn lset(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     }
     let index = args.integer()?;
     let index = indexes(index, index, list.len()).next().ok_or(Error::fixed("ERR index out of range"))?;
-    list.set(db, index, args.next()?.clone())?;
+    list.set(db, index, args.next()?.clone()).await?;
     list.save(db).await.and(Ok(Reply::OK))
 }
 

@@ -55,7 +55,7 @@ impl Trim {
     }
 
     /// Returns the number of entries that it removed.
-    pub async fn apply(&self, db: &mut Db<'_>, Stream { map, added, .. }: &mut Stream) -> Result<u64> {
+    pub async fn apply(&self, db: &mut Db<'_>, Stream { map, added, last, .. }: &mut Stream) -> Result<u64> {
         let excess = match self.keep {
             None => 0,
             Some(Keep::Newest(length)) => map.len().saturating_sub(length),
@@ -65,9 +65,13 @@ impl Trim {
         match removed {
             0 => {}
             _ if removed == map.len() => map.clear(db),
+            _ if map.should_narrow(db, removed).await? => {
+                let first = map.nth(db, removed).await?;
+                map.narrow(db, &first, &last.encode(), map.len() - removed);
+            }
             _ => {
                 for element in map.elements(db, &Span::all(), false, removed as usize).await? {
-                    map.delete(db, &element)?;
+                    map.delete(db, &element).await?;
                 }
             }
         }

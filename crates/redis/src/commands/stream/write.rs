@@ -27,7 +27,7 @@ pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
         return Ok(Reply::Null);
     }
     let id = wanted.choose(stream.last, db.now_ms().unsigned_abs())?;
-    stream.map.insert(db, id.encode(), entry::encode(args.rest()))?;
+    stream.map.insert(db, id.encode(), entry::encode(args.rest())).await?;
     (stream.last, stream.added) = (id, stream.added.saturating_add(1));
     trim.apply(db, &mut stream).await?;
     stream.save(db).await?;
@@ -56,7 +56,7 @@ pub(crate) async fn xdel(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let elements: Vec<_> = ids.iter().map(|id| id.encode()).collect();
     let (before, values) = (stream.map.len(), stream.map.get_many(db, &elements).await?);
     for (id, _) in ids.into_iter().zip(values).filter(|(_, value)| value.is_some()) {
-        stream.map.delete(db, &id.encode())?;
+        stream.map.delete(db, &id.encode()).await?;
         stream.max_deleted = stream.max_deleted.max(id);
     }
     let removed = before - stream.map.len();

@@ -91,7 +91,7 @@ async fn add(db: &mut Db<'_>, mut args: Args<'_>, flags: Flags) -> Result<Reply>
         let old = written.get(&member).copied().or(stored);
         new = flags.apply(old, given)?;
         if let Some(score) = new.filter(|_| new != old) {
-            set.put(db, &member, old, score)?;
+            set.put(db, &member, old, score).await?;
             written.insert(member, score);
             count += i64::from(flags.ch || old.is_none());
         }
@@ -106,7 +106,7 @@ pub(crate) async fn zrem(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let scores = set.scores(db, &members).await?;
     let entries: Vec<_> =
         members.into_iter().zip(scores).filter_map(|(member, score)| Some((member, score?))).collect();
-    set.delete(db, &entries)?;
+    set.delete(db, &entries).await?;
     set.save(db).await?;
     Ok(entries.len().into())
 }

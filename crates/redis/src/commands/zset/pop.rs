@@ -52,7 +52,7 @@ async fn pop_many(db: &mut Db<'_>, pop: &Pop<'_>) -> Result<Option<Reply>> {
 async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Vec<Entry>> {
     let mut set = SortedSet::open(db, name).await?;
     let entries = set.ranked(db, 0..set.len().min(count as u64), end).await?;
-    set.delete(db, &entries)?;
+    set.delete(db, &entries).await?;
     set.save(db).await?;
     Ok(entries)
 }

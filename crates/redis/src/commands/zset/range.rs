@@ -78,13 +78,13 @@ async fn remove(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
     let is_large = first.len() as u64 == LARGE_REMOVAL;
     let count = if is_large { selection.count(db, &set).await? } else { first.len() as u64 };
     if !is_large {
-        set.delete(db, &first)?;
+        set.delete(db, &first).await?;
     } else if should_rebuild(db, count * ROWS_PER_MEMBER, (set.len() - count) * ROWS_PER_MEMBER) {
         let kept = selection.outside(db, &set).await?;
-        set.rebuild(db, &kept)?;
+        set.rebuild(db, &kept).await?;
     } else {
         let all = selection.inside(db, &set, count).await?;
-        set.delete(db, &all)?;
+        set.delete(db, &all).await?;
     }
     set.save(db).await?;
     Ok(count.into())

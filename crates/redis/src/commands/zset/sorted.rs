@@ -35,7 +35,7 @@ impl SortedSet {
     /// Replaces a key of any type with distinct members, and returns their number.
     pub async fn store(db: &mut Db<'_>, name: &[u8], entries: &[Entry]) -> Result<usize> {
         let mut set = Self(Map::replace(db, name, Kind::SortedSet).await?);
-        set.rebuild(db, entries)?;
+        set.rebuild(db, entries).await?;
         set.save(db).await.and(Ok(entries.len()))
     }
 
@@ -105,30 +105,33 @@ impl SortedSet {
     }
 
     /// Sets the score of a member whose current score is `old`.
-    pub fn put(&mut self, db: &mut Db<'_>, member: &[u8], old: Option<f64>, score: f64) -> Result<()> {
+    pub async fn put(&mut self, db: &mut Db<'_>, member: &[u8], old: Option<f64>, score: f64) -> Result<()> {
         let value = Bytes::copy_from_slice(&encode_score(score));
         if let Some(old) = old {
-            self.0.delete(db, &by_score(old, member))?;
-            self.0.update(db, by_member(member), value)?;
+            self.0.delete(db, &by_score(old, member)).await?;
+            self.0.update(db, by_member(member), value).await?;
         } else {
-            self.0.insert(db, by_member(member), value)?;
+            self.0.insert(db, by_member(member), value).await?;
         }
-        self.0.insert(db, by_score(score, member), Bytes::new())
+        self.0.insert(db, by_score(score, member), Bytes::new()).await
     }
 
     /// Removes entries that are known to be present.
-    pub fn delete(&mut self, db: &mut Db<'_>, entries: &[Entry]) -> Result<()> {
+    pub async fn delete(&mut self, db: &mut Db<'_>, entries: &[Entry]) -> Result<()> {
         for (member, score) in entries {
-            self.0.delete(db, &by_member(member))?;
-            self.0.delete(db, &by_score(*score, member))?;
+            self.0.delete(db, &by_member(member)).await?;
+            self.0.delete(db, &by_score(*score, member)).await?;
         }
         Ok(())
     }
 
     /// Replaces all members, at the cost of writing the new ones.
-    pub fn rebuild(&mut self, db: &mut Db<'_>, entries: &[Entry]) -> Result<()> {
+    pub async fn rebuild(&mut self, db: &mut Db<'_>, entries: &[Entry]) -> Result<()> {
         self.0.clear(db);
-        entries.iter().try_for_each(|(member, score)| self.put(db, member, None, *score))
+        for (member, score) in entries {
+            self.put(db, member, None, *score).await?;
+        }
+        Ok(())
     }
 }
 

@@ -112,7 +112,7 @@ async fn an_outcome_that_cannot_be_settled_closes_the_connection() {
     leader.wait_crash(point, TIMEOUT).await.unwrap();
 
     let mut client = redis.client(1).await;
-    assert_eq!(pipeline(&mut client, "PING; ECHO alive").await, "PONG; alive");
+    assert_eq!(text(&mut client, "ECHO alive").await, "alive");
     leader.arm(None, None).unwrap();
     leader.start().unwrap();
     let read =

@@ -10,9 +10,12 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use futures::future::join_all;
+use serde_json::json;
 
 use super::{Redis, head_key, show, text};
+use crate::aws;
 use crate::cli::Cli;
+use crate::port::{wait_all_serving, with_all_ports};
 
 pub async fn send(client: &mut Client, line: &str) {
     client.send(line.split_whitespace()).await.unwrap();
@@ -187,4 +190,25 @@ async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_
         assert_eq!(next(&mut subscriber).await, format!("[message, c, {number}]"));
     }
     assert_eq!(next(&mut subscriber).await, "[unsubscribe, c, 0]");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_isolated_node_fails_pings_and_ends_its_waits() {
+    let redis = Redis::start(with_all_ports(Cluster::builder()).data_groups(1).with_proxies()).await;
+    wait_all_serving(&redis.cluster).await;
+    let sqs = aws::Client::new(Default::default(), &redis.cluster.node(NodeId(1)).aws_address());
+    let queue = aws::sqs(&sqs, "CreateQueue", json!({"QueueName": "jobs"})).await;
+    let poll = sqs.sqs("ReceiveMessage", json!({"QueueUrl": queue["QueueUrl"], "WaitTimeSeconds": 20}));
+    let (mut subscriber, mut prober) = (redis.client(1).await, redis.client(1).await);
+    let (polled, ()) = tokio::join!(poll, async {
+        let [mut popper] = block(&redis, ["BRPOP jobs 0"]).await;
+        text(&mut subscriber, "SUBSCRIBE news").await;
+        redis.cluster.isolate(NodeId(1));
+        assert_eq!([next(&mut popper).await, next(&mut subscriber).await], ["closed", "closed"]);
+    });
+    assert!(polled.unwrap_err().is_retryable());
+    assert!(text(&mut prober, "PING").await.starts_with("TRYAGAIN"));
+    redis.cluster.heal();
+    let pong = async || (text(&mut prober, "PING").await == "PONG").then_some(()).ok_or("an error");
+    wait_until("a PONG", TIMEOUT, pong).await.unwrap();
 }

@@ -19,12 +19,12 @@ const CHUNK: usize = 5_000;
 const LONG: Duration = Duration::from_secs(600);
 
 /// Sorts by its number, and does not compress well.
-fn member(number: usize) -> String {
+pub(super) fn member(number: usize) -> String {
     format!("{number:07}-{:016x}", (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Sends the first `count` members after `command`, each with `before` in front of it.
-async fn fill(client: &mut Client, command: &str, before: &str, count: usize) {
+pub(super) async fn fill(client: &mut Client, command: &str, before: &str, count: usize) {
     for start in (0..count).step_by(CHUNK) {
         let members: Vec<_> = (start..count).take(CHUNK).map(|number| format!("{before} {}", member(number))).collect();
         let reply = call(client, &format!("{command} {}", members.join(" "))).await;
@@ -32,7 +32,7 @@ async fn fill(client: &mut Client, command: &str, before: &str, count: usize) {
     }
 }
 
-fn items(reply: Reply) -> Vec<Reply> {
+pub(super) fn items(reply: Reply) -> Vec<Reply> {
     let Reply::Array(items) = reply else { panic!("{reply:?}") };
     items
 }
@@ -60,7 +60,7 @@ async fn nth_row(redis: &Redis, name: &str, index: usize) -> Bytes {
 }
 
 /// Waits until the keys of database 0 have this many rows.
-async fn wait_rows(redis: &Redis, expected: u64) {
+pub(super) async fn wait_rows(redis: &Redis, expected: u64) {
     let (native, keys) = (redis.native().await, Interval::new(head_key(""), End::Unbounded).unwrap());
     let poll = async || {
         let count = native.count(keys.clone(), None).await.unwrap();
@@ -110,12 +110,15 @@ async fn a_collection_is_equal_after_a_split_from_its_head_a_move_a_merge_and_a_
     let client = &mut source.client(1).await;
     let script = show(&client.call(["SCRIPT", "LOAD", "return redis.call('GET', 'other')"]).await.unwrap());
     assert_eq!([text(client, "SELECT 3").await, text(client, "SET other value").await], ["OK", "OK"]);
+    let long = "x".repeat(5_000);
+    assert_eq!(text(client, &format!("ZADD long 1 {long}b 1 {long}a")).await, "2");
     let target = split_move_merge_and_restore(&source, 1_000).await;
     let client = &mut target.client(1).await;
     assert_eq!(text(client, "DEL big").await, "1");
     wait_rows(&target, 0).await;
     call(client, "SELECT 3").await;
     assert_eq!(text(client, &format!("EVALSHA {script} 0")).await, "value");
+    assert_eq!(text(client, "ZRANGE long 0 -1").await, format!("[{long}a, {long}b]"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,7 +86,8 @@ async fn an_import_lists_what_it_cannot_copy() {
     let setup = Setup::start(&["--databases", "17"]).await;
     setup.fill("c('set', 'k', 1) c('set', ('k'):rep(5000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
     setup.fill("for i = 1, 99 do c('zadd', 'wide', i, i) end c('zadd', 'wide', 100, ('a'):rep(5000))").await;
-    setup.assert_import("", 1, &["key big: an element", "key wide: ERR", "(5000 bytes)", "verified 1 keys"]).await;
+    setup.fill("c('hset', 'both', 'a', 1, ('f'):rep(5e6), ('v'):rep(5e6))").await;
+    setup.assert_import("", 1, &["key big: an element", "key both: ", "(5000 bytes)", "verified 2 keys"]).await;
 
     let script = "c('flushall') c('xgroup', 'create', 's', 'g', '$', 'mkstream') c('hset', 'h', 'f', 1)
                   c('hexpire', 'h', 3600, 'fields', 1, 'f') c('select', 16) c('set', 'k', 1)";
@@ -96,7 +97,7 @@ async fn an_import_lists_what_it_cannot_copy() {
     let omitted = ["key s: its consumer groups", "TTLs of fields in 1 ", "database 16: 1 keys", "1 functions"];
     let mut target = setup.drover.client(1).await;
     setup.assert_import("--replace", 4, &omitted).await;
-    assert_eq!(text(&mut target, "KEYS *").await, "[k]");
+    assert_eq!(text(&mut target, "KEYS *").await, "[k, wide]");
     setup.assert_import("--replace --allow-partial", 0, &omitted).await;
     assert_eq!(text(&mut target, "KEYS *").await, "[h, s]");
 

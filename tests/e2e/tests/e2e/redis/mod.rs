@@ -12,6 +12,7 @@ mod names;
 mod programs;
 mod pubsub;
 mod scripts;
+mod sizes;
 mod transactions;
 
 use std::error::Error;

@@ -142,6 +142,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
             let job = shuttle.begin(Pace::RELAXED).await.unwrap();
             assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
             use_released_features(&cluster, &format!("app{job}")).await;
+            assert!(!is_deep || !ports::change_set(cluster.node(node)).await, "a frozen cluster took a long member");
             cluster.assert_replicas_equal().await.unwrap();
         }
     };

@@ -25,6 +25,15 @@ pub async fn prepare(cluster: &Cluster) {
         .await;
 }
 
+/// Does what would give a Redis head a new format, and returns whether a long member was accepted.
+pub async fn change_set(node: &Node) -> bool {
+    let client = &mut redis::dial(&Default::default(), &node.redis_address()).await;
+    let [kept, long] = [3_000, 5_000].map(|bytes| "m".repeat(bytes));
+    let replies = redis::pipeline(client, &format!("SADD set {kept} short; SREM set short; SCARD set")).await;
+    assert!(replies.ends_with("; 1; 1"), "{replies}");
+    redis::text(client, &format!("SADD long {long}")).await == "1"
+}
+
 /// Returns which of the four protocols acknowledged the number.
 async fn write(node: &Node, number: &str) -> [bool; 4] {
     let (dialer, client) = (Default::default(), aws_client(node));

@@ -112,6 +112,7 @@ impl Generator {
             '@' => self.drawn.to_string(),
             '%' => self.drawn.saturating_sub(self.rng.random_range(0..300)).to_string(),
             '~' => padding(),
+            '&' => "_".repeat([4074, 4082, 4083, 4084, 4085, 4211, 4212, 5000][self.rng.random_range(0..8)]),
             '"' => String::new(),
             _ => symbol.to_string(),
         });

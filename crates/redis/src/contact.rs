@@ -1,0 +1,40 @@
+//! Notices that the node has lost its cluster. Waiting clients and load balancers could not tell otherwise.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::{Error, Node, Result};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// These outlast an election. Unlike a time limit, a pause of the process does not reach them.
+const MAX_FAILURES: u32 = 5;
+const CUT_OFF: Error = Error::fixed("TRYAGAIN this node cannot reach its cluster; use another node");
+
+/// The probes that have failed in a row.
+#[derive(Default)]
+pub(crate) struct Contact(AtomicU32);
+
+impl Contact {
+    pub fn check(&self) -> Result<()> {
+        if self.0.load(Ordering::Relaxed) < MAX_FAILURES { Ok(()) } else { Err(CUT_OFF) }
+    }
+
+    /// Probes the catalog, and disconnects blocked clients and subscribers while it is out of reach. Never returns.
+    pub async fn run(&self, node: &Node) {
+        loop {
+            let next = Instant::now() + PROBE_INTERVAL;
+            let is_reached = matches!(timeout_at(next, node.databases.refresh()).await, Ok(Ok(())));
+            let failures = if is_reached { 0 } else { self.0.load(Ordering::Relaxed).saturating_add(1) };
+            self.0.store(failures, Ordering::Relaxed);
+            if failures >= MAX_FAILURES {
+                for entry in node.clients.open().iter().filter(|entry| entry.is_blocked() || entry.is_subscriber()) {
+                    entry.slot.record_close("cut_off");
+                    entry.killed.cancel();
+                }
+            }
+            sleep_until(next).await;
+        }
+    }
+}

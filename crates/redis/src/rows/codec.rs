@@ -1,0 +1,67 @@
+//! The parts of stored values. Integers are LEB128, and strings start with their length.
+//!
+//! ```text
+//! extents    has gaps | (low | high | live | deleted)*
+//! ```
+
+use bytes::{Buf, Bytes};
+
+use super::extents::{Extent, Extents};
+
+/// No collection comes near this, and sums of such counts cannot overflow.
+const MAX_COUNT: u64 = 1 << 40;
+
+pub(super) fn put_integer(out: &mut Vec<u8>, mut integer: u64) {
+    while integer >= 0x80 {
+        out.push(integer as u8 | 0x80);
+        integer >>= 7;
+    }
+    out.push(integer as u8);
+}
+
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_integer(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+pub(super) fn take_integer(input: &mut Bytes) -> Option<u64> {
+    let mut integer = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = input.try_get_u8().ok()?;
+        integer |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(integer);
+        }
+    }
+    None
+}
+
+pub(super) fn take_bytes(input: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(take_integer(input)?).ok()?;
+    (length <= input.len()).then(|| input.split_to(length))
+}
+
+pub(super) fn put_extents(out: &mut Vec<u8>, extents: &Extents) {
+    out.push(extents.has_gaps.into());
+    for Extent { low, high, live, deleted } in &extents.all {
+        put_bytes(out, low);
+        put_bytes(out, high);
+        put_integer(out, *live);
+        put_integer(out, *deleted);
+    }
+}
+
+/// Takes the rest of the input.
+pub(super) fn take_extents(input: &mut Bytes) -> Option<Extents> {
+    let mut extents = Extents { all: Vec::new(), has_gaps: input.try_get_u8().ok()? != 0 };
+    while !input.is_empty() {
+        let (low, high) = (take_bytes(input)?, take_bytes(input)?);
+        let (live, deleted) = (take_integer(input)?, take_integer(input)?);
+        let is_in_order = low <= high && extents.all.last().is_none_or(|last| last.high < low);
+        if !is_in_order || live == 0 || live.max(deleted) > MAX_COUNT {
+            return None;
+        }
+        extents.all.push(Extent { low, high, live, deleted });
+    }
+    Some(extents)
+}

@@ -1,0 +1,184 @@
+//! Changes a map, and moves its elements between the head and generations.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use drover_adapter::Version;
+
+use super::{ELEMENT_BYTES, INLINE_BYTES, Map, find};
+use crate::rows::extents::Extents;
+use crate::rows::head::Elements;
+use crate::rows::tree::{self, MIN_WIDTH, Tree};
+use crate::rows::{Head, Kind, Span, damaged};
+use crate::{Db, Error, Result};
+
+/// The release that added long elements, the count of deletions, and trims that leave their rows.
+const EXTENDED_SINCE: Version = Version::new(0, 5);
+/// A map moves to a new generation after this many deletions in all, and this many for each element that remains.
+const COMPACTION_DELETIONS: u64 = 1024;
+const COMPACTION_RATIO: u64 = 8;
+/// The most that a command does for such a move.
+const COMPACTION_ROWS: u64 = 16_384;
+const COMPACTION_BYTES: usize = 2 << 20;
+const COMPACTION_REQUESTS: usize = 64;
+
+impl Map {
+    /// Returns whether the element is new.
+    pub async fn put(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes) -> Result<bool> {
+        let is_new = self.get(db, &element).await?.is_none();
+        self.write(db, element, value, is_new).await?;
+        Ok(is_new)
+    }
+
+    /// Adds an element that is known to be absent.
+    pub async fn insert(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes) -> Result<()> {
+        self.write(db, element, value, true).await
+    }
+
+    /// Changes an element that is known to be present.
+    pub async fn update(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes) -> Result<()> {
+        self.write(db, element, value, false).await
+    }
+
+    /// Removes an element that is known to be present.
+    pub async fn delete(&mut self, db: &mut Db<'_>, element: &Bytes) -> Result<()> {
+        self.is_changed = true;
+        match &mut self.elements {
+            Elements::Inline(pairs) => {
+                find(pairs, element).map(|index| drop(pairs.remove(index))).map_err(|_| damaged())
+            }
+            Elements::Rows(tree) => {
+                // A list has no gaps.
+                tree.deletions = tree.deletions.saturating_add((self.kind != Kind::List).into());
+                tree.delete(db.txn, &self.key, element).await
+            }
+        }
+    }
+
+    /// Whether to remove this many elements of a list or stream by [`Map::narrow`], which costs the sweeper a scan.
+    pub async fn should_narrow(&self, db: &Db<'_>, removed: u64) -> Result<bool> {
+        let bytes = (removed as usize).saturating_mul(self.prefix_bytes() + ELEMENT_BYTES);
+        let is_large = self.generation().is_some() && !db.txn.can_spare(removed as usize, bytes);
+        Ok(is_large && removed < self.len() && db.txn.has_version(EXTENDED_SINCE).await?)
+    }
+
+    /// Keeps the `kept` elements from `first` to `last`, and leaves the others to the sweeper. A later element must
+    /// never have one of those between itself and the rest.
+    pub fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) {
+        let Elements::Rows(tree) = &mut self.elements else { unreachable!("only a large map should be narrowed") };
+        (tree.extents, tree.is_trimmed, self.is_changed) = (Extents::between(first, last, kept), true, true);
+        db.txn.discard(tree::rows_of(&self.key, &tree.generation));
+    }
+
+    /// Removes all elements in constant time. The expiry and `meta` stay.
+    pub fn clear(&mut self, db: &mut Db<'_>) {
+        if let Some(generation) = self.generation() {
+            db.txn.discard(tree::rows_of(&self.key, &generation));
+        }
+        self.is_changed |= !self.is_empty();
+        self.elements = Elements::Inline(Vec::new());
+    }
+
+    /// Writes the head if anything has changed. Only a stream exists without elements.
+    pub async fn save(mut self, db: &mut Db<'_>) -> Result<()> {
+        if !self.is_changed && self.meta == self.stored_meta.unwrap_or_default() {
+            return Ok(());
+        }
+        if self.is_empty() {
+            if self.kind != Kind::Stream {
+                return if self.exists() { Ok(db.txn.delete(self.key)?) } else { Ok(()) };
+            }
+            self.elements = Elements::Inline(Vec::new());
+        }
+        if let Elements::Rows(tree) = &mut self.elements {
+            tree.shrink(db.txn, &self.key).await?;
+            if tree.deletions > 0 && !db.txn.has_version(EXTENDED_SINCE).await? {
+                tree.deletions = 0;
+            }
+            let rows = tree.extents.len();
+            if rows <= COMPACTION_ROWS && tree.deletions >= COMPACTION_DELETIONS.max(COMPACTION_RATIO * rows) {
+                tree.deletions = 0;
+                // A copy that timed out would do so in every later command.
+                if Box::pin(tree.is_scanned_in(db.txn, &self.key, COMPACTION_REQUESTS)).await? {
+                    Box::pin(self.compact(db)).await?;
+                }
+            }
+        }
+        db.store_at(self.key, &Head::of_collection(self.kind, &self.meta, &self.elements, self.expire_at))
+    }
+
+    /// Leaves the tombstones behind in the old generation, unless the elements are too large to copy.
+    async fn compact(&mut self, db: &mut Db<'_>) -> Result<()> {
+        let (mut pairs, mut bytes, prefix_bytes) = (Vec::new(), 0, self.prefix_bytes());
+        let mut visit = |element: Bytes, value: &Bytes| {
+            bytes += prefix_bytes + element.len() + value.len();
+            pairs.push((element, value.clone()));
+            if bytes <= COMPACTION_BYTES { ControlFlow::Continue(0) } else { ControlFlow::Break(()) }
+        };
+        self.walk(db, &Span::all(), false, usize::MAX, &mut visit).await?;
+        if bytes <= COMPACTION_BYTES && db.txn.can_spare(pairs.len(), bytes) {
+            self.clear(db);
+            for (element, value) in pairs {
+                self.insert(db, element, value).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces another key with a copy, which has the same expiry.
+    pub async fn copy(&self, db: &mut Db<'_>, name: &[u8]) -> Result<()> {
+        let (rows, limit) = (self.len(), db.txn.limits().txn_mutations);
+        if rows >= limit as u64 {
+            return Err(Error::fatal(format!(
+                "the key has {rows} rows, and a command writes at most {limit} (txn.max_mutations); nothing was changed; \
+                 copy its elements in smaller steps"
+            )));
+        }
+        let mut copy = Self::replace(db, name, self.kind).await?;
+        (copy.meta, copy.expire_at, copy.is_changed) = (self.meta, self.expire_at, true);
+        for (element, value) in self.range(db, &Span::all(), false, usize::MAX).await? {
+            copy.insert(db, element, value).await?;
+        }
+        copy.save(db).await
+    }
+
+    async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {
+        // This applies to a small map too, which could otherwise never grow.
+        self.check_length(db, element.len()).await?;
+        self.is_changed = true;
+        let pairs = match &mut self.elements {
+            Elements::Inline(pairs) => pairs,
+            Elements::Rows(tree) => return tree.put(db.txn, &self.key, self.kind, (element, value), is_new).await,
+        };
+        match find(pairs, &element) {
+            Ok(index) if !is_new => pairs[index].1 = value,
+            Err(index) if is_new => pairs.insert(index, (element, value)),
+            _ => return Err(damaged()),
+        }
+        if pairs.iter().map(|(element, value)| element.len() + value.len() + 2).sum::<usize>() <= INLINE_BYTES {
+            return Ok(());
+        }
+        let mut tree = Tree::create(db.txn, &self.key);
+        for pair in std::mem::take(pairs) {
+            tree.put(db.txn, &self.key, self.kind, pair, true).await?;
+        }
+        self.elements = Elements::Rows(tree);
+        Ok(())
+    }
+
+    async fn check_length(&self, db: &Db<'_>, element_bytes: usize) -> Result<()> {
+        let (bytes, limit) = (self.prefix_bytes() + element_bytes, db.txn.limits().key_bytes);
+        let advice = if bytes <= limit {
+            return Ok(());
+        } else if self.prefix_bytes() + MIN_WIDTH > limit {
+            "shorten the key, or raise limits.key_bytes".to_owned()
+        } else if db.txn.has_version(EXTENDED_SINCE).await? {
+            return Ok(());
+        } else {
+            format!("shorten them, or finish the upgrade to cluster version {EXTENDED_SINCE}")
+        };
+        Err(Error::fatal(format!(
+            "the key and its field or member take {bytes} bytes, the limit is {limit}; nothing was changed; {advice}"
+        )))
+    }
+}

@@ -1,0 +1,179 @@
+//! The ordered map that every type of collection is made of.
+//!
+//! A map starts in its head, and moves to rows of its own when it outgrows [`INLINE_BYTES`]. It returns when it is emptied
+//! or compacted. A command opens a key at most once at a time, and must [save](Map::save) a map that it has changed.
+
+mod changes;
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::head::{Elements, Meta};
+use super::{Generation, Head, Kind, Span, Visitor, directed, head_key, heads};
+use crate::{Db, Error, Result};
+
+const INLINE_BYTES: usize = 2048;
+/// The memory of an element that is read, besides its bytes.
+const ELEMENT_BYTES: usize = 64;
+
+/// Maps elements to values. The first byte of a sorted set's element names its order.
+pub(crate) struct Map {
+    pub meta: Meta,
+    key: Bytes,
+    kind: Kind,
+    expire_at: Option<u64>,
+    elements: Elements,
+    /// `None` if the key does not exist.
+    stored_meta: Option<Meta>,
+    is_changed: bool,
+}
+
+impl Map {
+    /// The map is empty if the key does not exist. Another type is `WRONGTYPE`.
+    pub async fn open(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
+        Self::new(name, kind, db.head(name).await?)
+    }
+
+    /// Opens a map for reads that may be stale by the time of the commit.
+    pub async fn peek(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
+        Self::new(name, kind, db.txn.peek(&head_key(name)).await?.map(heads::decode).transpose()?)
+    }
+
+    /// Deletes a key of any type, and returns an empty map in its place.
+    pub async fn replace(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
+        db.remove(name).await?;
+        Self::new(name, kind, None)
+    }
+
+    fn new(name: &[u8], kind: Kind, head: Option<Head>) -> Result<Self> {
+        let (meta, elements) = match &head {
+            Some(head) if head.kind() == kind => head.collection()?,
+            Some(_) => return Err(Error::WRONG_TYPE),
+            None => (Meta::default(), Elements::Inline(Vec::new())),
+        };
+        let (stored_meta, expire_at) = (head.is_some().then_some(meta), head.and_then(|head| head.expire_at));
+        Ok(Self { meta, key: head_key(name), kind, expire_at, elements, stored_meta, is_changed: false })
+    }
+
+    /// Whether the key existed when it was opened.
+    pub fn exists(&self) -> bool {
+        self.stored_meta.is_some()
+    }
+
+    pub fn len(&self) -> u64 {
+        match &self.elements {
+            Elements::Inline(pairs) => pairs.len() as u64,
+            Elements::Rows(tree) => tree.extents.len(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Tells the rows of a large map from those of all others.
+    pub fn generation(&self) -> Option<Generation> {
+        if let Elements::Rows(tree) = &self.elements { Some(tree.generation) } else { None }
+    }
+
+    pub async fn get(&self, db: &mut Db<'_>, element: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.get_many(db, &[Bytes::copy_from_slice(element)]).await?.pop().flatten())
+    }
+
+    pub async fn get_many(&self, db: &mut Db<'_>, elements: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        match &self.elements {
+            Elements::Inline(pairs) => {
+                Ok(elements.iter().map(|element| Some(pairs[find(pairs, element).ok()?].1.clone())).collect())
+            }
+            Elements::Rows(tree) => tree.get_many(db.txn, &self.key, elements).await,
+        }
+    }
+
+    /// The first or last `limit` elements of `span` and their values, in the order of the scan.
+    pub async fn range(
+        &self,
+        db: &mut Db<'_>,
+        span: &Span,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>> {
+        self.page(db, span, reverse, 0, limit).await
+    }
+
+    /// Like [`Map::range`], after `skip` elements. Skipping takes time but no memory.
+    pub async fn page(
+        &self,
+        db: &mut Db<'_>,
+        span: &Span,
+        reverse: bool,
+        mut skip: u64,
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>> {
+        let (mut pairs, prefix_bytes) = (Vec::new(), self.prefix_bytes());
+        let total = if limit == 0 || skip >= self.len() { 0 } else { limit.saturating_add(skip as usize) };
+        let mut visit = |element: Bytes, value: &Bytes| {
+            if skip > 0 {
+                skip -= 1;
+                return ControlFlow::Continue(0);
+            }
+            let bytes = ELEMENT_BYTES + prefix_bytes + element.len() + value.len();
+            pairs.push((element, value.clone()));
+            ControlFlow::Continue(bytes)
+        };
+        self.walk(db, span, reverse, total, &mut visit).await?;
+        Ok(pairs)
+    }
+
+    /// Like [`Map::range`], without the values.
+    pub async fn elements(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Vec<Bytes>> {
+        let mut elements = Vec::new();
+        let mut visit = |element: Bytes, _: &Bytes| {
+            // A slice could keep the whole page in memory.
+            elements.push(Bytes::copy_from_slice(&element));
+            ControlFlow::Continue(ELEMENT_BYTES + element.len())
+        };
+        self.walk(db, span, reverse, limit, &mut visit).await?;
+        Ok(elements)
+    }
+
+    /// Visits up to `limit` elements in bounded memory, until `visit` breaks.
+    pub async fn walk(
+        &self,
+        db: &mut Db<'_>,
+        span: &Span,
+        reverse: bool,
+        limit: usize,
+        visit: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let pairs = match &self.elements {
+            Elements::Inline(pairs) => directed(pairs.iter().filter(|(element, _)| span.contains(element)), reverse),
+            Elements::Rows(tree) => return Box::pin(tree.walk(db.txn, &self.key, (span, reverse), limit, visit)).await,
+        };
+        let kept = pairs.take(limit).map_while(|(element, value)| visit(element.clone(), value).continue_value());
+        Ok(db.txn.hold(kept.sum())?)
+    }
+
+    pub async fn count(&self, db: &mut Db<'_>, span: &Span) -> Result<u64> {
+        match &self.elements {
+            Elements::Inline(pairs) => Ok(pairs.iter().filter(|(element, _)| span.contains(element)).count() as u64),
+            Elements::Rows(tree) => Box::pin(tree.count(db.txn, &self.key, span)).await,
+        }
+    }
+
+    /// The element of a stream at `index`, which exists.
+    pub async fn nth(&self, db: &mut Db<'_>, index: u64) -> Result<Bytes> {
+        match &self.elements {
+            Elements::Inline(pairs) => Ok(pairs[index as usize].0.clone()),
+            Elements::Rows(tree) => Box::pin(tree.nth(db.txn, &self.key, index)).await,
+        }
+    }
+
+    fn prefix_bytes(&self) -> usize {
+        self.key.len() + size_of::<Generation>()
+    }
+}
+
+fn find(pairs: &[(Bytes, Bytes)], element: &[u8]) -> Result<usize, usize> {
+    pairs.binary_search_by(|(other, _)| other[..].cmp(element))
+}

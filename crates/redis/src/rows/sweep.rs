@@ -1,0 +1,82 @@
+//! Tells the sweeper which generations are dead, and deletes what trims have left in the others.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Job, Layout, Result, Store, Txn};
+use drover_guards::{self as guards, Guard};
+use drover_keys::{Interval, memcomparable};
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use super::{Generation, Head};
+
+const PAGE_ROWS: usize = 1024;
+
+/// Deletes dead rows until the store's attachment ends.
+pub(crate) async fn sweep(store: Arc<Store>) {
+    store.sweep(&Generations(&store)).await;
+}
+
+struct Generations<'a>(&'a Arc<Store>);
+
+impl Layout for Generations<'_> {
+    fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
+        generation(row)
+    }
+
+    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
+        is_live(prefix, head)
+    }
+
+    fn prune(&self, key: Bytes, head: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(prune(self.0, key, head))
+    }
+}
+
+pub(super) fn generation(row: &Bytes) -> Option<(Bytes, Bytes)> {
+    let (_, head_bytes) = memcomparable::decode(row).ok()?;
+    let prefix_bytes = head_bytes + size_of::<Generation>();
+    (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
+}
+
+pub(super) fn is_live(prefix: &[u8], head: Bytes) -> bool {
+    match Head::decode(head, None).and_then(|head| head.tree()) {
+        Ok(tree) => tree.is_some_and(|tree| tree.owns(prefix)) && guards::on(Guard::SweepSparesLive),
+        Err(_) => true,
+    }
+}
+
+/// Nothing of a damaged head.
+fn trimmed(key: &[u8], head: Bytes, key_bytes: usize) -> Vec<Interval> {
+    let tree = Head::decode(head, None).and_then(|head| head.tree()).ok().flatten();
+    tree.map(|tree| tree.trimmed(key, key_bytes)).unwrap_or_default()
+}
+
+/// Only the deletions queue with the key's commands, and for at most half of the time.
+async fn prune(store: &Arc<Store>, key: Bytes, head: Bytes) -> Result<()> {
+    let (session, limits) = (store.attachment().background(), store.attachment().limits());
+    let (mut ranges, page_rows) = (trimmed(&key, head, limits.key_bytes), PAGE_ROWS.min(limits.txn_mutations));
+    while let Some(range) = ranges.pop() {
+        let (started, key) = (Instant::now(), key.clone());
+        let list = Job::from_fn(vec![], vec![], move |txn| Box::pin(txn.key_page(range.clone(), false, page_rows)));
+        let (rows, rest) = store.run_one(&session, list).await?.output;
+        if !rows.is_empty() {
+            let heads = vec![key.clone()];
+            let delete =
+                Job::from_fn(vec![], heads, move |txn| Box::pin(delete_trimmed(txn, key.clone(), rows.clone())));
+            store.run_one(&session, delete).await?;
+        }
+        ranges.extend(rest);
+        sleep(started.elapsed()).await;
+    }
+    Ok(())
+}
+
+/// Validates the head, because a push reuses the position of a trimmed row.
+pub(super) async fn delete_trimmed(txn: &mut Txn, key: Bytes, mut rows: Vec<Bytes>) -> Result<()> {
+    let Some(head) = txn.get(&key).await? else { return Ok(()) };
+    let ranges = trimmed(&key, head.value, txn.limits().key_bytes);
+    rows.retain(|row| ranges.iter().any(|range| range.contains(row)));
+    rows.into_iter().try_for_each(|row| txn.delete(row))
+}

@@ -1,0 +1,126 @@
+//! The rows of a large collection.
+//!
+//! # Model
+//!
+//! An element is the end of its row's key. One that is too long for that is cut at the tree's *width*: the key has this
+//! first *chunk*, and the value has the rest. If several elements share a chunk, its row is a *branch*. It stores what
+//! else they share, and names a further *level* of rows, whose keys have the next [`BRANCH_WIDTH`] bytes.
+//!
+//! This is a radix tree. A scan finds the elements in their exact order, and a common prefix of any length costs one
+//! more read. Most collections have only the top level.
+//!
+//! # Invariants
+//!
+//! - The extents of a level count elements, including those below its branches.
+//! - A branch has at least one element, and the length of its label is a multiple of [`BRANCH_WIDTH`].
+//! - No function recurses, because clients choose the depth.
+
+mod node;
+mod read;
+mod write;
+
+use bytes::Bytes;
+use drover_adapter::Txn;
+use drover_keys::Interval;
+pub(super) use node::Node;
+use node::{BranchId, Content};
+
+use super::extents::{BOUND_BYTES, Extents};
+use super::{Generation, Span, damaged};
+use crate::Result;
+
+/// The bounds of a branch's extents can thus tell all of its rows apart.
+const BRANCH_WIDTH: usize = BOUND_BYTES;
+/// A key's name must leave this much for the rows below a branch.
+pub(super) const MIN_WIDTH: usize = size_of::<BranchId>() + BRANCH_WIDTH;
+
+/// What a head knows of its rows. The methods take that head's key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Tree {
+    pub generation: Generation,
+    pub extents: Extents,
+    /// Set by the first element that is too long, so that `limits.key_bytes` may rise later.
+    pub width: Option<usize>,
+    /// The tombstones that may lie between the elements.
+    pub deletions: u64,
+    /// Whether a trim has left rows outside the extents.
+    pub is_trimmed: bool,
+}
+
+/// The rows under one prefix.
+#[derive(Clone)]
+struct Level {
+    prefix: Bytes,
+    width: usize,
+}
+
+/// Where a level has an element.
+struct Place {
+    key: Bytes,
+    /// What follows the chunk. `None` if that is shorter than the width, and the row has a plain value.
+    rest: Option<Bytes>,
+}
+
+/// A part of a span that has rows, and its number of elements if the extents know it.
+struct Part {
+    rows: Interval,
+    live: Option<u64>,
+}
+
+impl Tree {
+    pub fn new(generation: Generation) -> Self {
+        Self { generation, extents: Extents::default(), width: None, deletions: 0, is_trimmed: false }
+    }
+
+    /// Whether the rows under a head's key and these eight bytes belong to the tree.
+    pub fn owns(&self, prefix: &[u8]) -> bool {
+        prefix.ends_with(&self.generation) || prefix.ends_with(&self.twin())
+    }
+
+    /// The ranges in which trims may have left rows, ascending.
+    pub fn trimmed(&self, head: &[u8], key_bytes: usize) -> Vec<Interval> {
+        let (true, [extent]) = (self.is_trimmed, &self.extents.all[..]) else { return Vec::new() };
+        let (Span { start, end }, prefix) = (extent.span(), self.top(head).prefix);
+        let sides = [Some(Span { end: Some(start), ..Span::all() }), end.map(|start| Span { start, end: None })];
+        sides.into_iter().filter_map(|side| side?.rows(&prefix, key_bytes)).collect()
+    }
+
+    /// Starts the lower levels, since every key under the generation itself can be an element.
+    fn twin(&self) -> Generation {
+        (u64::from_be_bytes(self.generation) ^ 1).to_be_bytes()
+    }
+
+    fn top(&self, head: &[u8]) -> Level {
+        Level { prefix: [head, &self.generation].concat().into(), width: self.width.unwrap_or(usize::MAX) }
+    }
+
+    fn below(&self, head: &[u8], branch: &BranchId) -> Level {
+        Level { prefix: [head, &self.twin(), branch].concat().into(), width: BRANCH_WIDTH }
+    }
+
+    fn decode(&self, value: Bytes) -> Result<Node> {
+        Node::decode(&self.generation, value).ok_or_else(damaged)
+    }
+}
+
+/// A range with all rows of a generation, and almost certainly no others.
+pub(super) fn rows_of(head: &[u8], generation: &Generation) -> Interval {
+    Interval::prefix([head, &generation[..generation.len() - 1]].concat())
+}
+
+impl Level {
+    fn place(&self, element: &Bytes) -> Place {
+        let key = [&self.prefix, &element[..element.len().min(self.width)]].concat().into();
+        Place { key, rest: (element.len() >= self.width).then(|| element.slice(self.width..)) }
+    }
+
+    fn parts(&self, txn: &Txn, extents: &Extents, span: &Span) -> Vec<Part> {
+        let parts = extents.all.iter().filter_map(|extent| {
+            let whole = extent.span();
+            let part = whole.intersect(span);
+            let live = (part == whole).then_some(extent.live);
+            Some(Part { rows: part.truncated(self.width).rows(&self.prefix, txn.limits().key_bytes)?, live })
+        });
+        parts.collect()
+    }
+}
