@@ -34,7 +34,7 @@ impl Queue {
         let mut group = self.group(txn, id).await?;
         group.count = group.count.saturating_sub(1);
         group.held.retain(|(held, _)| *held != sequence);
-        self.reschedule_group(txn, group, now_ms(txn))
+        self.reschedule_group(txn, group, now_ms(txn)).await
     }
 
     /// Deletes the rows that a message has in both kinds of queue.
@@ -63,7 +63,7 @@ impl Queue {
             // Another consumer may have taken the group since, without reaching this message.
             let held = group.held.iter_mut().find(|(held, _)| *held == sequence);
             held.ok_or_else(|| error::stale_receipt(&receipt.handle(&self.name)))?.1 = until_ms;
-            self.reschedule_group(txn, group, now_ms(txn))?;
+            self.reschedule_group(txn, group, now_ms(txn)).await?;
         } else {
             txn.delete(self.keys.due(Due { at_ms: delivery.until_ms, sequence }))?;
             self.schedule(txn, Due { at_ms: until_ms, sequence }, &true, delivery.expiry_ms)?;

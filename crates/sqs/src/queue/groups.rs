@@ -1,14 +1,17 @@
 //! The message groups of a FIFO queue.
 //!
-//! A group is due when none of its messages is in flight. A blocked group is thus outside the scan of a receive, however
+//! A group is due when its first message is visible. A blocked group is thus outside the scan of a receive, however
 //! many messages it has.
 
-use drover_adapter::Txn;
+use drover_adapter::{Txn, Version};
 use drover_aws::Result;
 
 use super::Queue;
 use crate::error;
 use crate::rows::{self, Due, Group};
+
+/// An older node delivers all messages of a due group, even those in flight. Until then a group waits for them all.
+const EARLY_REDELIVERY_SINCE: Version = Version::new(0, 5);
 
 impl Queue {
     pub(super) async fn group(&self, txn: &mut Txn, id: &str) -> Result<Group> {
@@ -37,13 +40,14 @@ impl Queue {
         self.write_group(txn, &group)
     }
 
-    /// Makes a group due when its last delivery times out, or at `earliest_ms` if that is later. Deletes an empty group.
-    pub(super) fn reschedule_group(&mut self, txn: &mut Txn, mut group: Group, earliest_ms: u64) -> Result<()> {
+    /// Makes a group due when its first delivery times out, or at `earliest_ms` if that is later. Deletes an empty group.
+    pub(super) async fn reschedule_group(&mut self, txn: &mut Txn, mut group: Group, earliest_ms: u64) -> Result<()> {
         txn.delete(self.keys.due(group.due))?;
         if group.count == 0 {
             return Ok(txn.delete(self.keys.group(&group.id))?);
         }
-        group.due.at_ms = group.held.iter().map(|(_, until_ms)| *until_ms).fold(earliest_ms, u64::max);
+        let blocking = if txn.has_version(EARLY_REDELIVERY_SINCE).await? { 1 } else { group.held.len() };
+        group.due.at_ms = group.held.iter().take(blocking).map(|(_, until_ms)| *until_ms).fold(earliest_ms, u64::max);
         self.write_group(txn, &group)
     }
 

@@ -90,9 +90,10 @@ impl<'a> Receive<'a> {
         let (members, rest) = txn.page(keys.members(&group), false, MAX_MESSAGES).await?;
         // The first message that is not taken, and when it can be.
         let mut next = rest.map(|rest| (keys.member_at(&group.id, rest.start()), now));
-        group.held.clear();
+        let mut earlier = std::mem::take(&mut group.held);
         for (key, row) in members {
-            let (sequence, available_ms) = (keys.member_at(&group.id, &key), rows::decode::<u64>(&row.value)?);
+            let (sequence, delayed_ms) = (keys.member_at(&group.id, &key), rows::decode::<u64>(&row.value)?);
+            let available_ms = earlier.iter().find(|(held, _)| *held == sequence).map_or(delayed_ms, |held| held.1);
             if self.is_full() || available_ms > now {
                 next = Some((sequence, available_ms.max(now)));
                 break;
@@ -104,12 +105,17 @@ impl<'a> Receive<'a> {
                 group.count = group.count.saturating_sub(1);
             }
         }
+        // The rest of the earlier receive stays with its consumer while any of it is in flight.
+        earlier.retain(|(held, _)| next.is_some_and(|(next, _)| *held >= next));
+        if earlier.iter().any(|(_, until_ms)| *until_ms > now) {
+            group.held.extend(earlier);
+        }
         let mut earliest_ms = now;
         match group.held.first().copied().or(next) {
             Some(first) => (group.first, earliest_ms) = first,
             None => group.count = 0,
         }
-        self.queue.reschedule_group(txn, group, earliest_ms)
+        self.queue.reschedule_group(txn, group, earliest_ms).await
     }
 
     /// Returns when the delivery times out, or `None` if the message was a dead letter.

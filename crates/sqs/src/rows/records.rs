@@ -142,7 +142,7 @@ pub(crate) struct Group {
     pub last_expiry_ms: u64,
     /// No message's delay ends later.
     pub delayed_until_ms: u64,
-    /// What is left of the last receive, and each [`Delivery::until_ms`].
+    /// The first messages that consumers have, ascending, and each [`Delivery::until_ms`].
     pub held: Vec<(Sequence, u64)>,
 }
 fields!(Group: id, due, first, last, count, first_expiry_ms, last_expiry_ms, delayed_until_ms, held);

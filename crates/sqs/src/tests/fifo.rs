@@ -22,6 +22,20 @@ fn a_group_is_not_overtaken_while_any_of_its_messages_is_in_flight() {
 }
 
 #[test]
+fn a_released_first_message_returns_at_once_and_the_next_stays_in_flight() {
+    let mut q = fifo();
+    q.send("a1 a2 a3");
+    let messages = q.expect(2, "a1 a2");
+    q.change(&messages[0], 0).unwrap();
+    let again = q.expect(10, "a1");
+    q.delete(&again[0]).unwrap();
+    q.change(&messages[1], 60).unwrap();
+    q.expect(10, "");
+    q.delete(&messages[1]).unwrap();
+    q.expect(10, "a3");
+}
+
+#[test]
 fn a_shorter_delay_does_not_reorder_a_group() {
     let mut q = fifo();
     for (delay, word) in [("0", "a1"), ("5", "a2"), ("0", "a3")] {

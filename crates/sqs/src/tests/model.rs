@@ -46,9 +46,7 @@ impl Model {
     fn receive(&mut self, count: usize, timeout: u64) {
         let all = 0..self.entries.len();
         let blocks = |other: usize, index| {
-            let entry = &self.entries[other];
-            self.are_ordered(other, index)
-                && (entry.is_in_flight(self.now) || (other <= index && entry.hidden_until > self.now))
+            self.are_ordered(other, index) && other <= index && self.entries[other].hidden_until > self.now
         };
         let mut free = Vec::from_iter(all.clone().filter(|index| !all.clone().any(|other| blocks(other, *index))));
         let messages = self.q.receive_with(json!({"MaxNumberOfMessages": count, "VisibilityTimeout": timeout}));
