@@ -185,6 +185,9 @@ impl Change {
     /// Returns the result of an update, and the return values of any action.
     fn evaluate(&self, old: Option<&Item>) -> Result<(Option<Item>, Option<Text>)> {
         let Action { kind, item: key, returns, update, .. } = &self.action;
+        if old.is_none() && update.as_ref().is_some_and(Update::only_removes) {
+            return Ok((None, None));
+        }
         let before = old.unwrap_or(key);
         let updated = match update {
             Some(update) => Some(update.apply(before).map_err(of_types)?),

@@ -260,3 +260,15 @@ fn a_token_belongs_to_one_user_and_one_request_for_ten_minutes() {
     let error = fixture.transact("ann", json!([{"Update": increment(1, "n")}])).unwrap_err();
     assert_eq!(error.name(Dialect::DynamoDb), "IdempotentParameterMismatchException");
 }
+
+#[test]
+fn an_update_that_only_removes_creates_no_item() {
+    let (mut table, key) = (Fixture::with([]), json!({"pk": {"S": "a"}, "sk": {"S": "1"}}));
+    for expression in ["REMOVE a", "REMOVE a.b[0], c"] {
+        let input = json!({"Key": key, "UpdateExpression": expression, "ReturnValues": "ALL_NEW"});
+        assert_eq!(table.write(Kind::Update, input).unwrap(), json!({}));
+    }
+    assert!(table.items(json!({})).is_empty());
+    table.write(Kind::Update, json!({"Key": key})).unwrap();
+    assert_eq!(table.items(json!({})), [key]);
+}

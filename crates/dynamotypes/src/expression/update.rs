@@ -69,6 +69,11 @@ impl Update {
         self.actions.iter().any(|(path, _)| *path.attribute == *attribute)
     }
 
+    /// Whether all actions are `REMOVE` or `DELETE`. Such an update does not create an item.
+    pub fn only_removes(&self) -> bool {
+        self.actions.iter().all(|(_, action)| matches!(action, Action::Remove | Action::Delete(_)))
+    }
+
     /// `UPDATED_OLD`: the values of `old` that the update replaces or removes.
     pub fn updated_old(&self, old: &Item) -> Item {
         assemble(self.actions.iter().filter_map(|(path, _)| Some((path, path.get(old)?))).collect())
