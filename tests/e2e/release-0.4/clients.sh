@@ -35,7 +35,7 @@ count_once() {
 }
 
 create_objects() {
-    etcd lease grant 86400 | cut -d' ' -f2 >lease
+    etcd lease grant 86400 | cut -d' ' -f2 >./lease
     redis 'SCRIPT LOAD "return ARGV[1]"' >script
     table CreateTable '"BillingMode": "PAY_PER_REQUEST", "AttributeDefinitions": [
         {"AttributeName": "p", "AttributeType": "S"}, {"AttributeName": "s", "AttributeType": "N"},
