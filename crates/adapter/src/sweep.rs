@@ -52,8 +52,8 @@ pub trait Layout: Sync {
     /// Whether a head with this value names the generation. True if the value cannot be decoded.
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
 
-    /// Deletes the rows that a live generation no longer uses. The head's value may be outdated by now.
-    fn prune(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
+    /// Finishes the work that commands have left in a live generation. The head's value may be outdated by now.
+    fn maintain(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 }
@@ -129,7 +129,9 @@ impl Sweeper<'_> {
                 try_join_all(prefixes.iter().map(|prefix| self.delete(prefix))).await?;
             }
             for (key, head) in live {
-                self.layout.prune(key, head).await?;
+                if let Err(error) = paced(|| self.layout.maintain(key.clone(), head.clone()), |_| false).await {
+                    tracing::debug!(%error, "failed to maintain a generation; leaving it to the next walk");
+                }
             }
             clean_pages -= usize::from(dead.is_empty());
             match entries.last().filter(|_| !is_last).and_then(|last| self.rest(&range, &last.key)) {

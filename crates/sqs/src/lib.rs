@@ -33,6 +33,7 @@ mod request;
 mod rows;
 mod service;
 mod settings;
+mod sweep;
 #[cfg(test)]
 mod tests;
 

@@ -14,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 use crate::name::Name;
 use crate::operations::{self, Actor, Grants, OPERATIONS, Progress, Step};
 use crate::request::Request;
-use crate::rows::{self, Generations};
+use crate::rows;
 use crate::settings::WAIT_S;
+use crate::sweep::Sweep;
 
 /// A receive that has only passed tombstones and dead letters for this long returns nothing. The next one continues.
 const MAX_SKIPPING: Duration = Duration::from_secs(*WAIT_S.end());
@@ -35,7 +36,7 @@ impl Service for Sqs {
     }
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move { self.0.sweep(&Generations).await })
+        Box::pin(async move { self.0.sweep(&Sweep(&self.0)).await })
     }
 }
 

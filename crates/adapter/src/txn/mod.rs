@@ -212,7 +212,7 @@ impl Txn {
         self.hold(0)
     }
 
-    /// Tells the sweeper, after the commit, to look for dead generations in `range`.
+    /// Tells the sweeper, after the commit, to visit the generations in `range`.
     pub fn discard(&mut self, range: Interval) {
         self.discarded.push(range);
     }

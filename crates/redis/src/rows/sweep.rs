@@ -29,7 +29,7 @@ impl Layout for Generations<'_> {
         is_live(prefix, head)
     }
 
-    fn prune(&self, key: Bytes, head: Bytes) -> BoxFuture<'_, Result<()>> {
+    fn maintain(&self, key: Bytes, head: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(prune(self.0, key, head))
     }
 }

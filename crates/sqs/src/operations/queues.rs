@@ -92,7 +92,12 @@ pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Prog
 pub(super) async fn set_attributes(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
     let mut queue = Queue::open(txn, request.queue()?).await?;
     let attributes = request.params().string_map("Attributes")?.ok_or_else(|| Error::missing("Attributes"))?;
+    let retention_s = queue.head.settings.retention_s;
     configure(txn, &mut queue, &attributes).await?;
+    if queue.head.settings.retention_s != retention_s {
+        queue.start_renewal(txn).await?;
+        queue.save(txn)?;
+    }
     Ok(Step::done())
 }
 

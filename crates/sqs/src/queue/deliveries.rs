@@ -57,12 +57,12 @@ impl Queue {
     }
 
     async fn hide(&mut self, txn: &mut Txn, receipt: Receipt, delivery: &mut Delivery, timeout_s: u64) -> Result<()> {
-        let (sequence, until_ms) = (receipt.sequence, delivery.expiry_ms.min(now_ms(txn) + timeout_s * 1000));
+        let (sequence, until_ms) = (receipt.sequence, now_ms(txn) + timeout_s * 1000);
         if let Some(id) = &delivery.group {
             let mut group = self.group(txn, id).await?;
             // Another consumer may have taken the group since, without reaching this message.
             let held = group.held.iter_mut().find(|(held, _)| *held == sequence);
-            held.ok_or_else(|| error::stale_receipt(&receipt.handle(&self.name)))?.1 = until_ms;
+            held.ok_or_else(|| error::stale_receipt(&receipt.handle(&self.name)))?.1 = until_ms.min(delivery.expiry_ms);
             self.reschedule_group(txn, group, now_ms(txn)).await?;
         } else {
             txn.delete(self.keys.due(Due { at_ms: delivery.until_ms, sequence }))?;

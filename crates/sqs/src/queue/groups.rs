@@ -22,7 +22,7 @@ impl Queue {
     pub(super) async fn join_group(&mut self, txn: &mut Txn, id: &str, due: Due, expiry_ms: u64) -> Result<()> {
         let mut group = rows::read(txn, &self.keys.group(id)).await?.unwrap_or_else(|| Group {
             id: id.into(),
-            due,
+            due: Due { at_ms: due.at_ms.min(expiry_ms), ..due },
             first: due.sequence,
             last: due.sequence,
             count: 0,

@@ -6,6 +6,7 @@ mod census;
 mod deliveries;
 mod groups;
 mod receive;
+mod retention;
 
 pub(crate) use census::Census;
 use drover_adapter::Txn;
@@ -75,7 +76,7 @@ impl Queue {
         let sequence = self.head.next;
         self.head.next.0 += 1;
         let expiry_ms = now_ms(txn) + self.head.settings.retention_s * 1000;
-        let due = Due { at_ms: expiry_ms.min(now_ms(txn) + delay_s * 1000), sequence };
+        let due = Due { at_ms: now_ms(txn) + delay_s * 1000, sequence };
         rows::write(txn, self.keys.body(sequence), message, expiry_ms)?;
         match message.group.as_ref().filter(|_| self.name.is_fifo()) {
             Some(group) => self.join_group(txn, group, due, expiry_ms).await?,

@@ -94,12 +94,14 @@ impl<'a> Receive<'a> {
         for (key, row) in members {
             let (sequence, delayed_ms) = (keys.member_at(&group.id, &key), rows::decode::<u64>(&row.value)?);
             let available_ms = earlier.iter().find(|(held, _)| *held == sequence).map_or(delayed_ms, |held| held.1);
+            // A message that expires no longer blocks the next.
+            let expiry_ms = rows::expiry_ms(&row)?;
             if self.is_full() || available_ms > now {
-                next = Some((sequence, available_ms.max(now)));
+                next = Some((sequence, available_ms.min(expiry_ms).max(now)));
                 break;
             }
             if let Some(until_ms) = self.take(txn, sequence, true).await? {
-                group.held.push((sequence, until_ms));
+                group.held.push((sequence, until_ms.min(expiry_ms)));
             } else {
                 txn.delete(key)?;
                 group.count = group.count.saturating_sub(1);
@@ -135,7 +137,7 @@ impl<'a> Receive<'a> {
             self.move_to(txn, target, message).await?;
             return Ok(None);
         }
-        let (token, until_ms) = (Token(digest::random(txn)), expiry_ms.min(now + self.timeout_s * 1000));
+        let (token, until_ms) = (Token(digest::random(txn)), now + self.timeout_s * 1000);
         let group = message.group.clone().filter(|_| self.queue.name.is_fifo());
         let delivery =
             Delivery { token, count: count + 1, first_received_ms, received_ms: now, until_ms, expiry_ms, group };

@@ -68,6 +68,14 @@ impl Keys {
         [&self.0[..], b"a", id.as_bytes()].concat().into()
     }
 
+    pub fn renewal(&self) -> Bytes {
+        [&self.0[..], b"r"].concat().into()
+    }
+
+    pub fn deliveries(&self, last: Sequence) -> Interval {
+        Interval::point(self.delivery(Sequence(0))).hull(&Interval::point(self.delivery(last)))
+    }
+
     /// The bodies of `count` messages.
     pub fn bodies(&self, first: Sequence, count: u64) -> Interval {
         Interval::point(self.body(first)).hull(&Interval::point(self.body(Sequence(first.0 + count - 1))))

@@ -119,7 +119,7 @@ pub(crate) struct Delivery {
     pub count: u64,
     pub first_received_ms: u64,
     pub received_ms: u64,
-    /// When the visibility timeout ends, or the message expires if that is earlier.
+    /// When the visibility timeout ends. Release 0.4 stored the expiry if that was earlier.
     pub until_ms: u64,
     pub expiry_ms: u64,
     /// Only in a FIFO queue.
@@ -142,7 +142,7 @@ pub(crate) struct Group {
     pub last_expiry_ms: u64,
     /// No message's delay ends later.
     pub delayed_until_ms: u64,
-    /// The first messages that consumers have, ascending, and each [`Delivery::until_ms`].
+    /// The first messages that consumers have, ascending, and when each times out or expires.
     pub held: Vec<(Sequence, u64)>,
 }
 fields!(Group: id, due, first, last, count, first_expiry_ms, last_expiry_ms, delayed_until_ms, held);
@@ -156,3 +156,6 @@ fields!(Sent: id, sequence);
 
 /// The deliveries of a receive that has a `ReceiveRequestAttemptId`.
 pub(crate) type Attempt = Vec<(Sequence, Token)>;
+
+/// The starts and ends of key ranges.
+pub(crate) type Ranges = Vec<(Bytes, Bytes)>;

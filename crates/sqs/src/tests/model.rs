@@ -7,7 +7,7 @@ use super::*;
 struct Entry {
     body: String,
     hidden_until: u64,
-    expiry: u64,
+    sent: u64,
     /// The latest delivery, or null.
     delivery: Value,
 }
@@ -21,6 +21,7 @@ impl Entry {
 struct Model {
     q: Fixture,
     now: u64,
+    retention: u64,
     entries: Vec<Entry>,
     deliveries: Vec<Value>,
 }
@@ -29,13 +30,10 @@ impl Model {
     fn send(&mut self, body: String, delay: u64, retention: u64) {
         self.q.set("DelaySeconds", &delay.to_string()).unwrap();
         self.q.set("MessageRetentionPeriod", &retention.to_string()).unwrap();
+        self.retention = retention;
+        self.advance(0);
         self.q.send(&body);
-        self.entries.push(Entry {
-            body,
-            hidden_until: self.now + delay,
-            expiry: self.now + retention,
-            delivery: Value::Null,
-        });
+        self.entries.push(Entry { body, hidden_until: self.now + delay, sent: self.now, delivery: Value::Null });
     }
 
     /// Whether two messages must keep their order.
@@ -79,7 +77,7 @@ impl Model {
     fn advance(&mut self, seconds: u64) {
         self.now += seconds;
         self.q.sqs.advance(seconds * 1000);
-        self.entries.retain(|entry| entry.expiry > self.now);
+        self.entries.retain(|entry| entry.sent + self.retention > self.now);
     }
 
     fn counts(&self) -> [usize; 3] {
@@ -96,7 +94,7 @@ proptest! {
         events in prop::collection::vec((0..8, 0..4usize, 0..4u64, 1..20u64), 0..80),
     ) {
         let q = Fixture::new(if fifo { "q.fifo" } else { "q" }, json!({}));
-        let mut model = Model { q, now: 0, entries: Vec::new(), deliveries: Vec::new() };
+        let mut model = Model { q, now: 0, retention: 0, entries: Vec::new(), deliveries: Vec::new() };
         for (number, (event, choice, seconds, retention)) in events.into_iter().enumerate() {
             match event {
                 0..=2 => model.send(format!("{}-{number}", choice % 3), seconds.saturating_sub(1), retention),

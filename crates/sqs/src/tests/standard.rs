@@ -139,3 +139,20 @@ fn a_receive_of_large_messages_leaves_the_rest_for_the_next() {
         assert_eq!([(); 2].map(|()| q.receive_with(json!({"MaxNumberOfMessages": 10})).len()), [4, 1]);
     }
 }
+
+#[test]
+fn a_new_retention_period_applies_to_queued_messages_and_keeps_their_timeouts() {
+    for name in ["q", "q.fifo"] {
+        let mut q = Fixture::new(name, json!({"MessageRetentionPeriod": "60", "VisibilityTimeout": "100"}));
+        q.send("a b c");
+        q.expect(1, "a");
+        q.set("MessageRetentionPeriod", "1209600").unwrap();
+        q.sqs.advance(65_000);
+        q.expect(10, "b c");
+        q.sqs.advance(35_000);
+        q.expect(10, "a");
+        q.send("d");
+        q.set("MessageRetentionPeriod", "60").unwrap();
+        assert_eq!(q.counts(), [1, 0, 0]);
+    }
+}

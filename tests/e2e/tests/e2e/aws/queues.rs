@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use drover_client::ScanQuery;
 use drover_keys::Interval;
 use drover_testkit::Cluster;
+use futures::TryStreamExt;
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -36,6 +38,27 @@ impl Queue {
     async fn receive(&self, wait_s: u64, timeout_s: u64) -> Vec<Value> {
         let input = json!({"MaxNumberOfMessages": 3, "WaitTimeSeconds": wait_s, "VisibilityTimeout": timeout_s});
         self.call("ReceiveMessage", input).await["Messages"].as_array().cloned().unwrap_or_default()
+    }
+
+    /// Sends a multiple of 500 messages.
+    async fn fill(&self, count: usize) {
+        for round in 0..count / 500 {
+            let entry = |batch, id| json!({"Id": format!("{id}"), "MessageBody": format!("{round} {batch} {id}"), "MessageGroupId": "a"});
+            let entries = |batch| Value::from_iter((0..10).map(|id| entry(batch, id)));
+            join_all((0..50).map(|batch| self.call("SendMessageBatch", json!({"Entries": entries(batch)})))).await;
+        }
+    }
+
+    /// Sets the retention period, and waits until all messages have it. Returns when each expires, in Unix seconds.
+    async fn retain(&self, aws: &Aws, seconds: &str) -> Vec<u64> {
+        self.call("SetQueueAttributes", json!({"Attributes": {"MessageRetentionPeriod": seconds}})).await;
+        let (rows, head) = (aws.native().await.keyspace("sqs").await.unwrap(), format!("{}\0\x01", self.1));
+        let generation = rows.get(head.clone()).await.unwrap().unwrap().value.slice(1..9);
+        let key = |kind: &[u8]| [head.as_bytes(), b"g", &generation, kind].concat();
+        let is_done = async || rows.get(key(b"r")).await.unwrap().map_or(Ok(()), |_| Err("in progress"));
+        wait_until("the new retention period", 20 * TIMEOUT, is_done).await.unwrap();
+        let bodies = rows.scan(ScanQuery::new(Interval::prefix(key(b"b")))).into_stream();
+        bodies.map_ok(|body| body.version.expire_at.unwrap().physical().unix_ms() / 1000).try_collect().await.unwrap()
     }
 
     async fn visible(&self) -> Value {
@@ -113,21 +136,14 @@ async fn receives_counts_and_listings_pass_many_expired_messages() {
     let aws = Aws::single().await;
     for (name, queues) in [("q", 1), ("q.fifo", 2)] {
         let queue = Queue::create(aws.client(1), name, json!({})).await;
-        let retain = |seconds: &str| {
-            queue.call("SetQueueAttributes", json!({"Attributes": {"MessageRetentionPeriod": seconds}}))
-        };
-        // The first message keeps the FIFO group alive.
-        queue.send("a", 0).await;
-        retain("1").await;
         // One page passes at most 200,000 expired rows.
-        for round in 0..420 {
-            let entry = |batch, id| json!({"Id": format!("{id}"), "MessageBody": format!("{round} {batch} {id}"), "MessageGroupId": "a"});
-            let entries = |batch| Value::from_iter((0..10).map(|id| entry(batch, id)));
-            join_all((0..50).map(|batch| queue.call("SendMessageBatch", json!({"Entries": entries(batch)})))).await;
-        }
-        retain("3600").await;
+        queue.fill(210_000).await;
+        sleep(Duration::from_secs(4)).await;
+        // The FIFO group outlives its messages.
+        queue.retain(&aws, "1").await;
+        queue.retain(&aws, "3600").await;
+        queue.send("a", 0).await;
         queue.send("a", 1).await;
-        sleep(Duration::from_secs(1)).await;
         let counted = async || Some(queue.visible().await).filter(|count| count == "2").ok_or("another count");
         wait_until("two messages to remain", TIMEOUT, counted).await.unwrap();
         assert_eq!(queue.call("ListQueues", json!({})).await["QueueUrls"].as_array().unwrap().len(), queues);
@@ -136,5 +152,17 @@ async fn receives_counts_and_listings_pass_many_expired_messages() {
             assert_eq!(message["Body"], body);
             queue.call("DeleteMessage", json!({"ReceiptHandle": message["ReceiptHandle"]})).await;
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_retention_period_reaches_a_whole_backlog() {
+    let (aws, tomorrow) = (Aws::single().await, std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400);
+    for name in ["q", "q.fifo"] {
+        let queue = Queue::create(aws.client(1), name, json!({"MessageRetentionPeriod": "3600"})).await;
+        queue.fill(1_000).await;
+        queue.receive(0, 7_200).await;
+        assert_eq!(queue.retain(&aws, "1209600").await.iter().filter(|expiry| **expiry > tomorrow).count(), 1_000);
+        assert_eq!(queue.visible().await, "997");
     }
 }

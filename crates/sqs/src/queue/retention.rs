@@ -1,0 +1,125 @@
+//! Applies a new retention period to the queued messages, by rewriting the expiry of their rows.
+//!
+//! The request takes the first step, and stores the ranges that remain. The sweeper of any node takes the others. Each
+//! step changes all rows of a message together, and derives the expiry from the head, so it is safe to repeat.
+
+use bytes::Bytes;
+use drover_adapter::{Row, Txn, Version};
+use drover_aws::Result;
+use drover_keys::{End, Interval};
+
+use super::Queue;
+use crate::error;
+use crate::rows::{self, Delivery, Due, Message, Ranges, Sequence, now_ms};
+
+const RENEWAL_SINCE: Version = Version::new(0, 5);
+const STEP_MESSAGES: usize = 256;
+const STEP_BYTES: usize = 1 << 20;
+
+impl Queue {
+    /// Replaces any renewal in progress.
+    pub async fn start_renewal(&mut self, txn: &mut Txn) -> Result<()> {
+        if !txn.has_version(RENEWAL_SINCE).await? {
+            return Ok(());
+        }
+        // Only the key of its due row says when a new message is due. A consumer can move that row past the scan, but
+        // then the message has a delivery.
+        let ranges = match self.name.is_fifo() {
+            true => vec![self.keys.bodies(Sequence(0), self.head.next.0)],
+            false => {
+                let due = self.due_rows(self.head.floor, self.head.ceiling_ms);
+                due.into_iter().chain([self.keys.deliveries(self.head.next)]).collect()
+            }
+        };
+        if self.renew_ranges(txn, ranges).await? {
+            txn.discard(rows::queue_range(&self.name));
+        }
+        Ok(())
+    }
+
+    /// Takes a step and saves the queue, if a renewal is in progress. Returns whether it still is.
+    pub async fn continue_renewal(&mut self, txn: &mut Txn) -> Result<bool> {
+        let Some(ranges) = rows::read::<Ranges>(txn, &self.keys.renewal()).await? else { return Ok(false) };
+        let ranges = ranges.into_iter().map(|(start, end)| Interval::new(start, End::Key(end)).ok());
+        let ranges = ranges.collect::<Option<_>>().ok_or_else(error::damaged)?;
+        let continues = self.renew_ranges(txn, ranges).await?;
+        self.save(txn).map(|()| continues)
+    }
+
+    async fn renew_ranges(&mut self, txn: &mut Txn, ranges: Vec<Interval>) -> Result<bool> {
+        let mut remaining = Ranges::new();
+        for range in ranges {
+            let rest = if remaining.is_empty() { self.renew_page(txn, range).await? } else { Some(range) };
+            remaining.extend(rest.and_then(|rest| Some((rest.start().clone(), rest.end().as_key()?.clone()))));
+        }
+        match remaining.is_empty() {
+            true => txn.delete(self.keys.renewal())?,
+            false => txn.put(self.keys.renewal(), rows::encode(&remaining), None)?,
+        }
+        Ok(!remaining.is_empty())
+    }
+
+    /// Returns the rest of the range. Each of its keys ends with a sequence number.
+    async fn renew_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Interval>> {
+        let (keys, rest) = txn.key_page(range.clone(), false, STEP_MESSAGES).await?;
+        let sequences = keys.iter().map(|key| Some(Sequence(u64::from_be_bytes(*key.last_chunk()?))));
+        let sequences = sequences.collect::<Option<Vec<_>>>().ok_or_else(error::damaged)?;
+        self.prefetch(txn, &sequences).await?;
+        let mut bytes = 0;
+        for (key, sequence) in keys.into_iter().zip(sequences) {
+            if bytes >= STEP_BYTES {
+                return Ok(Interval::new(key, range.end().clone()).ok());
+            }
+            let body = txn.peek(&self.keys.body(sequence)).await?.ok_or_else(error::damaged)?;
+            bytes += body.value.len();
+            self.renew(txn, &key, sequence, body).await?;
+        }
+        Ok(rest)
+    }
+
+    /// Caches the rows of messages that are mostly consecutive, with two requests.
+    async fn prefetch(&self, txn: &mut Txn, sequences: &[Sequence]) -> Result<()> {
+        let Some(first) = sequences.first() else { return Ok(()) };
+        let mut keys: Vec<_> = sequences.iter().map(|sequence| self.keys.delivery(*sequence)).collect();
+        let (bodies, _) = txn.page(self.keys.bodies(*first, STEP_MESSAGES as u64), false, STEP_MESSAGES).await?;
+        for ((_, body), sequence) in bodies.iter().zip(sequences).filter(|_| self.name.is_fifo()) {
+            let id = rows::decode::<Message>(&body.value)?.group.unwrap_or_default();
+            keys.extend([self.keys.group(&id), self.keys.member(&id, *sequence)]);
+        }
+        Ok(txn.peek_many(&keys).await.map(drop)?)
+    }
+
+    /// `found` is the due row's key if the queue is standard and the message has no delivery.
+    async fn renew(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence, body: Row) -> Result<()> {
+        let (message, old_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
+        let retention_ms = self.head.settings.retention_s * 1000;
+        let mut expiry_ms = message.sent_ms + retention_ms;
+        if message.source.is_some() && !self.name.is_fifo() {
+            // A dead letter's period began at its move, whose time is not stored.
+            expiry_ms = expiry_ms.max(old_ms.min(now_ms(txn) + retention_ms));
+        }
+        if expiry_ms == old_ms {
+            return Ok(());
+        }
+        rows::write(txn, self.keys.body(sequence), &message, expiry_ms)?;
+        let delivery = rows::read::<Delivery>(txn, &self.keys.delivery(sequence)).await?;
+        let until_ms = delivery.as_ref().map(|delivery| delivery.until_ms);
+        if let Some(delivery) = delivery {
+            rows::write(txn, self.keys.delivery(sequence), &Delivery { expiry_ms, ..delivery }, expiry_ms)?;
+        }
+        let Some(id) = message.group.filter(|_| self.name.is_fifo()) else {
+            let due = until_ms.map_or_else(|| self.keys.due_at(found), |at_ms| Due { at_ms, sequence });
+            return self.schedule(txn, due, &until_ms.is_some(), expiry_ms);
+        };
+        let (member, mut group) = (self.keys.member(&id, sequence), self.group(txn, &id).await?);
+        let delayed_ms = rows::read::<u64>(txn, &member).await?.ok_or_else(error::damaged)?;
+        rows::write(txn, member, &delayed_ms, expiry_ms)?;
+        group.first_expiry_ms = group.first_expiry_ms.min(expiry_ms);
+        group.last_expiry_ms = group.last_expiry_ms.max(expiry_ms);
+        if let Some((held, until_ms)) = group.held.iter_mut().find(|(held, _)| *held == sequence).zip(until_ms) {
+            held.1 = until_ms.min(expiry_ms);
+        }
+        let earliest_ms = group.due.at_ms.min(expiry_ms.max(now_ms(txn)));
+        self.reschedule_group(txn, group, earliest_ms).await
+    }
+}

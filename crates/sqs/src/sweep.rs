@@ -1,0 +1,42 @@
+//! The background work: deletes old generations, and finishes changes of the retention period.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Job, Layout, Result, Store, Txn};
+use futures::future::BoxFuture;
+
+use crate::name::Name;
+use crate::queue::Queue;
+use crate::rows::{self, Generations};
+
+pub(crate) struct Sweep<'a>(pub &'a Arc<Store>);
+
+impl Layout for Sweep<'_> {
+    fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
+        Generations.generation(row)
+    }
+
+    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
+        Generations.is_live(prefix, head)
+    }
+
+    fn maintain(&self, key: Bytes, _: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let session = self.0.attachment().background();
+            while let Some(name) = rows::name_of(&key) {
+                let step = Job::from_fn(vec![], vec![key.clone()], move |txn| Box::pin(renew(txn, name.clone())));
+                if !self.0.run_one(&session, step).await?.output {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+async fn renew(txn: &mut Txn, name: Name) -> Result<bool> {
+    let step = async { Queue::open(txn, name).await?.continue_renewal(txn).await };
+    // The only other error is that the queue was deleted.
+    step.await.or_else(|error| error.cluster().cloned().map_or(Ok(false), Err))
+}
