@@ -5,7 +5,9 @@ use drover_kv::Reason;
 use drover_socket::{Inbound, ReadError};
 use serde_json::{Map, Value};
 
-use crate::{Error, Result, json};
+use crate::json::Plan;
+use crate::tree::Paths;
+use crate::{Error, Result};
 
 /// DynamoDB's limit for a batch.
 const MAX_BODY_BYTES: usize = 16 << 20;
@@ -14,20 +16,21 @@ const INLINE_BYTES: usize = 64 << 10;
 
 type Charged = (Map<String, Value>, Received);
 
-pub(crate) async fn read(mut body: Inbound, memory: &Memory) -> Result<Charged> {
+pub(crate) async fn read(mut body: Inbound, bulky: Paths, memory: &Memory) -> Result<Charged> {
     let read = body.whole(MAX_BODY_BYTES).await.map_err(unreadable)?;
     let (text, charge) = read.ok_or_else(|| Error::serialization("the body is empty; send a JSON object"))?;
     if text.len() <= INLINE_BYTES {
-        return parse(&text, charge, memory);
+        return parse(&text, bulky, charge, memory);
     }
     let memory = memory.clone();
-    let parsed = tokio::task::spawn_blocking(move || parse(&text, charge, &memory)).await;
+    let parsed = tokio::task::spawn_blocking(move || parse(&text, bulky, charge, &memory)).await;
     parsed.map_err(|error| drover_kv::Error::definite(Reason::Internal, format!("parsing failed: {error}")))?
 }
 
-fn parse(text: &[u8], charge: Received, memory: &Memory) -> Result<Charged> {
+fn parse(text: &[u8], bulky: Paths, charge: Received, memory: &Memory) -> Result<Charged> {
+    let plan = Plan::new(text, bulky)?;
     // The request's transaction draws on the same pool.
-    let (bytes, limit) = (json::measure(text)?, memory.request_capacity() / 4 * 3);
+    let (bytes, limit) = (plan.bytes, memory.request_capacity() / 4 * 3);
     if bytes > limit {
         return Err(Error::validation(format!(
             "the request's values need {bytes} bytes of memory, and the limit is {limit}; nothing was changed; send fewer \
@@ -37,7 +40,7 @@ fn parse(text: &[u8], charge: Received, memory: &Memory) -> Result<Charged> {
     // A request must not be refused because of its own charge.
     drop(charge);
     let charge = memory.receive(bytes)?;
-    Ok((json::parse(text)?, charge))
+    Ok((plan.parse()?, charge))
 }
 
 fn unreadable(error: ReadError) -> Error {

@@ -77,7 +77,7 @@ impl Connection {
         head.refuse_browser()?;
         let session = self.authenticate(head).await?;
         let (operation, endpoint) = (operation?, head.endpoint(self.info.is_tls)?);
-        let (body, _charge) = body::read(body, session.memory()).await?;
+        let (body, _charge) = body::read(body, api.bulky, session.memory()).await?;
         let Attached { attachment, service } = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region().to_owned());
         service.call(Call { operation, body, session, endpoint, region, stopping: self.stopping.clone() }).await

@@ -2,11 +2,13 @@
 
 use serde_json::Value;
 
-use crate::json::{MAX_DEPTH, measure, parse};
+use crate::json::{MAX_DEPTH, Plan};
 
 /// Returns whether the body is accepted. Panics if its tree exceeds what was measured.
 pub fn body(text: &[u8]) -> bool {
-    let (Ok(measured), Ok(members)) = (measure(text), parse(text)) else { return false };
+    let Ok((measured, Ok(members))) = Plan::new(text, &[&["Item"]]).map(|plan| (plan.bytes, plan.parse())) else {
+        return false;
+    };
     assert!(heap_bytes(&Value::Object(members), 0) <= measured);
     true
 }

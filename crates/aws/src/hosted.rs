@@ -7,6 +7,7 @@ use drover_adapter::Store;
 use drover_front::{Attachment, PerAttachment, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics, OpenCall};
 
+use crate::tree::Paths;
 use crate::{Api, Dialect, Error, Result, Service};
 
 /// The metric label of all unsupported operations.
@@ -14,6 +15,7 @@ const UNKNOWN: &str = "unknown";
 
 pub(crate) struct Hosted {
     pub dialect: Dialect,
+    pub bulky: Paths,
     pub service: PerAttachment<Attached>,
     /// An operation gets its series on first use, since most are never used.
     operations: HashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
@@ -26,10 +28,10 @@ pub(crate) struct Attached {
 }
 
 impl Hosted {
-    pub fn new(Api { dialect, operations, open }: Api, keyspace: ServedKeyspace) -> Self {
+    pub fn new(Api { dialect, operations, open, bulky }: Api, keyspace: ServedKeyspace) -> Self {
         let operations = operations.into_iter().map(|name| (name, OnceLock::new())).collect();
         let open = move |attachment: Attachment| Attached { service: open(Store::new(attachment.clone())), attachment };
-        Self { dialect, service: PerAttachment::new(keyspace, open), operations }
+        Self { dialect, bulky, service: PerAttachment::new(keyspace, open), operations }
     }
 
     /// Finds an operation, and starts to time a call of it.

@@ -1,10 +1,11 @@
 //! Measures and parses a request's JSON. Does no I/O.
 //!
 //! A tree can take a hundred times the memory of its text, so a first pass without allocations finds an upper bound.
+//! If that is high, the API's [bulky](crate::Api::bulky) members stay text.
 
 use serde_json::{Map, Value};
 
-use crate::tree::Tree;
+use crate::tree::{Builder, Mode, Paths};
 use crate::{Error, Result};
 
 /// Each of DynamoDB's 32 levels takes two here, and a request adds a few.
@@ -15,10 +16,44 @@ const OBJECT_BYTES: usize = 640;
 const ELEMENT_BYTES: usize = 128;
 /// The allocator's rounding of a short string.
 const STRING_BYTES: usize = 16;
+/// A larger tree has its bulky members as text.
+const SMALL_TREE_BYTES: usize = 4 << 20;
 
-/// The memory of `text` and its tree together. It also covers the part of malformed text that [`parse`] reads.
-pub(crate) fn measure(text: &[u8]) -> Result<usize> {
-    let (mut bytes, mut depth, mut rest) = (2 * text.len(), 0_usize, text);
+/// How a body will be parsed.
+pub(crate) struct Plan<'a> {
+    text: &'a [u8],
+    bulky: Paths,
+    mode: Mode,
+    /// The memory of the text and its tree together. It also covers the part of malformed text that is read.
+    pub bytes: usize,
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(text: &'a [u8], bulky: Paths) -> Result<Self> {
+        let (mut mode, mut bytes) = (Mode::Whole, overhead(text)?);
+        if bytes > SMALL_TREE_BYTES {
+            let mut builder = Builder::new(bulky, Mode::Measure);
+            builder.read(text).map_err(malformed)?;
+            (mode, bytes) = (Mode::Shallow, bytes - builder.saved_bytes);
+        }
+        Ok(Self { text, bulky, mode, bytes: 2 * text.len() + bytes })
+    }
+
+    pub fn parse(self) -> Result<Map<String, Value>> {
+        match Builder::new(self.bulky, self.mode).read(self.text).map_err(malformed)? {
+            Value::Object(members) => Ok(members),
+            _ => Err(Error::serialization("the body must be a JSON object")),
+        }
+    }
+}
+
+fn malformed(error: serde_json::Error) -> Error {
+    Error::serialization(format!("the body is not valid JSON: {error}"))
+}
+
+/// The memory of the tree of `text`, besides the bytes of its strings.
+pub(crate) fn overhead(text: &[u8]) -> Result<usize> {
+    let (mut bytes, mut depth, mut rest) = (0, 0_usize, text);
     while let [first, after @ ..] = rest {
         rest = after;
         match first {
@@ -46,29 +81,37 @@ fn after_string(mut text: &[u8]) -> &[u8] {
     }
 }
 
-pub(crate) fn parse(text: &[u8]) -> Result<Map<String, Value>> {
-    match serde_json::from_slice(text) {
-        Ok(Tree(Value::Object(members))) => Ok(members),
-        Ok(_) => Err(Error::serialization("the body must be a JSON object")),
-        Err(error) => Err(Error::serialization(format!("the body is not valid JSON: {error}"))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn only_brackets_outside_strings_count() {
         let text = br#"{"a\\":["\"[{,",1]}"#;
-        assert_eq!(measure(text), Ok(2 * text.len() + OBJECT_BYTES + 2 * ELEMENT_BYTES + 2 * STRING_BYTES));
-        assert!(measure(&[b'['; MAX_DEPTH]).is_ok() && measure(&[b'['; MAX_DEPTH + 1]).is_err());
+        assert_eq!(overhead(text), Ok(OBJECT_BYTES + 2 * ELEMENT_BYTES + 2 * STRING_BYTES));
+        assert!(overhead(&[b'['; MAX_DEPTH]).is_ok() && overhead(&[b'['; MAX_DEPTH + 1]).is_err());
     }
 
     #[test]
     fn every_value_round_trips_even_under_the_private_key_of_serde_json() {
         let text =
             r#"{"a":{"$serde_json::private::RawValue":"[[1]]"},"b":[null,true,-1,18446744073709551615,0.5,"\n"]}"#;
-        assert_eq!(Value::Object(parse(text.as_bytes()).unwrap()).to_string(), text);
+        assert_eq!(Value::Object(Plan::new(text.as_bytes(), &[]).unwrap().parse().unwrap()).to_string(), text);
+    }
+
+    #[test]
+    fn bulky_members_stay_text_in_a_large_tree_and_a_string_there_is_always_text() {
+        for (count, is_text) in [(SMALL_TREE_BYTES / OBJECT_BYTES / 2, false), (SMALL_TREE_BYTES / OBJECT_BYTES, true)]
+        {
+            let many = json!(vec![json!({}); count]);
+            let text = json!({"a": [{"x": {"v": many}, "y": {"v": "[]"}, "z": {"v": null}}], "v": "[]"}).to_string();
+            let plan = Plan::new(text.as_bytes(), &[&["a", "*", "v"]]).unwrap();
+            assert_eq!(plan.bytes < 3 * text.len(), is_text);
+            let many = if is_text { many.to_string().into() } else { many };
+            let expected = json!({"a": [{"x": {"v": many}, "y": {"v": "\"[]\""}, "z": {"v": null}}], "v": "[]"});
+            assert!(Value::Object(plan.parse().unwrap()) == expected, "{count}");
+        }
     }
 }

@@ -39,12 +39,16 @@ pub struct Api {
     pub operations: Vec<&'static str>,
     /// Creates the service for one attachment of its keyspace.
     pub open: fn(Arc<Store>) -> Arc<dyn Service>,
+    /// The members that may hold very many values, as the names that lead to them. `*` matches any name, and lists add
+    /// no step. In [`Call::body`], a string there is the member's JSON text, and the service must bound the memory that it
+    /// takes to read it. The port leaves the members as text if their tree would be large.
+    pub bulky: &'static [&'static [&'static str]],
 }
 
 impl Api {
     /// Creates the description.
     pub fn new(dialect: Dialect, operations: Vec<&'static str>, open: fn(Arc<Store>) -> Arc<dyn Service>) -> Self {
-        Self { dialect, operations, open }
+        Self { dialect, operations, open, bulky: &[] }
     }
 }
 

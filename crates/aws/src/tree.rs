@@ -5,20 +5,66 @@
 
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-pub(crate) struct Tree(pub Value);
+use crate::json::overhead;
 
-impl<'de> Deserialize<'de> for Tree {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Builder).map(Self)
+/// As in [`Api::bulky`](crate::Api::bulky).
+pub(crate) type Paths = &'static [&'static [&'static str]];
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Mode {
+    Whole,
+    /// Leaves the bulky members as text.
+    Shallow,
+    /// Builds nothing, and finds what `Shallow` saves.
+    Measure,
+}
+
+pub(crate) struct Builder {
+    bulky: Paths,
+    mode: Mode,
+    /// The names that lead to the current value.
+    path: Vec<String>,
+    pub saved_bytes: usize,
+}
+
+impl Builder {
+    pub fn new(bulky: Paths, mode: Mode) -> Self {
+        Self { bulky, mode, path: Vec::new(), saved_bytes: 0 }
+    }
+
+    pub fn read(&mut self, text: &[u8]) -> serde_json::Result<Value> {
+        let mut input = serde_json::Deserializer::from_slice(text);
+        let value = self.deserialize(&mut input)?;
+        input.end().map(|()| value)
+    }
+
+    fn is_bulky(&self) -> bool {
+        let matches = |(step, name): (&&str, &String)| *step == "*" || step == name;
+        self.bulky.iter().any(|path| path.len() == self.path.len() && path.iter().zip(&self.path).all(matches))
     }
 }
 
-struct Builder;
+impl<'de> DeserializeSeed<'de> for &mut Builder {
+    type Value = Value;
 
-impl<'de> Visitor<'de> for Builder {
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Value, D::Error> {
+        if self.mode == Mode::Whole || !self.is_bulky() {
+            return input.deserialize_any(self);
+        }
+        let text = Option::<&RawValue>::deserialize(input)?.map(RawValue::get);
+        if self.mode == Mode::Shallow {
+            return Ok(text.into());
+        }
+        self.saved_bytes += overhead(text.unwrap_or_default().as_bytes()).map_err(de::Error::custom)?;
+        Ok(Value::Null)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Builder {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,21 +92,23 @@ impl<'de> Visitor<'de> for Builder {
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(value.into())
+        Ok(if self.is_bulky() { Value::from(value).to_string().into() } else { value.into() })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Value, A::Error> {
         let mut elements = Vec::new();
-        while let Some(Tree(element)) = input.next_element()? {
-            elements.push(element);
+        while let Some(element) = input.next_element_seed(&mut *self)? {
+            elements.extend((self.mode != Mode::Measure).then_some(element));
         }
         Ok(Value::Array(elements))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Value, A::Error> {
         let mut members = Map::new();
-        while let Some((name, Tree(value))) = input.next_entry()? {
-            members.insert(name, value);
+        while let Some(name) = input.next_key()? {
+            self.path.push(name);
+            let value = input.next_value_seed(&mut *self)?;
+            members.extend(self.path.pop().filter(|_| self.mode != Mode::Measure).map(|name| (name, value)));
         }
         Ok(Value::Object(members))
     }

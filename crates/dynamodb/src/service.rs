@@ -44,7 +44,9 @@ const OPERATIONS: &[(&str, Operation)] = &[
 /// Describes DynamoDB to the AWS port.
 pub fn api() -> Api {
     let names = OPERATIONS.iter().map(|&(name, _)| name).collect();
-    Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store)))
+    let mut api = Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store)));
+    api.bulky = items::BULKY;
+    api
 }
 
 impl Service for Database {

@@ -4,7 +4,7 @@
 //!
 //! | form | written by | read by |
 //! |---|---|---|
-//! | DynamoDB's JSON | `Serialize` | [`item_from_json`], [`Value::from_json`] |
+//! | DynamoDB's JSON | `Serialize` | [`item_from_json`], [`item_from_text`], [`Value::from_json`] |
 //! | the value of a row | [`encode_item`] | [`decode_item`] |
 //! | part of the key of a row | [`Value::encode_key`] | only compared |
 //!
@@ -28,6 +28,6 @@ mod value;
 pub use codec::{decode_item, encode_item};
 pub use error::Error;
 pub use expression::{Condition, KeyCondition, KeyQuery, KeyTest, Placeholders, Projection, Update};
-pub use json::item_from_json;
+pub use json::{item_from_json, item_from_text};
 pub use number::Number;
 pub use value::{Item, MAX_ITEM_BYTES, Value, item_size};

@@ -10,6 +10,7 @@ use drover_kv::Reason;
 use futures::future::BoxFuture;
 use serde_json::Value as Json;
 
+use super::bulky;
 use super::capacity::{Meter, read_rate};
 use super::change::{Action, Change, Kind};
 use super::key::row_of_key;
@@ -80,7 +81,8 @@ pub(crate) async fn batch_write_item(db: &Database, call: &Call) -> Result<Reply
     }
     check_distinct(changes.iter().map(|change| &change.row), DUPLICATES)?;
     let (written, meter) = write_in_chunks(db, call, &changes, meter).await?;
-    let response = Response::default().with("UnprocessedItems", by_table(requested.drain(written..)));
+    let unprocessed = requested.drain(written..).map(|(name, write)| (name, bulky::restored(write)));
+    let response = Response::default().with("UnprocessedItems", by_table(unprocessed));
     Ok(response.with_optional("ConsumedCapacity", meter.list(None)).finish())
 }
 

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use drover_adapter::{Row, Txn};
 use drover_aws::{Call, Error, Params, Result};
-use drover_dynamotypes::{Condition, Item, Placeholders, Update, item_size};
+use drover_dynamotypes::{Item, Update, item_size};
 
 use super::capacity::Meter;
 use super::key::{row_of_item, row_of_key};
-use super::request::{self, Expressions, choice};
+use super::parts::{Kept, Parts};
 use super::response::{Text, bytes_of, text};
 use crate::database::{Access, Database};
 use crate::errors::{invalid, of_types};
@@ -16,7 +16,7 @@ use crate::write::item_of;
 
 pub(super) const CONDITION_FAILED: &str = "The conditional request failed";
 /// Other tasks get a turn after an item of this size, whose expressions can take milliseconds.
-const YIELD_BYTES: usize = 16 << 10;
+pub(super) const YIELD_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
@@ -38,12 +38,9 @@ pub(super) enum ReturnValues {
 /// What the client asked for, before the table is known.
 pub(super) struct Action {
     pub kind: Kind,
-    /// The whole item of a put, and otherwise the key.
-    pub item: Item,
     pub returns: ReturnValues,
-    update: Option<Update>,
-    condition: Option<Condition>,
-    returns_on_failure: bool,
+    pub parts: Kept,
+    is_conditional: bool,
 }
 
 /// An action that fits its table.
@@ -51,6 +48,8 @@ pub(super) struct Change {
     pub table: Lease,
     pub row: Bytes,
     pub action: Action,
+    /// The size of the action's item or key.
+    pub item_bytes: usize,
 }
 
 pub(super) struct Applied {
@@ -80,19 +79,12 @@ impl From<Failure> for Error {
 impl Action {
     /// Reads only the item or the key.
     pub fn unconditional(kind: Kind, params: Params<'_>) -> Result<Self> {
-        let item = request::item(params, if kind == Kind::Put { "Item" } else { "Key" })?;
-        Ok(Self { kind, item, returns: ReturnValues::None, update: None, condition: None, returns_on_failure: false })
+        Ok(Self { kind, returns: ReturnValues::None, parts: Kept::unconditional(kind, params)?, is_conditional: false })
     }
 
     pub fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
-        let (mut action, mut expressions) = (Self::unconditional(kind, params)?, Expressions::of(params)?);
-        if kind == Kind::Update {
-            action.update = expressions.parse("UpdateExpression", Placeholders::update)?;
-        }
-        action.condition = expressions.parse("ConditionExpression", Placeholders::condition)?;
-        let options = [("ALL_OLD", true), ("NONE", false)];
-        action.returns_on_failure = choice(params, "ReturnValuesOnConditionCheckFailure", &options)? == Some(true);
-        expressions.finish().map(|()| action)
+        let is_conditional = params.get("ConditionExpression").is_some();
+        Ok(Self { kind, returns: ReturnValues::None, parts: Kept::new(kind, params)?, is_conditional })
     }
 
     /// Whether a condition or an update fails reveals the stored item, as return values do.
@@ -100,36 +92,26 @@ impl Action {
         match self.kind {
             Kind::Check => Access::Read,
             Kind::Update => Access::ReadWrite,
-            _ if self.condition.is_some() || self.returns != ReturnValues::None => Access::ReadWrite,
+            _ if self.is_conditional || self.returns != ReturnValues::None => Access::ReadWrite,
             _ => Access::Write,
         }
     }
 
     /// Authorizes the action, and looks up its table.
     pub async fn resolve(self, db: &Database, call: &Call, table: &str) -> Result<Change> {
+        if self.parts.decoded().is_none() {
+            tokio::task::yield_now().await;
+        }
         Change::new(db.table(call, table, self.access()).await?, self)
     }
 }
 
 impl Change {
     pub fn new(table: Lease, action: Action) -> Result<Self> {
-        let row = match action.kind {
-            Kind::Put => {
-                let row = row_of_item(&table, &action.item)?;
-                table.check_index_keys(None, &action.item)?;
-                row
-            }
-            _ => row_of_key(&table, &action.item)?,
-        };
-        if let Some(update) = &action.update
-            && let Some(key) = table.key.attributes().find(|key| update.modifies(&key.name))
-        {
-            return Err(invalid(format_args!(
-                "Cannot update attribute {}. This attribute is part of the key",
-                key.name
-            )));
-        }
-        Ok(Self { table, row, action })
+        let checked =
+            action.parts.with(|parts| Ok::<_, Error>((row_of(&table, action.kind, parts)?, item_size(&parts.item))));
+        let (row, item_bytes) = checked??;
+        Ok(Self { table, row, action, item_bytes })
     }
 
     /// Reads the item and changes it. A [`Failure`] has written nothing.
@@ -141,12 +123,13 @@ impl Change {
     ) -> drover_adapter::Result<Result<Applied, Failure>> {
         let savepoint = txn.savepoint();
         let row = txn.get(&self.row).await?;
-        let outcome = self.apply_to(row.as_ref(), txn, meter, rate)?;
+        let outcome = self.action.parts.with(|parts| self.apply_to(parts, row.as_ref(), txn, meter, rate));
+        let outcome = outcome.expect("`Change::new` has decoded the same parts")?;
         txn.release(savepoint);
         if let Ok(Applied { attributes: item, .. }) | Err(Failure::Condition(item)) = &outcome {
             txn.hold(bytes_of(item.as_ref()))?;
         }
-        if row.is_some_and(|row| row.value.len() >= YIELD_BYTES) {
+        if self.action.parts.decoded().is_none() || row.is_some_and(|row| row.value.len() >= YIELD_BYTES) {
             tokio::task::yield_now().await;
         }
         Ok(outcome)
@@ -154,6 +137,7 @@ impl Change {
 
     fn apply_to(
         &self,
+        parts: &Parts,
         row: Option<&Row>,
         txn: &mut Txn,
         meter: &mut Meter,
@@ -161,15 +145,15 @@ impl Change {
     ) -> drover_adapter::Result<Result<Applied, Failure>> {
         let stored = row.map(item_of).transpose()?;
         let (old, action) = (stored.as_ref(), &self.action);
-        if action.condition.as_ref().is_some_and(|condition| !condition.matches(old.unwrap_or(&Item::new()))) {
-            return Ok(Err(Failure::Condition(old.filter(|_| action.returns_on_failure).map(text))));
+        if parts.condition.as_ref().is_some_and(|condition| !condition.matches(old.unwrap_or(&Item::new()))) {
+            return Ok(Err(Failure::Condition(old.filter(|_| parts.returns_on_failure).map(text))));
         }
-        let (updated, attributes) = match self.evaluate(old) {
+        let (updated, attributes) = match self.evaluate(parts, old) {
             Ok(result) => result,
             Err(error) => return Ok(Err(Failure::Invalid(error))),
         };
         let new = match action.kind {
-            Kind::Put => Some(&action.item),
+            Kind::Put => Some(&parts.item),
             Kind::Update => updated.as_ref(),
             Kind::Delete => None,
             Kind::Check => old,
@@ -183,8 +167,8 @@ impl Change {
     }
 
     /// Returns the result of an update, and the return values of any action.
-    fn evaluate(&self, old: Option<&Item>) -> Result<(Option<Item>, Option<Text>)> {
-        let Action { kind, item: key, returns, update, .. } = &self.action;
+    fn evaluate(&self, parts: &Parts, old: Option<&Item>) -> Result<(Option<Item>, Option<Text>)> {
+        let (Action { kind, returns, .. }, Parts { item: key, update, .. }) = (&self.action, parts);
         if old.is_none() && update.as_ref().is_some_and(Update::only_removes) {
             return Ok((None, None));
         }
@@ -207,4 +191,22 @@ impl Change {
         };
         Ok((updated, attributes))
     }
+}
+
+/// Checks an action against its table, and returns the row of its item.
+fn row_of(table: &Lease, kind: Kind, parts: &Parts) -> Result<Bytes> {
+    let row = match kind {
+        Kind::Put => {
+            let row = row_of_item(table, &parts.item)?;
+            table.check_index_keys(None, &parts.item)?;
+            row
+        }
+        _ => row_of_key(table, &parts.item)?,
+    };
+    if let Some(update) = &parts.update
+        && let Some(key) = table.key.attributes().find(|key| update.modifies(&key.name))
+    {
+        return Err(invalid(format_args!("Cannot update attribute {}. This attribute is part of the key", key.name)));
+    }
+    Ok(row)
 }

@@ -66,7 +66,8 @@ impl Command<Found> for Lookups {
                 let (item, bytes) = lookup.render(txn.get(&lookup.row).await?)?;
                 txn.release(savepoint);
                 (item_bytes, json_bytes) = (item_bytes + bytes, json_bytes + bytes_of(item.as_ref()));
-                if item_bytes > self.max_item_bytes || json_bytes > self.max_json_bytes {
+                // The JSON of one item can exceed the limit, and a client would ask for it for ever.
+                if !items.is_empty() && (item_bytes > self.max_item_bytes || json_bytes > self.max_json_bytes) {
                     break;
                 }
                 txn.hold(bytes_of(item.as_ref()))?;

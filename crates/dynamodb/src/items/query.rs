@@ -6,6 +6,7 @@ use drover_aws::{Call, Error, Params, Reply, Result};
 use drover_dynamotypes::{KeyCondition, Placeholders, Value, item_from_json};
 use drover_keys::{End, Interval};
 
+use super::bulky;
 use super::capacity::{Meter, read_rate};
 use super::cursor::Order;
 use super::key::{check_not_empty, check_sizes};
@@ -19,18 +20,25 @@ use crate::names::check_name;
 use crate::table::{Index, Table};
 
 const MAX_SEGMENTS: u32 = 1_000_000;
+/// Decoded values take at most about this many times the memory of their text.
+const DECODED_FACTOR: usize = 64;
 const OUTSIDE_QUERY: &str = "The provided starting key is outside query boundaries based on provided conditions";
 const OUTSIDE_SEGMENT: &str = "The provided starting key is invalid: it belongs to a different Segment";
 
 pub(crate) async fn query(db: &Database, call: &Call) -> Result<Reply> {
-    read(db, call, Search::query(call.params())?).await
+    read(db, call, Search::query).await
 }
 
 pub(crate) async fn scan(db: &Database, call: &Call) -> Result<Reply> {
-    read(db, call, Search::scan(call.params())?).await
+    read(db, call, Search::scan).await
 }
 
-async fn read(db: &Database, call: &Call, search: Search) -> Result<Reply> {
+async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
+    // A filter keeps its values decoded, and the port has charged only their text.
+    let (memory, values) = (call.session.memory(), bulky::text_of(call.params(), bulky::VALUES));
+    let decoded_bytes = values.map(|text| (DECODED_FACTOR * text.len()).min(memory.request_capacity() / 2));
+    let _charge = decoded_bytes.map(|bytes| memory.receive(bytes)).transpose()?;
+    let search = parse(call.params())?;
     let table = db.table(call, call.params().required_string("TableName")?, Access::Read).await?;
     let read = search.plan(call.params(), table.clone(), db.store.attachment().default_timeout() / 4)?;
     Ok(db.run(call, &[table], Vec::new(), Vec::new(), read).await?.output)

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drover_aws::{Dialect, Error, Params, Result};
-use drover_dynamotypes::{Item, Placeholders, Projection, item_from_json};
+use drover_dynamotypes::{Item, Placeholders, Projection, item_from_json, item_from_text};
 
+use super::bulky::{self, VALUES};
 use crate::errors::{constraint, of_types};
 
 /// The parameters that predate expressions, and what replaces each.
@@ -31,8 +32,12 @@ impl<'a> Expressions<'a> {
         if let Some((legacy, successor)) = LEGACY.iter().find(|(legacy, _)| params.get(legacy).is_some()) {
             return Err(Error::unsupported(format_args!("the parameter {legacy} (use {successor})")));
         }
-        let (names, values) = (params.get("ExpressionAttributeNames"), params.get("ExpressionAttributeValues"));
-        Ok(Self { params, placeholders: Placeholders::new(names, values).map_err(of_types)? })
+        let names = params.get("ExpressionAttributeNames");
+        let placeholders = match bulky::text_of(params, VALUES) {
+            Some(text) => Placeholders::with_text(names, text),
+            None => Placeholders::new(names, params.get(VALUES)),
+        };
+        Ok(Self { params, placeholders: placeholders.map_err(of_types)? })
     }
 
     /// Parses the parameter `name`, if it is present.
@@ -59,7 +64,8 @@ pub(super) fn projection(params: Params<'_>) -> Result<Option<Projection>> {
 
 /// A required item or key.
 pub(super) fn item(params: Params<'_>, name: &str) -> Result<Item> {
-    item_from_json(params.get(name).ok_or_else(|| Error::missing(name))?).map_err(of_types)
+    let json = params.get(name).ok_or_else(|| Error::missing(name))?;
+    bulky::text_of(params, name).map_or_else(|| item_from_json(json), item_from_text).map_err(of_types)
 }
 
 /// An enumeration. The error lists `options` in their order.

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use super::capacity::{Meter, read_rate};
 use super::change::{Action, Change, Kind, ReturnValues};
 use super::lookup::Lookup;
+use super::parts::{Kept, Parts};
 use super::request::numbered;
 use super::response::Response;
 use crate::database::{Access, Database};
@@ -34,10 +35,11 @@ pub(crate) async fn delete_item(db: &Database, call: &Call) -> Result<Reply> {
 async fn write(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
     let (action, mut meter) = (parse(kind, call.params())?, Meter::new(call.params())?);
     let change = action.resolve(db, call, call.params().required_string("TableName")?).await?;
-    if kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty() {
+    let is_blind = kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty();
+    if is_blind && let Kept::Decoded(Parts { item, .. }) = change.action.parts {
         // Some libraries always ask for the capacity, and the old item's size is not worth a read.
-        meter.write(&change.table, None, Some(&change.action.item), 1.0);
-        db.put(call, &change.table, change.row, change.action.item).await?;
+        meter.write(&change.table, None, Some(&item), 1.0);
+        db.put(call, &change.table, change.row, item).await?;
         return Ok(Response::default().with_optional("ConsumedCapacity", meter.single()).finish());
     }
     let (leases, rows) = ([change.table.clone()], vec![change.row.clone()]);

@@ -57,7 +57,8 @@ impl Fixture {
         let input = json!({"TransactItems": actions, "ClientRequestToken": "token"});
         let params = Params::of(&input, "input")?;
         let changes = parse_actions(params)?.into_iter().map(|(_, action)| Change::new(self.table.clone(), action));
-        block_on(Transaction::new(params, user, changes.collect::<Result<_>>()?)?.run(&mut self.txn))?.map(parsed)
+        let transaction = block_on(Transaction::new(params, user, changes.collect::<Result<_>>()?))?;
+        block_on(transaction.run(&mut self.txn))?.map(parsed)
     }
 
     fn page(&mut self, input: &Json) -> Result<Json> {

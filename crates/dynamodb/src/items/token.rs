@@ -5,8 +5,11 @@
 
 use bytes::Bytes;
 use drover_adapter::Txn;
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256};
 use serde_json::Value as Json;
+
+use super::bulky::canonical;
+use super::change::YIELD_BYTES;
 
 const FORMAT: u8 = 1;
 const LIFETIME_MS: u64 = 600_000;
@@ -24,9 +27,19 @@ pub(super) enum Earlier {
 }
 
 impl Token {
-    pub fn new(row: Bytes, actions: &[Json]) -> Self {
-        let json = serde_json::to_vec(actions).expect("a value has only string keys");
-        Self { row, value: [&[FORMAT], digest(&SHA256, &json).as_ref()].concat().into() }
+    /// There must be an action.
+    pub async fn new(row: Bytes, actions: &[Json]) -> drover_aws::Result<Self> {
+        let mut digest = Context::new(&SHA256);
+        for (index, action) in actions.iter().enumerate() {
+            let json = canonical(action)?;
+            digest.update(if index == 0 { b"[" } else { b"," });
+            digest.update(&json);
+            if json.len() >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
+        }
+        digest.update(b"]");
+        Ok(Self { row, value: [&[FORMAT], digest.finish().as_ref()].concat().into() })
     }
 
     /// Records the token if it is unused.
@@ -46,7 +59,7 @@ mod tests {
     #[test]
     fn the_stored_value_is_stable_and_ignores_the_order_of_members() {
         for action in [r#"{"a":"1","b":"2"}"#, r#"{ "b": "2", "a": "\u0031" }"#] {
-            let token = Token::new(Bytes::new(), &[action.parse().unwrap()]);
+            let token = futures::executor::block_on(Token::new(Bytes::new(), &[action.parse().unwrap()])).unwrap();
             assert_eq!(
                 format!("{:x}", token.value),
                 "01bf25ecbb962fde6043ceac5fd6212e6e84190155862edda5433e68561e02f7c2"

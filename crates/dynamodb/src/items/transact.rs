@@ -44,9 +44,10 @@ pub(crate) async fn transact_write_items(db: &Database, call: &Call) -> Result<R
     for (table, action) in parse_actions(call.params())? {
         changes.push(action.resolve(db, call, table).await?);
     }
-    let transaction = Transaction::new(call.params(), call.session.caller().name().unwrap_or_default(), changes)?;
+    let transaction =
+        Transaction::new(call.params(), call.session.caller().name().unwrap_or_default(), changes).await?;
     let (mut leases, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new());
-    for Change { table, row, action } in &transaction.changes {
+    for Change { table, row, action, .. } in &transaction.changes {
         leases.push(table.clone());
         if action.kind == Kind::Check { reads.push(row.clone()) } else { writes.push(row.clone()) }
     }
@@ -77,7 +78,8 @@ pub(super) fn parse_actions(params: Params<'_>) -> Result<Vec<(&str, Action)>> {
         let params = entry.required_object(name)?;
         params.get(required).ok_or_else(|| Error::missing(required))?;
         let action = Action::parse(kind, params)?;
-        bytes += item_size(&action.item);
+        // The others count when they are applied.
+        bytes += action.parts.decoded().map_or(0, |parts| item_size(&parts.item));
         if bytes > MAX_BYTES {
             return Err(too_large());
         }
@@ -93,7 +95,7 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub fn new(params: Params<'_>, user: &str, changes: Vec<Change>) -> Result<Self> {
+    pub async fn new(params: Params<'_>, user: &str, changes: Vec<Change>) -> Result<Self> {
         check_distinct(changes.iter().map(|change| &change.row), DUPLICATES)?;
         let (token, entries) = (params.string("ClientRequestToken")?, entries(params)?);
         if let Some(token) = token {
@@ -101,7 +103,10 @@ impl Transaction {
         }
         // The user may write this table. A transaction that only checks has no effect to repeat.
         let written = changes.iter().find(|change| change.action.kind != Kind::Check);
-        let token = token.zip(written).map(|(token, change)| Token::new(change.table.token_row(user, token), entries));
+        let token = match token.zip(written) {
+            Some((token, change)) => Some(Token::new(change.table.token_row(user, token), entries).await?),
+            None => None,
+        };
         Ok(Self { changes, token, meter: Meter::new(params)? })
     }
 
@@ -125,8 +130,8 @@ impl Transaction {
     /// DynamoDB charges a repeated transaction as reads.
     fn repeat(&self) -> Reply {
         let mut meter = self.meter.clone();
-        for Change { table, action, .. } in &self.changes {
-            meter.read(table, None, item_size(&action.item), TRANSACTION_RATE);
+        for Change { table, item_bytes, .. } in &self.changes {
+            meter.read(table, None, *item_bytes, TRANSACTION_RATE);
         }
         Response::default().with_optional("ConsumedCapacity", meter.list(Some("ReadCapacityUnits"))).finish()
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 
 use super::parser::{Parser, is_placeholder};
 use super::{Condition, KeyCondition, Projection, Update};
@@ -11,8 +11,6 @@ use crate::error::{Result, excerpt, invalid};
 use crate::{Value, json};
 
 const MAX_KEY_BYTES: usize = 255;
-/// The limit for all names and values together.
-const MAX_TOTAL_BYTES: usize = 2 << 20;
 
 /// Parses the expressions of one request, and records which placeholders they use. Call [`Self::finish`] after the last.
 ///
@@ -28,14 +26,27 @@ pub struct Placeholders {
 impl Placeholders {
     /// Reads both parameters. Fails if one is empty or too large, or has an invalid key or value.
     pub fn new(names: Option<&Json>, values: Option<&Json>) -> Result<Self> {
+        Self::read(names, members(values)?, Value::from_json)
+    }
+
+    /// Like [`Placeholders::new`], with the values as JSON text.
+    pub fn with_text(names: Option<&Json>, values: &str) -> Result<Self> {
+        Self::read(names, Some(json::map_from_text(values, json::MAX_VALUES_BYTES)?), Ok)
+    }
+
+    fn read<V>(
+        names: Option<&Json>,
+        values: Option<impl IntoIterator<Item = (impl Into<String>, V)>>,
+        value: fn(V) -> Result<Value>,
+    ) -> Result<Self> {
         let mut total_bytes = 0;
-        let names = Bindings::read("ExpressionAttributeNames", '#', names, &mut total_bytes, |json| {
+        let names = Bindings::read("ExpressionAttributeNames", '#', members(names)?, &mut total_bytes, |json| {
             let name = json::string(json)?;
             json::check_name(name)?;
             Ok((name.len(), Arc::from(name)))
         })?;
-        let values = Bindings::read("ExpressionAttributeValues", ':', values, &mut total_bytes, |json| {
-            Value::from_json(json).map(|value| (value.size(), Arc::new(value)))
+        let values = Bindings::read("ExpressionAttributeValues", ':', values, &mut total_bytes, |given| {
+            value(given).map(|value| (value.size(), Arc::new(value)))
         })?;
         Ok(Self { names, values, any_expression: false })
     }
@@ -77,6 +88,10 @@ impl Placeholders {
     }
 }
 
+fn members(parameter: Option<&Json>) -> Result<Option<&Map<String, Json>>> {
+    parameter.filter(|json| !json.is_null()).map(json::object).transpose()
+}
+
 /// The placeholders of one parameter.
 #[derive(Debug)]
 pub(super) struct Bindings<T: ?Sized> {
@@ -91,29 +106,30 @@ struct Binding<T: ?Sized> {
 }
 
 impl<T: ?Sized> Bindings<T> {
-    fn read(
+    fn read<V>(
         parameter: &'static str,
         sigil: char,
-        json: Option<&Json>,
+        entries: Option<impl IntoIterator<Item = (impl Into<String>, V)>>,
         total_bytes: &mut usize,
-        size_and_target: impl Fn(&Json) -> Result<(usize, Arc<T>)>,
+        size_and_target: impl Fn(V) -> Result<(usize, Arc<T>)>,
     ) -> Result<Self> {
         let mut by_key = BTreeMap::new();
-        let Some(json) = json.filter(|json| !json.is_null()) else { return Ok(Self { parameter, by_key }) };
+        let Some(entries) = entries else { return Ok(Self { parameter, by_key }) };
         let refuse = |reason: &str| Err(invalid(format!("{parameter} {reason}")));
-        for (key, json) in json::object(json)? {
+        for (key, given) in entries {
+            let key: String = key.into();
             if key.len() > MAX_KEY_BYTES {
                 return refuse(&format!("contains invalid key: The key is too long; size of key: {}", key.len()));
             }
-            if !is_placeholder(key, sigil) {
+            if !is_placeholder(&key, sigil) {
                 return refuse(&format!("contains invalid key: Syntax error; key: \"{key}\""));
             }
-            let (size, target) = size_and_target(json)?;
+            let (size, target) = size_and_target(given)?;
             *total_bytes += key.len() + size;
-            if *total_bytes > MAX_TOTAL_BYTES {
+            if *total_bytes > json::MAX_VALUES_BYTES {
                 return refuse("exceeds max size");
             }
-            by_key.insert(key.clone(), Binding { target, used: false });
+            by_key.insert(key, Binding { target, used: false });
         }
         if by_key.is_empty() { refuse("must not be empty") } else { Ok(Self { parameter, by_key }) }
     }

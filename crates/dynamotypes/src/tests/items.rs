@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{any_number, assert_refused, nested, seeded};
 use crate::fuzzing::{assert_round_trips, sample};
-use crate::{Error, Item, MAX_ITEM_BYTES, Value, decode_item, encode_item, item_from_json};
+use crate::{Error, Item, MAX_ITEM_BYTES, Value, decode_item, encode_item, item_from_json, item_from_text};
 
 const GOLDEN: &[u8] = b"\x01\x09\
     \x01b\x05\x02\0\xff\
@@ -48,6 +48,13 @@ fn the_limits_on_size_and_nesting_are_exact() {
 }
 
 #[test]
+fn the_item_with_the_most_values_is_read_from_text() {
+    let item = |count| format!(r#"{{"a":{{"L":[{}]}}}}"#, vec![r#"{"S":""}"#; count].join(","));
+    assert_eq!(item_from_text(&item(MAX_ITEM_BYTES - 4)).map(|item| item["a"].size()), Ok(MAX_ITEM_BYTES - 1));
+    assert_refused(item_from_text(&item(MAX_ITEM_BYTES - 3)), "Item size has exceeded");
+}
+
+#[test]
 fn invalid_values_are_refused() {
     for (text, expected) in [
         (r#"{"X": "1", "S": null}"#, "is empty"),
@@ -59,6 +66,7 @@ fn invalid_values_are_refused() {
         (r#"{"NS": ["1", "1.0"]}"#, "[1, 1.0] contains duplicates"),
     ] {
         assert_refused(Value::from_json(&text.parse().unwrap()), expected);
+        assert_refused(item_from_text(&format!(r#"{{"a": {text}}}"#)), expected);
     }
     assert_refused(item_from_json(&json!({"": {"S": ""}})), "Empty attribute name");
 }
@@ -89,5 +97,6 @@ proptest! {
     #[test]
     fn items_round_trip_through_json_and_storage(item in btree_map(any_name(), any_value(), 0..4)) {
         assert_round_trips(&item);
+        assert_eq!(item_from_text(&json!(item).to_string()), Ok(item));
     }
 }

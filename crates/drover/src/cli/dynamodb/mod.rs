@@ -111,7 +111,7 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
 fn check(files: &[DataFile], schema: &Schema) -> Result<Counts> {
     let (mut counts, bar) = (Counts::default(), progress("checking", files.iter().map(|file| file.bytes).sum()));
     for file in files {
-        reader::read(file, &bar, &mut |_, item| {
+        reader::read(file, &bar, &mut |_, item, _| {
             counts.items += 1;
             counts.expiring += u64::from(schema.has_ttl(&item));
             schema.key(&item).map(drop)

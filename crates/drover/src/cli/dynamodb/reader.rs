@@ -1,34 +1,37 @@
 //! Reads a data file one line at a time, and compares it with its manifest.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use drover_dynamotypes::{Error, Item, item_from_json};
+use drover_dynamotypes::{Error, Item, item_from_text};
 use drover_keys::escape_controls;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::ProgressBar;
 use md5::{Digest, Md5};
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::export::DataFile;
 
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// The JSON of an item is up to nine times as large as the item, which has at most 400 KB.
-pub const MAX_LINE_BYTES: usize = 4 << 20;
+/// The JSON of an item can be many times its 400 KB. This much still fits a request.
+pub const MAX_LINE_BYTES: usize = 15 << 20;
 const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b";
 const EXPECTED: &str = r#"expected one item per line, such as {"Item":{"id":{"S":"a"}}}"#;
 
-/// Passes each item to `each`, with its line number. Advances `bar` by the size of the file.
-pub fn read(file: &DataFile, bar: &ProgressBar, each: &mut dyn FnMut(u64, Item) -> Result<()>) -> Result<()> {
+/// Passes each item to `each`, with its line number and its text. Advances `bar` by the size of the file.
+pub fn read(file: &DataFile, bar: &ProgressBar, each: &mut dyn FnMut(u64, Item, &str) -> Result<()>) -> Result<()> {
     let (path, mut items) = (&file.path, 0);
     let opened = File::open(path).with_context(|| format!("cannot open {path:?}"))?;
     let mut source = Checksummed { source: bar.wrap_read(opened), md5: Md5::new() };
     for_each_line(path, &mut source, &mut |number, line| {
         items += 1;
-        each(number, parse_item(line)?)
+        let (item, text) = parse_item(line)?;
+        each(number, item, text)
     })?;
     if let Some(expected) = &file.expected {
         let (count, checksum) = (expected.item_count, &expected.md5_checksum);
@@ -71,7 +74,7 @@ fn next_line<'a>(text: &mut dyn BufRead, buffer: &'a mut Vec<u8>) -> Result<Opti
     Ok((bytes > 0).then(|| buffer.strip_prefix(BYTE_ORDER_MARK).unwrap_or(buffer).trim_ascii_end()))
 }
 
-pub fn parse_json(line: &[u8]) -> Result<Value> {
+pub fn parse_json<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T> {
     ensure!(!line.starts_with(b"$ion"), "this is Amazon Ion; export the table as DYNAMODB_JSON");
     let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
     serde_json::from_str(text.context("this is neither UTF-8 nor gzip; convert or unpack the file")?).map_err(|error| {
@@ -80,15 +83,16 @@ pub fn parse_json(line: &[u8]) -> Result<Value> {
     })
 }
 
-fn parse_item(line: &[u8]) -> Result<Item> {
-    let Value::Object(fields) = parse_json(line)? else { bail!(EXPECTED) };
+fn parse_item(line: &[u8]) -> Result<(Item, &str)> {
+    let object = parse_json::<&RawValue>(line)?.get();
+    let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(object) else { bail!(EXPECTED) };
     ensure!(!fields.contains_key("Keys"), "this is an incremental export; only a full export can be imported");
     ensure!(
         !fields.contains_key("Items"),
         "this is the output of a scan; convert it with `jq -c '{{Item: .Items[]}}'`"
     );
-    let item = fields.get("Item").filter(|_| fields.len() == 1).context(EXPECTED)?;
-    item_from_json(item).map_err(|error| {
+    let text = fields.get("Item").copied().filter(|_| fields.len() == 1).context(EXPECTED)?.get();
+    item_from_text(text).map(|item| (item, text)).map_err(|error| {
         let is_untyped = matches!(error, Error::Serialization(_));
         let advice = if is_untyped { r#"; values must be DynamoDB JSON, such as {"S":"a"}"# } else { "" };
         anyhow!("{:.300}{advice}", escape_controls(&error.to_string(), &[]))

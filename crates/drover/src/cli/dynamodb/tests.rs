@@ -57,8 +57,8 @@ fn a_bad_line_is_named_with_its_cause() {
         ("$ion_1_0 {Item:{}}", "Amazon Ion"),
         ("{\0}\0", "UTF-8"),
         (&ITEM.replace('a', &"a".repeat(500_000)), "size"),
-        (&"[".repeat(100_000), "recursion limit"),
-        (&" ".repeat(reader::MAX_LINE_BYTES + 1), "longer than 4 MiB"),
+        (&"[".repeat(100_000), "EOF while parsing"),
+        (&" ".repeat(reader::MAX_LINE_BYTES + 1), "longer than 15 MiB"),
     ];
     for (line, cause) in cases {
         let error = count_file(format!("{ITEM}\n{line}").as_bytes()).unwrap_err();

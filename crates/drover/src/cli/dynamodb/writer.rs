@@ -41,9 +41,8 @@ pub async fn write(table: &Table, files: Vec<DataFile>, schema: Schema, bar: &Pr
 fn distribute(files: &[DataFile], schema: &Schema, writers: &[Sender<Vec<Put>>]) -> Result<u64> {
     let (mut batches, mut items) = (<[Vec<Put>; WRITERS]>::default(), 0);
     for file in files {
-        read(file, &ProgressBar::hidden(), &mut |line, item| {
-            let put =
-                Put { key: schema.key(&item)?, json: serde_json::to_string(&item)?, place: place(&file.path, line) };
+        read(file, &ProgressBar::hidden(), &mut |line, item, json| {
+            let put = Put { key: schema.key(&item)?, json: json.to_owned(), place: place(&file.path, line) };
             let writer = xxh3_64(&put.key) as usize % WRITERS;
             if !fits(&batches[writer], &put) {
                 writers[writer].blocking_send(take(&mut batches[writer]))?;

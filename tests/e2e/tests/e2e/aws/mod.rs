@@ -4,6 +4,7 @@ mod bad_http;
 mod import;
 mod items;
 mod lifecycle;
+mod many_values;
 mod programs;
 mod queues;
 mod tables;
