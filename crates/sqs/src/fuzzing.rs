@@ -8,6 +8,7 @@ use drover_keys::Interval;
 use futures::FutureExt;
 use serde_json::{Map, Value, json};
 
+use crate::conditions::{Conditions, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Operation, Progress, Step};
 use crate::receipt::Receipt;
@@ -82,7 +83,16 @@ pub(crate) const VALUES: [&[u8]; 7] = [
 pub(crate) const HANDLE: &str = "AAAAAAAAAAMxMjM0NTY3OGFiY2RlZmdo_7LbUw";
 
 /// The operations on a transaction without a node.
-pub(crate) struct Memory(Txn);
+pub(crate) struct Memory(Txn, pub(crate) Faults);
+
+#[derive(Default)]
+pub(crate) struct Faults {
+    pub suspended: Suspended,
+    /// How far cluster time is ahead of the clock.
+    pub lead_ms: u64,
+    /// The time that passes between the steps of a request.
+    pub step_ms: u64,
+}
 
 fn ready<T>(future: impl Future<Output = T>) -> T {
     tokio::task::unconstrained(future).now_or_never().expect("an empty transaction does no I/O")
@@ -90,7 +100,10 @@ fn ready<T>(future: impl Future<Output = T>) -> T {
 
 impl Memory {
     pub(crate) fn new() -> Self {
-        Self(Txn::empty(Timestamp::new(PhysicalMs::new(1_700_000_000_000).expect("a valid time"), 0)))
+        Self(
+            Txn::empty(Timestamp::new(PhysicalMs::new(1_700_000_000_000).expect("a valid time"), 0)),
+            Faults::default(),
+        )
     }
 
     pub(crate) fn advance(&mut self, ms: u64) {
@@ -105,9 +118,15 @@ impl Memory {
 
     fn run(&mut self, operation: &'static Operation, body: Map<String, Value>) -> Result<Value> {
         let (endpoint, region, sender) = ("http://host".into(), "us-east-1".into(), String::new());
-        let request = Request { operation, body, endpoint, region, sender, may_list: Box::new(|_| true) };
+        let (mut conditions, wall_ms) =
+            (Conditions::new(self.1.suspended.clone()), rows::now_ms(&self.0) - self.1.lead_ms);
+        conditions.wall_ms = Box::new(move || wall_ms);
+        let request = Request { operation, body, endpoint, region, sender, may_list: Box::new(|_| true), conditions };
         let mut progress = Progress::Idle;
         loop {
+            if self.1.step_ms > 0 {
+                self.advance(self.1.step_ms);
+            }
             let savepoint = self.0.savepoint();
             let step = ready(operations::step(&mut self.0, &request, &progress));
             self.0.release(savepoint);

@@ -8,8 +8,9 @@
 //! waiting      and out         groups, counts
 //! ```
 //!
-//! Everything below `service` is a function of a transaction, whose timestamp is its only clock. A queue is an index of
-//! *due rows* in order of time. A receive takes those that are due and moves them into the future, so nothing needs a timer.
+//! Everything below `service` is a function of a transaction, whose timestamp decides what is due. A queue is an index
+//! of *due rows* in order of time. A receive takes those that are due and moves them into the future, so nothing needs a
+//! timer. `conditions` says when it should postpone a message instead.
 //!
 //! # Invariants
 //!
@@ -20,6 +21,7 @@
 //! - A transaction reads a bounded number of rows and tombstones. Longer work takes several.
 
 mod attributes;
+mod conditions;
 mod digest;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use drover_aws::{Error, Params, Result};
 use serde_json::{Map, Value};
 
+use crate::conditions::Conditions;
 use crate::error;
 use crate::name::Name;
 use crate::operations::Operation;
@@ -20,6 +21,7 @@ pub(crate) struct Request {
     pub sender: String,
     /// Whether the user has any grant on a queue.
     pub may_list: Box<dyn Fn(&Name) -> bool + Send + Sync>,
+    pub conditions: Conditions,
 }
 
 impl Request {

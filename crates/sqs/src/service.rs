@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::conditions::{Conditions, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Actor, Grants, OPERATIONS, Progress, Step};
 use crate::request::Request;
@@ -25,14 +26,16 @@ const RECEIVERS: Option<u8> = Some(0);
 
 /// Describes SQS to the AWS port.
 pub fn api() -> Api {
-    Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| Arc::new(Sqs(store)))
+    Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| {
+        Arc::new(Sqs(store, Suspended::default()))
+    })
 }
 
-struct Sqs(Arc<Store>);
+struct Sqs(Arc<Store>, Suspended);
 
 impl Service for Sqs {
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
-        Box::pin(async move { Arc::new(Driver::new(Arc::clone(&self.0), call).await?).run().await })
+        Box::pin(async move { Arc::new(Driver::new(&self, call).await?).run().await })
     }
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
@@ -52,7 +55,8 @@ struct Driver {
 }
 
 impl Driver {
-    async fn new(store: Arc<Store>, call: Call) -> Result<Self> {
+    async fn new(Sqs(store, suspended): &Sqs, call: Call) -> Result<Self> {
+        let (store, conditions) = (Arc::clone(store), Conditions::new(Arc::clone(suspended)));
         let Call { operation, body, session: user, endpoint, region, stopping, .. } = call;
         let operation = operations::find(operation).expect("the port refuses other operations");
         let keyspace = store.attachment().id();
@@ -66,14 +70,25 @@ impl Driver {
             grants.read.covers(&range) || grants.write.covers(&range)
         });
         let sender = user.caller().name().unwrap_or_default().to_owned();
-        let request = Request { operation, body, endpoint, region, sender, may_list };
+        let request = Request { operation, body, endpoint, region, sender, may_list, conditions };
         let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
         Ok(Self { store, request, queue, user, actor, stopping })
     }
 
+    /// A receive that may have failed because of its dead-letter queue runs once more, without that queue.
     async fn run(self: Arc<Self>) -> Result<Reply> {
         let started = Instant::now();
+        let result = self.run_steps(started).await;
+        match result.as_ref().err().and_then(Error::cluster) {
+            Some(cause) if self.request.conditions.suspend_target(&self.store) && !cause.is_unknown() => {
+                Box::pin(self.run_steps(started)).await
+            }
+            _ => result,
+        }
+    }
+
+    async fn run_steps(self: &Arc<Self>, started: Instant) -> Result<Reply> {
         let mut done = self.submit(Progress::Start).await?;
         loop {
             done = match done.output? {

@@ -38,7 +38,7 @@ pub(super) async fn run(txn: &mut Txn, request: &Request, progress: &Progress) -
         queue.save(txn)?;
         return Ok(view.reply(&queue.name, messages));
     }
-    match (Receive::new(&mut queue, wanted, timeout_s).run(txn).await?, progress) {
+    match (Receive::new(&mut queue, &request.conditions, wanted, timeout_s).run(txn).await?, progress) {
         (None, Progress::Idle) => Ok(Step::Empty { wait_ms, retry_ms: queue.next_due_in(txn, HORIZON_MS).await? }),
         (None, _) => Ok(Step::Empty { wait_ms, retry_ms: FIRST_WAIT_MS }),
         (Some(messages), _) if messages.is_empty() => Ok(Step::Skipped),

@@ -7,27 +7,32 @@ use drover_aws::Result;
 use drover_keys::Interval;
 
 use super::Queue;
-use crate::rows::{self, Due, Group, Keys, now_ms};
+use crate::rows::{self, Due, Group, Keys, Sequence, now_ms};
 
-const PAGE_ROWS: usize = 4096;
+const PAGE_ROWS: usize = if cfg!(test) { 4 } else { 4096 };
 const PAGES_PER_STEP: usize = 8;
-/// After this long, the counts so far are the result.
+/// After this long, the rest of a standard queue's backlog is estimated.
 const MAX_DURATION_MS: u64 = 2000;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    Messages,
+    /// The due rows of a standard queue, up to the start of the count and after it.
+    Backlog,
+    Hidden,
     Groups,
     Members,
 }
 
-/// A count in progress. It is exact if it takes one step, or if the queue does not change.
+/// A count in progress. It is exact if it takes one step, or if the queue does not change and nothing is estimated.
 #[derive(Clone)]
 pub(crate) struct Census {
     keys: Keys,
     at_ms: u64,
     /// The ranges take turns, so that a long backlog does not hide the messages in flight.
     ranges: VecDeque<(Kind, Interval)>,
+    next: Sequence,
+    /// The latest message of the backlog so far that was never delivered.
+    newest: Option<Sequence>,
     total: u64,
     in_flight: u64,
     delayed: u64,
@@ -35,11 +40,12 @@ pub(crate) struct Census {
 
 impl Census {
     pub fn new(txn: &Txn, queue: &Queue) -> Self {
-        let (at_ms, kind) = (now_ms(txn), if queue.name.is_fifo() { Kind::Groups } else { Kind::Messages });
+        let (at_ms, next) = (now_ms(txn), queue.head.next);
+        let kinds = if queue.name.is_fifo() { [Kind::Groups; 2] } else { [Kind::Backlog, Kind::Hidden] };
         let ranges =
             [queue.due_rows(queue.head.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.head.ceiling_ms)];
-        let ranges = ranges.into_iter().flatten().map(|range| (kind, range)).collect();
-        Self { keys: queue.keys.clone(), at_ms, ranges, total: 0, in_flight: 0, delayed: 0 }
+        let ranges = kinds.into_iter().zip(ranges).filter_map(|(kind, range)| Some((kind, range?))).collect();
+        Self { keys: queue.keys.clone(), at_ms, ranges, next, newest: None, total: 0, in_flight: 0, delayed: 0 }
     }
 
     /// Reads some pages. At the end, returns how many messages are visible, in flight and delayed.
@@ -50,7 +56,12 @@ impl Census {
             let (rows, rest) = txn.page(range, false, PAGE_ROWS).await?;
             for (key, row) in rows {
                 match kind {
-                    Kind::Messages => self.add_message(self.keys.due_at(&key).at_ms, rows::decode(&row.value)?),
+                    Kind::Backlog | Kind::Hidden => {
+                        let (due, was_delivered) = (self.keys.due_at(&key), rows::decode::<bool>(&row.value)?);
+                        self.add_message(due.at_ms, was_delivered);
+                        self.newest =
+                            self.newest.max((kind == Kind::Backlog && !was_delivered).then_some(due.sequence));
+                    }
                     Kind::Members => self.add_message(rows::decode(&row.value)?, false),
                     Kind::Groups => self.add_group(&rows::decode(&row.value)?),
                 }
@@ -58,8 +69,16 @@ impl Census {
             txn.release(savepoint);
             self.ranges.extend(rest.map(|rest| (kind, rest)));
         }
-        let is_done = self.ranges.is_empty() || now_ms(txn) >= self.at_ms + MAX_DURATION_MS;
-        Ok(is_done.then(|| [self.total.saturating_sub(self.in_flight + self.delayed), self.in_flight, self.delayed]))
+        let is_only_backlog = self.ranges.iter().all(|(kind, _)| *kind == Kind::Backlog);
+        let unseen = match self.newest {
+            _ if self.ranges.is_empty() => 0,
+            // Receives take messages in the order of their sends, apart from delays, so the later ones still wait.
+            Some(newest) if is_only_backlog && now_ms(txn) >= self.at_ms + MAX_DURATION_MS => {
+                self.next.0.saturating_sub(newest.0 + 1 + self.delayed)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some([self.total.saturating_sub(self.in_flight + self.delayed) + unseen, self.in_flight, self.delayed]))
     }
 
     fn add_message(&mut self, due_ms: u64, was_delivered: bool) {

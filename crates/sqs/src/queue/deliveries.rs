@@ -69,6 +69,7 @@ impl Queue {
             self.schedule(txn, Due { at_ms: until_ms, sequence }, &true, delivery.expiry_ms)?;
         }
         delivery.until_ms = until_ms;
+        delivery.received_ms = if timeout_s == 0 { until_ms } else { delivery.received_ms.min(now_ms(txn)) };
         rows::write(txn, self.keys.delivery(sequence), &*delivery, delivery.expiry_ms)
     }
 

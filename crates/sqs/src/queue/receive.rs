@@ -5,6 +5,8 @@ use drover_adapter::{Row, Txn};
 use drover_aws::Result;
 
 use super::Queue;
+use crate::conditions::Conditions;
+use crate::name::Name;
 use crate::receipt::Receipt;
 use crate::rows::{self, Delivery, Due, Group, Message, Sequence, Token, now_ms};
 use crate::{digest, error};
@@ -13,6 +15,8 @@ pub(crate) const MAX_MESSAGES: usize = 10;
 /// A receive takes no further message once it has read this much, or moved this many dead letters.
 const MAX_BYTES: usize = 4 << 20;
 const MAX_DEAD_LETTERS: usize = 10;
+/// How long a dead letter stays hidden if its target is suspended.
+const POSTPONE_MS: u64 = 20_000;
 /// The most bodies that are fetched for the other receives of a batch.
 const READ_AHEAD: u64 = 256;
 /// A receive that finds nothing writes the floor only if that is this far behind.
@@ -27,6 +31,7 @@ pub(crate) struct Received {
 /// The work of one receive in one transaction.
 pub(crate) struct Receive<'a> {
     queue: &'a mut Queue,
+    conditions: &'a Conditions,
     wanted: usize,
     timeout_s: u64,
     messages: Vec<Received>,
@@ -35,12 +40,12 @@ pub(crate) struct Receive<'a> {
 }
 
 impl<'a> Receive<'a> {
-    pub fn new(queue: &'a mut Queue, wanted: usize, timeout_s: u64) -> Self {
-        Self { queue, wanted, timeout_s, messages: Vec::new(), bytes: 0, dead_letters: 0 }
+    pub fn new(queue: &'a mut Queue, conditions: &'a Conditions, wanted: usize, timeout_s: u64) -> Self {
+        Self { queue, conditions, wanted, timeout_s, messages: Vec::new(), bytes: 0, dead_letters: 0 }
     }
 
-    /// Returns `None` if nothing is due. An empty list means that the receive has only passed tombstones or dead letters,
-    /// and should run again. Saves the queue.
+    /// Returns `None` if nothing is due. An empty list means that the receive has only passed tombstones, dead letters or
+    /// postponed messages, and should run again. Saves the queue.
     pub async fn run(mut self, txn: &mut Txn) -> Result<Option<Vec<Received>>> {
         let (now, floor) = (now_ms(txn), self.queue.head.floor);
         let Some(range) = self.queue.due_rows(floor, now) else { return Ok(None) };
@@ -102,6 +107,11 @@ impl<'a> Receive<'a> {
             }
             if let Some(until_ms) = self.take(txn, sequence, true).await? {
                 group.held.push((sequence, until_ms.min(expiry_ms)));
+                // No message passes one that was postponed.
+                if self.messages.last().is_none_or(|last| last.receipt.sequence != sequence) {
+                    next = Some((Sequence(sequence.0 + 1), now));
+                    break;
+                }
             } else {
                 txn.delete(key)?;
                 group.count = group.count.saturating_sub(1);
@@ -120,7 +130,7 @@ impl<'a> Receive<'a> {
         self.queue.reschedule_group(txn, group, earliest_ms).await
     }
 
-    /// Returns when the delivery times out, or `None` if the message was a dead letter.
+    /// Delivers or postpones a message, and returns when it is due again. Returns `None` if it was moved as a dead letter.
     async fn take(&mut self, txn: &mut Txn, sequence: Sequence, may_have_delivery: bool) -> Result<Option<u64>> {
         let keys = [self.queue.keys.body(sequence), self.queue.keys.delivery(sequence)];
         let mut found = txn.peek_many(if may_have_delivery { &keys } else { &keys[..1] }).await?.into_iter();
@@ -131,8 +141,20 @@ impl<'a> Receive<'a> {
 
         let now = now_ms(txn);
         let (count, first_received_ms) =
-            previous.map_or((0, now), |previous| (previous.count, previous.first_received_ms));
-        if let Some(target) = self.dead_letter_queue(txn, count).await? {
+            previous.as_ref().map_or((0, now), |previous| (previous.count, previous.first_received_ms));
+        let is_dead = self.queue.head.settings.redrive.as_ref().is_some_and(|redrive| count >= redrive.max_receives);
+        let target = is_dead.then(|| self.queue.head.settings.dead_letter_queue()).flatten();
+        if let Some(previous) = previous
+            && let Some(delay_ms) = self.delay_ms(now, &previous, target.as_ref())
+        {
+            let until_ms = now + delay_ms;
+            rows::write(txn, keys[1].clone(), &previous.released_at(until_ms), expiry_ms)?;
+            return Ok(Some(until_ms));
+        }
+        // While the dead-letter queue does not exist, the message stays.
+        if let Some(name) = target
+            && let Some(target) = Queue::find(txn, name).await?
+        {
             self.queue.erase(txn, sequence)?;
             self.move_to(txn, target, message).await?;
             return Ok(None);
@@ -147,14 +169,10 @@ impl<'a> Receive<'a> {
         Ok(Some(until_ms))
     }
 
-    /// Where a message belongs after `receives` deliveries. While that queue does not exist, the message stays.
-    async fn dead_letter_queue(&self, txn: &mut Txn, receives: u64) -> Result<Option<Queue>> {
-        let settings = &self.queue.head.settings;
-        let is_dead = settings.redrive.as_ref().is_some_and(|redrive| receives >= redrive.max_receives);
-        match is_dead.then(|| settings.dead_letter_queue()).flatten() {
-            Some(name) => Queue::find(txn, name).await,
-            None => Ok(None),
-        }
+    /// How long to postpone a message: for the rest of a timeout that ended early, or while its `target` is suspended.
+    fn delay_ms(&self, now_ms: u64, previous: &Delivery, target: Option<&Name>) -> Option<u64> {
+        let remainder_ms = self.conditions.remainder_ms(now_ms, previous.until_ms).filter(|_| previous.has_timeout());
+        remainder_ms.or_else(|| target.filter(|target| !self.conditions.try_target(target)).map(|_| POSTPONE_MS))
     }
 
     /// The target does not deduplicate the message, which could lose it.

@@ -118,6 +118,7 @@ pub(crate) struct Delivery {
     pub token: Token,
     pub count: u64,
     pub first_received_ms: u64,
+    /// Equals `until_ms` if no timeout protects a consumer.
     pub received_ms: u64,
     /// When the visibility timeout ends. Release 0.4 stored the expiry if that was earlier.
     pub until_ms: u64,
@@ -126,6 +127,17 @@ pub(crate) struct Delivery {
     pub group: Option<String>,
 }
 fields!(Delivery: token, count, first_received_ms, received_ms, until_ms, expiry_ms, group);
+
+impl Delivery {
+    pub fn has_timeout(&self) -> bool {
+        self.received_ms < self.until_ms
+    }
+
+    /// The same delivery, which ends at `until_ms` of cluster time whatever the clocks say.
+    pub fn released_at(self, until_ms: u64) -> Self {
+        Self { received_ms: until_ms, until_ms, ..self }
+    }
+}
 
 /// A message group of a FIFO queue.
 pub(crate) struct Group {

@@ -156,3 +156,58 @@ fn a_new_retention_period_applies_to_queued_messages_and_keeps_their_timeouts() 
         assert_eq!(q.counts(), [1, 0, 0]);
     }
 }
+
+#[test]
+fn a_dead_letter_waits_for_a_suspended_target_and_blocks_only_its_group() {
+    for (mut q, target, others) in
+        both().into_iter().zip(["dead", "dead.fifo"]).zip(["a2 b", "b"]).map(|((q, t), o)| (q, t, o))
+    {
+        q.create(target, json!({}));
+        q.redrive(target, 1).unwrap();
+        q.send("a1");
+        q.expect(1, "a1");
+        q.sqs.1.suspended.lock().extend(crate::name::Name::new(target));
+        q.sqs.advance(30_000);
+        q.send("a2 b");
+        q.expect(10, others).iter().for_each(|message| drop(q.delete(message).unwrap()));
+        assert_eq!((q.counts()[1], q.sqs.counts(target)), (1, [0, 0, 0]));
+        q.sqs.1.suspended.lock().clear();
+        q.sqs.advance(20_000);
+        q.expect(10, if others == "b" { "a2" } else { "" });
+        assert_eq!(q.sqs.counts(target), [1, 0, 0]);
+    }
+}
+
+#[test]
+fn a_jump_of_cluster_time_ends_no_timeout_early_and_delays_no_released_message() {
+    for mut q in both() {
+        q.send("a1 a2 b c");
+        let held = q.expect(10, "a1 a2 b c");
+        q.sqs.advance(31_000);
+        q.sqs.1.lead_ms = 3_000;
+        q.change(&held[2], 0).unwrap();
+        q.expect(10, "b");
+        q.delete(&held[3]).unwrap();
+        assert_eq!(q.counts()[0], usize::from(q.queue != "q"));
+        q.sqs.advance(1_999);
+        q.expect(10, "");
+        // A clock that is always behind postpones a message only once.
+        q.sqs.advance(1);
+        q.expect(10, "a1 a2");
+    }
+}
+
+#[test]
+fn a_count_that_takes_long_misses_no_message() {
+    for mut q in both() {
+        (0..200).for_each(|id| {
+            drop(q.ok(
+                "SendMessage",
+                json!({"MessageBody": "m", "MessageGroupId": id.to_string(), "MessageDeduplicationId": id.to_string()}),
+            ))
+        });
+        q.expect(3, "m m m");
+        q.sqs.1.step_ms = 1_000;
+        assert_eq!(q.sqs.counts(q.queue), [197, 3, 0]);
+    }
+}

@@ -5,13 +5,14 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use drover_client::ScanQuery;
-use drover_keys::Interval;
+use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use futures::TryStreamExt;
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::*;
+use crate::cli::Cli;
 
 /// A queue on one node.
 struct Queue(Client, &'static str);
@@ -153,6 +154,37 @@ async fn receives_counts_and_listings_pass_many_expired_messages() {
             queue.call("DeleteMessage", json!({"ReceiptHandle": message["ReceiptHandle"]})).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_queue_serves_while_its_dead_letter_queue_is_unavailable() {
+    let aws = Aws::start(Cluster::builder().nodes(3).data_groups(2).set("limits.default_deadline_ms", 5_000)).await;
+    let (churn, cli) = (aws.churn_sqs().await, Cli::of(&aws.cluster));
+    churn.split(b"e").await.unwrap();
+    churn.place(b"dead", GroupId(3)).await.unwrap();
+    churn.place(b"work", GroupId(2)).await.unwrap();
+    cli.text("group remove-replica 3 1 --timeout 1m").await;
+    cli.text("group remove-replica 3 2 --timeout 1m").await;
+    let dead = Queue::create(aws.client(1), "dead", json!({})).await;
+    let policy = json!({"deadLetterTargetArn": "arn:aws:sqs:us-east-1:123456789012:dead", "maxReceiveCount": 1});
+    let work = Queue::create(aws.client(1), "work", json!({"RedrivePolicy": policy.to_string()})).await;
+    let letter = work.send("a", 0).await;
+    assert_eq!(work.receive(0, 0).await.len(), 1);
+    work.send("a", 1).await;
+
+    aws.cluster.node(NodeId(3)).kill().unwrap();
+    for group in [GroupId::DEFAULT, GroupId(2)] {
+        aws.cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
+    }
+    assert_eq!(Vec::from_iter(work.receive(0, 3600).await.iter().map(|message| &message["Body"])), ["a 1"]);
+    aws.cluster.node(NodeId(3)).start().unwrap();
+    aws.wait_serving().await;
+    let moved = async || {
+        assert_eq!(work.receive(1, 3600).await, [Value::Null; 0]);
+        dead.receive(0, 3600).await.pop().ok_or("no dead letter")
+    };
+    assert_eq!(wait_until("the dead letter", TIMEOUT, moved).await.unwrap()["MessageId"], letter["MessageId"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
