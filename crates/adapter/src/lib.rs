@@ -18,6 +18,7 @@
 //! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
 //! - A batch runs again only if its last run can never commit.
 //! - A job that fails has no effect, and does not fail the others in its batch.
+//! - A full disk admits or refuses each job on its own, as its [`Purpose`] allows.
 //! - Every access, cached or not, is checked against the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
@@ -37,7 +38,7 @@ use drover_kv::{Error, Reason};
 pub use job::{Command, Done, Job};
 pub use store::Store;
 pub use sweep::Layout;
-pub use txn::{Row, Savepoint, Txn};
+pub use txn::{Purpose, Row, Savepoint, Txn};
 pub use wait::Waiting;
 
 /// The result of a job, or of a step in one.

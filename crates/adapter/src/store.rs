@@ -112,13 +112,15 @@ impl Store {
         Ok(self.attachment.bind(session).reader(self.attachment.id(), None).get(key).await?.map(Row::from))
     }
 
-    /// Overwrites a row with one request, without reading it or queueing.
+    /// Overwrites a row with one request, without reading it or queueing. A full disk still admits an internal row, such
+    /// as a script that a consumer needs.
     ///
     /// # Errors
     /// As in [`Store::run`].
     pub async fn put(&self, session: &Session, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> Result<()> {
         let update: Update = drover_wire::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
+        let session = if mutation.key.starts_with(b"\0\0") { session.freeing() } else { session };
         let deadline = Instant::now() + self.attachment.default_timeout();
         let mut max_age = BLIND_SNAPSHOT_AGE;
         loop {

@@ -181,7 +181,8 @@ impl Sweeper<'_> {
 
     async fn write(&self, request: Request) -> Result<Answer> {
         let has_successor = |answer: &Answer| matches!(answer, Answer::RangeDeleted { cursor: Some(_), .. });
-        paced(|| self.store.execute(&self.store.background, request.clone(), None), has_successor).await
+        let session = self.store.background.freeing();
+        paced(|| self.store.execute(&session, request.clone(), None), has_successor).await
     }
 }
 

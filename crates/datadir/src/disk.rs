@@ -1,8 +1,9 @@
 //! Monitors the size of the data directory and the free space on its file system.
 //!
 //! [`is_full`] uses hysteresis, so a disk that hovers at the reserve does not flap. [`DiskWatch`] publishes the result,
-//! and the node refuses writes while [`DiskState::full`] is set. Replicas accept Raft entries down to half of the
-//! reserve, because a leader that cannot get timestamps or prove its leadership cannot serve reads either.
+//! and the node refuses new data while [`DiskState::full`] is set. Each other [`DiskUse`] may take a part of the
+//! reserve. Replicas accept Raft entries down to half of it, because a leader that cannot get timestamps or prove its
+//! leadership can neither serve reads nor collect garbage.
 
 use std::collections::HashSet;
 use std::io;
@@ -28,8 +29,8 @@ pub struct DiskState {
     pub used_bytes: u64,
     /// Whether the node refuses writes.
     pub full: bool,
-    /// Whether the node also refuses deletes, which use space before they free any. Set when a quarter of the reserve
-    /// is used.
+    /// Whether the node also refuses deletes and pops, which use space before they free any. Set while a quarter of the
+    /// reserve is used.
     pub tight: bool,
     /// Whether followers also refuse Raft entries. Set when half of the reserve is used.
     pub exhausted: bool,
@@ -45,13 +46,32 @@ pub enum DiskUse {
     Temporary,
     /// The operation adds data.
     Permanent,
+    /// A protocol removes data for good. It continues after pops have stopped, so that the space comes back.
+    Freeing,
+    /// The operation completes work that a consumer has taken, which a refusal could lose. It stops last.
+    Finishing,
 }
 
 impl DiskState {
+    /// The state that follows `before`, from which it carries `used_bytes` over.
+    pub fn after(before: Option<Self>, free_bytes: u64, reserve_bytes: u64) -> Self {
+        Self {
+            free_bytes,
+            reserve_bytes,
+            used_bytes: before.map_or(0, |before| before.used_bytes),
+            full: is_full(before.is_some_and(|before| before.full), free_bytes, reserve_bytes),
+            // Without hysteresis, because only further pops may be able to free more.
+            tight: free_bytes < reserve_bytes / 4 * 3,
+            exhausted: is_full(before.is_some_and(|before| before.exhausted), free_bytes, reserve_bytes / 2),
+        }
+    }
+
     /// Whether the node refuses an operation for lack of space.
     pub fn is_too_full_for(&self, disk_use: DiskUse) -> bool {
         match disk_use {
             DiskUse::Negligible => false,
+            DiskUse::Finishing => self.exhausted || self.free_bytes < self.reserve_bytes / 16 * 9,
+            DiskUse::Freeing => self.free_bytes < self.reserve_bytes / 16 * 11,
             DiskUse::Temporary => self.tight,
             DiskUse::Permanent => self.full,
         }
@@ -96,15 +116,7 @@ pub fn measure(path: &Path, before: Option<DiskState>, reserve_bytes: u64) -> io
             stat.f_bavail.saturating_mul(stat.f_frsize)
         }
     };
-    let was = |state: fn(&DiskState) -> bool| before.as_ref().is_some_and(state);
-    Ok(DiskState {
-        free_bytes,
-        reserve_bytes,
-        used_bytes: before.map_or(0, |before| before.used_bytes),
-        full: is_full(was(|state| state.full), free_bytes, reserve_bytes),
-        tight: is_full(was(|state| state.tight), free_bytes, reserve_bytes / 4 * 3),
-        exhausted: is_full(was(|state| state.exhausted), free_bytes, reserve_bytes / 2),
-    })
+    Ok(DiskState::after(before, free_bytes, reserve_bytes))
 }
 
 /// Total size of all files under a directory. Hard-linked files count once; unreadable ones count as zero.
@@ -227,6 +239,16 @@ mod tests {
         ];
         for (was_full, free, reserve, expect) in table {
             assert_eq!(is_full(was_full, free, reserve), expect, "{was_full} {free} {reserve}");
+        }
+    }
+
+    #[test]
+    fn each_use_stops_at_its_own_part_of_the_reserve_and_resumes_there() {
+        let table = [(DiskUse::Temporary, 1_200), (DiskUse::Freeing, 1_100), (DiskUse::Finishing, 900)];
+        for (disk_use, needed) in table {
+            let short = DiskState::after(None, needed - 1, 1_600);
+            assert!(short.is_too_full_for(disk_use) && !short.exhausted, "{disk_use:?}");
+            assert!(!DiskState::after(Some(short), needed, 1_600).is_too_full_for(disk_use), "{disk_use:?}");
         }
     }
 

@@ -60,6 +60,11 @@ impl Call {
         Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout())
     }
 
+    /// A call with the same deadline whose writes a full disk admits for as long as it can.
+    pub fn finishing(&self) -> Self {
+        Self::bound(self.session.finishing(), Arc::clone(&self.store), self.timeout())
+    }
+
     /// Takes over the charges of a call whose rows are in this one's response.
     pub fn adopt(&self, other: Self) {
         self.held.lock().charges.extend(other.held.into_inner().charges);

@@ -47,6 +47,7 @@ pub(crate) async fn status(node: &Node, call: &Call, _: pb::StatusRequest) -> Re
     let db_size = size.map_or(0, |bytes| i64::try_from(bytes.max(MIN_SIZE_BYTES)).unwrap_or(i64::MAX));
     // No single log has all the writes, but the revision also shows progress.
     let index = header.map_or(0, |header| header.revision.unsigned_abs());
+    let alarms = call.store.full_nodes().into_iter().map(|node| format!("memberID:{} alarm:NOSPACE ", node.0));
     Ok(pb::StatusResponse {
         header,
         version: VERSION.to_owned(),
@@ -56,17 +57,23 @@ pub(crate) async fn status(node: &Node, call: &Call, _: pb::StatusRequest) -> Re
         raft_index: index,
         raft_applied_index: index,
         raft_term: RAFT_TERM,
-        errors: Vec::from_iter(size.is_none().then(|| unknown.to_owned())),
+        errors: alarms.chain(size.is_none().then(|| unknown.to_owned())).collect(),
         is_learner: false,
     })
 }
 
-/// There are no alarms to disarm: a node with a full disk accepts writes again by itself.
+/// The only alarm is `NOSPACE`. It cannot be disarmed, because it ends by itself when the disks have space.
 pub(crate) async fn alarm(call: &Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
     if request.action != i32::from(AlarmAction::Get) {
-        return Err(Error::new(Code::Unimplemented, "etcdserver: Drover has no alarms to change; use `drover health`"));
+        let message = "etcdserver: Drover raises and clears alarms by itself; nothing was changed; run `drover health`";
+        return Err(Error::new(Code::Unimplemented, message));
     }
-    Ok(pb::AlarmResponse { header: call.header().await?, alarms: Vec::new() })
+    let alarm = i32::from(pb::AlarmType::Nospace);
+    let mut alarms = Vec::new();
+    if request.alarm == alarm || request.alarm == i32::from(pb::AlarmType::None) {
+        alarms.extend(call.store.full_nodes().into_iter().map(|node| pb::AlarmMember { member_id: node.0, alarm }));
+    }
+    Ok(pb::AlarmResponse { header: call.header().await?, alarms })
 }
 
 /// Succeeds, because the stores reclaim space continuously.

@@ -1,5 +1,6 @@
 //! What the calls of one node share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use drover_catalog::keyspace::Revisions;
 use drover_etcdtypes::row::{Envelope, user_key};
 use drover_front::{Attachment, PerAttachment, ServedKeyspace};
-use drover_keys::escape;
+use drover_keys::{NodeId, escape};
 use drover_kv::Versioned;
 use futures::FutureExt;
 use futures::future::OptionFuture;
@@ -32,6 +33,11 @@ impl Store {
     /// The `header` field of a response at `revision`.
     pub fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision, ..self.header })
+    }
+
+    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail.
+    pub fn full_nodes(&self) -> BTreeSet<NodeId> {
+        self.attachment.background().full_nodes(self.attachment.id())
     }
 
     /// Decodes a user's row.
@@ -63,6 +69,11 @@ impl Stores {
     pub async fn current(&self, timeout: Option<Duration>) -> Result<Arc<Store>> {
         let missing = || Error::new(Code::Internal, "etcdserver: the keyspace was attached without revisions");
         self.0.current(timeout).await?.ok_or_else(missing)
+    }
+
+    /// Whether any node has the alarm `NOSPACE`. Sends no request.
+    pub fn lacks_space(&self) -> bool {
+        self.0.cached().flatten().is_some_and(|store| !store.full_nodes().is_empty())
     }
 
     /// Creates the keyspace, and runs the reaper whenever it is attached. Never returns.

@@ -1,5 +1,6 @@
 //! Admits work to the coordinator: limits requests, sets deadlines, and drains.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -18,7 +19,6 @@ use drover_wire::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::describe::Keys;
 use crate::source::cluster_version;
 
 const VERSION_MAX_AGE: Duration = Duration::from_secs(1);
@@ -53,14 +53,22 @@ pub struct Front {
     drained: CancellationToken,
     /// The cluster version, which never falls, and when it was read.
     version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
+    peer_disks: parking_lot::RwLock<Option<PeerDisks>>,
+}
+
+/// The disks of the other nodes that are up, as `observer` last saw them.
+struct PeerDisks {
+    observer: NodeId,
+    states: BTreeMap<NodeId, DiskState>,
+    is_any_full: bool,
 }
 
 impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(parts.max_requests));
-        let (draining, disputed, version) = Default::default();
-        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new(), version })
+        let (draining, disputed, version, peer_disks) = Default::default();
+        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new(), version, peer_disks })
     }
 
     /// Whether the cluster version has reached `wanted`. A refusal may be [`VERSION_MAX_AGE`] old.
@@ -157,19 +165,23 @@ impl Front {
         })
     }
 
-    /// Whether this node's disk is full, but it would only forward a write of `keys` to leaders that check their own.
-    pub(crate) fn is_full_but_forwards(&self, keyspace: KeyspaceId, keys: Keys<'_>) -> bool {
-        let coordinator = &self.parts.coordinator;
-        let leads =
-            |group| coordinator.dispatcher().directory().serving(group).is_ok_and(|group| group.leadership().is_ok());
-        let forwards = |key: &Bytes| coordinator.group_in(keyspace, key).is_some_and(|group| !leads(group));
-        let is_full = self.parts.disk.borrow().full;
-        is_full
-            && match keys {
-                Keys::Write(key) | Keys::ReadWrite(key) => forwards(&Bytes::copy_from_slice(key)),
-                Keys::Commit(mutations, _) => mutations.iter().all(|mutation| forwards(&mutation.key)),
-                _ => false,
-            }
+    /// Records the disks of the other nodes that are up. `observer` is this node.
+    pub fn set_peer_disks(&self, observer: NodeId, states: BTreeMap<NodeId, DiskState>) {
+        let is_any_full = states.values().any(|state| state.full);
+        *self.peer_disks.write() = Some(PeerDisks { observer, states, is_any_full });
+    }
+
+    /// A node may serve for a moment before [`Front::set_peer_disks`] is first called.
+    pub(crate) fn check_own_disk_until_peers_are_known(&self, disk_use: DiskUse) -> Result<(), Error> {
+        let is_too_full = self.parts.disk.borrow().is_too_full_for(disk_use);
+        if is_too_full && self.peer_disks.read().is_none() { Err(disk_full()) } else { Ok(()) }
+    }
+
+    /// The disks of all nodes that are up, including this one.
+    pub(crate) fn disks_if_any_is_full(&self) -> Option<BTreeMap<NodeId, DiskState>> {
+        let (own, peers) = (*self.parts.disk.borrow(), self.peer_disks.read());
+        let peers = peers.as_ref().filter(|peers| own.full || peers.is_any_full)?;
+        Some(peers.states.clone().into_iter().chain([(peers.observer, own)]).collect())
     }
 
     fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {

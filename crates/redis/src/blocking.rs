@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::db::Blocked;
+use crate::dispatch::Admission;
 use crate::rows::{Kind, head_key};
 use crate::{Client, Context, Db, Error, Reply, Result, dispatch, table};
 
@@ -33,7 +34,7 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
 
 async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
-    let first = First { command, context: client.context(), left: client.left.clone() };
+    let first = First { command, context: client.context(), left: client.left.clone(), admission: Arc::default() };
     let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
     let Some(blocked) = blocked else { return Ok(reply) };
     let deadline = blocked.timeout.and_then(|timeout| started.checked_add(timeout));
@@ -112,6 +113,7 @@ struct First {
     command: Vec<Bytes>,
     context: Context,
     left: CancellationToken,
+    admission: Arc<Admission>,
 }
 
 impl Command<Attempt> for First {
@@ -121,8 +123,10 @@ impl Command<Attempt> for First {
             if self.left.is_cancelled() {
                 return Ok((NO_REPLY, None));
             }
+            self.admission.begin(&self.context);
             let mut db = Db::new(txn, &self.context);
             let reply = dispatch::call(&mut db, &self.command).await.or_else(Error::into_reply)?;
+            self.admission.end(&self.context, db.txn);
             Ok((reply, db.blocked))
         })
     }
@@ -169,7 +173,11 @@ impl Again {
 impl Command<Option<Reply>> for Again {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Reply>>> {
         Box::pin(async move {
-            self.attempt(&mut Db::new(txn, &self.first.context)).await.or_else(|error| error.into_reply().map(Some))
+            let First { context, admission, .. } = &self.first;
+            admission.begin(context);
+            let reply = self.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
+            admission.end(context, txn);
+            Ok(reply)
         })
     }
 }

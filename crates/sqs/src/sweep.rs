@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Job, Layout, Result, Store, Txn};
+use drover_adapter::{Job, Layout, Purpose, Result, Store, Txn};
 use futures::future::BoxFuture;
 
 use crate::name::Name;
@@ -36,6 +36,8 @@ impl Layout for Sweep<'_> {
 }
 
 async fn renew(txn: &mut Txn, name: Name) -> Result<bool> {
+    // Messages that keep their old expiry would be lost.
+    txn.admit_as(Purpose::Takes);
     let step = async { Queue::open(txn, name).await?.continue_renewal(txn).await };
     // The only other error is that the queue was deleted.
     step.await.or_else(|error| error.cluster().cloned().map_or(Ok(false), Err))

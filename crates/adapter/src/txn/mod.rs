@@ -13,6 +13,7 @@ mod cache;
 mod ranges;
 mod reads;
 mod snapshot;
+mod space;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
 use snapshot::Snapshot;
+pub use space::Purpose;
 use writes::Writes;
 
 use crate::job::Receipt;
@@ -94,6 +96,8 @@ pub struct Txn {
     read_ranges: Vec<(Interval, bool)>,
     read_bytes: usize,
     discarded: Vec<Interval>,
+    /// What the running job has declared.
+    purpose: Option<Purpose>,
     /// The memory that the commands hold.
     held: usize,
     charged: usize,
@@ -165,6 +169,11 @@ impl Txn {
     /// Whether any job has written a row.
     pub fn has_writes(&self) -> bool {
         !self.writes.rows().is_empty()
+    }
+
+    /// Whether a row was written since `savepoint`, and not rolled back.
+    pub fn has_written_since(&self, savepoint: &Savepoint) -> bool {
+        self.written_since(savepoint).next().is_some()
     }
 
     /// Returns bytes that no other call returns. They ascend within a transaction.
@@ -274,6 +283,7 @@ impl Txn {
     /// Checks the following accesses against `session`.
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
+        self.purpose = None;
     }
 
     pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
@@ -285,13 +295,14 @@ impl Txn {
         self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)) == Some(None)
     }
 
-    /// Keeps a job's writes if it succeeded and its user may make them.
+    /// Keeps a job's writes if it succeeded, its user may make them, and the disks admit them.
     pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
         if result.is_ok() && guards::on(Guard::JobWritesAuthorized) {
             let doubtful = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
             let doubtful: Vec<_> = doubtful.cloned().map(Interval::point).collect();
             result = self.check(&[], &doubtful).await;
         }
+        result = result.and_then(|()| self.admit_job());
         match result {
             Err(_) if guards::on(Guard::FailedJobRolledBack) => self.rollback(savepoint),
             _ => self.writes.release(savepoint.depth),
@@ -308,7 +319,9 @@ impl Txn {
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
         let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
-        commit::commit(store, &store.background, TxnId(self.id), self.now, self.not_after, (mutations, reads)).await?;
+        // The disks have admitted each job, and a commit must not fail the most urgent one.
+        let session = store.background.finishing();
+        commit::commit(store, &session, TxnId(self.id), self.now, self.not_after, (mutations, reads)).await?;
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }

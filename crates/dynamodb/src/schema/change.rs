@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Command, Job, Txn};
+use drover_adapter::{Command, Job, Purpose, Txn};
 use drover_aws::{Error, Result};
 use drover_front::Session;
 use drover_hlc::Timestamp;
@@ -55,6 +55,8 @@ impl Change {
     }
 
     async fn attempt(&self, txn: &mut Txn) -> drover_adapter::Result<Attempt> {
+        // A definition is small, and changing it is how a table or an index is deleted.
+        txn.admit_as(Purpose::Finishes);
         let Some(current) = read_table(txn, &self.name).await? else {
             return Ok(Attempt::Refused(errors::table_not_found(&self.name)));
         };

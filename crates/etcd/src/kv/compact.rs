@@ -6,6 +6,7 @@ use crate::{Call, Error, Result, pb};
 
 pub(crate) async fn compact(call: &Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse> {
     call.check(&[], &[all_user_keys()]).await?;
+    let call = &call.finishing();
     let stored = call.transact(|txn, view| async move {
         let mark = txn.get(MARK_KEY).await?.map(decode_mark).transpose()?;
         if Some(request.revision) <= mark || request.revision < call.store.revisions.floor {

@@ -59,11 +59,12 @@ async fn read_latest(call: &Call, key: Bytes) -> Result<Option<Versioned>> {
     Ok(call.reader().get(key).await?)
 }
 
-/// Writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the expectation held.
+/// Writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the expectation held. The row
+/// never grows, so a full disk admits this for as long as it can.
 async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>) -> Result<Option<Timestamp>> {
     let update = value.map_or(Update::Delete, |value| Update::Put { value, ttl_ms: None });
     let kind = WriteKind::CompareAndSet { key, expect, update };
-    match call.execute(Request::Write { kind, options: Default::default() }).await? {
+    match call.finishing().execute(Request::Write { kind, options: Default::default() }).await? {
         Answer::Written(Outcome::Written { commit_ts }) => Ok(Some(commit_ts)),
         Answer::Written(Outcome::CompareFailed { .. }) => Ok(None),
         _ => Err(Error::unexpected()),

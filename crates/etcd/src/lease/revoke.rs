@@ -41,8 +41,8 @@ pub(crate) async fn revoke(call: &Call, request: pb::LeaseRevokeRequest) -> Resu
 
 /// Revokes a lease if its last renewal is still the one at `renewed`.
 pub(super) async fn expire(call: &Call, id: i64, renewed: Timestamp) -> Result<()> {
-    // A group with a full disk refuses keep-alives but accepts deletes, and the heartbeat may be in another group. This
-    // put fails as a keep-alive would, and otherwise changes nothing, since no renewal row is empty.
+    // The renewal row's disk may be too full for keep-alives, while the heartbeat is in another group. This put fails as
+    // a keep-alive would, and otherwise changes nothing, since no renewal row is empty.
     swap(call, renewal_key(id), Expectation::Value(Bytes::new()), Some(Bytes::new())).await?;
     match begin(call, id, Some(renewed)).await?.0 {
         Step::Skipped | Step::Closed => finish_revocation(call, id).await,
@@ -57,6 +57,8 @@ pub(crate) async fn finish_revocation(call: &Call, id: i64) -> Result<()> {
 
 /// Deletes or closes an open lease. Returns the commit timestamp.
 async fn begin(call: &Call, id: i64, renewed: Option<Timestamp>) -> Result<(Step, Timestamp)> {
+    // A full disk must admit closing the lease, which is a put.
+    let call = &call.finishing();
     match try_begin(call, id, renewed, CLOSE_AFTER_CONFLICTS).await {
         // The index can have more deleted rows than a commit validates.
         Err(error) if error == Error::TOO_LARGE => try_begin(call, id, renewed, 0).await,

@@ -30,13 +30,17 @@ fn health(server: &Server) -> Result<()> {
 
 /// `None` if the request is no probe.
 pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Outbound>> {
-    // kubeadm's liveness probe asks for this, so that a lost quorum restarts nothing.
-    let is_local = head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "serializable=true"));
-    let health = if is_local { Ok(()) } else { health(&connection.server) };
+    let has = |wanted| head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == wanted));
+    // kubeadm's liveness probe asks for both, so that neither a lost quorum nor a full disk restarts anything.
+    let health = if has("serializable=true") { Ok(()) } else { health(&connection.server) };
+    let has_alarm = || !has("exclude=NOSPACE") && connection.server.node().is_ok_and(|node| node.stores.lacks_space());
     let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
     let (status, kind, text) = match (head.uri.path(), health) {
         _ if head.method != Method::GET && head.method != Method::HEAD => return None,
         ("/version", _) => (ok, JSON, format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#)),
+        ("/health", _) if has_alarm() => {
+            (unavailable, JSON, json!({ "health": "false", "reason": "ALARM NOSPACE" }).to_string())
+        }
         ("/health", Ok(())) => (ok, JSON, json!({ "health": "true", "reason": "" }).to_string()),
         ("/health", Err(error)) => {
             (unavailable, JSON, json!({ "health": "false", "reason": error.message }).to_string())

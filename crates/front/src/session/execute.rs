@@ -79,15 +79,14 @@ impl Session {
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         let renamed =
             id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
-        // The clients of other protocols do not try another node when one is full.
-        let is_forwarded = self.caller.binding().is_some() && front.is_full_but_forwards(keyspace, keys);
-        let disk = if is_forwarded { DiskUse::Negligible } else { disk };
 
         let timer = front.metrics().requests.start(name);
-        let result = match (self.charge_keys(keys.count(), &received), response) {
+        let admitted = self.admit_to_groups(keyspace, keys, disk);
+        let result = match (admitted.and_then(|disk| Ok((disk, self.charge_keys(keys.count(), &received)?))), response)
+        {
             (Err(error), _) => Err(error),
-            (Ok(_keys), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
-            (Ok(keys), None) => {
+            (Ok((disk, _keys)), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
+            (Ok((disk, keys)), None) => {
                 let (request, charges) = ((request, commit_by), (received, keys));
                 let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), charges).await;
                 answer.map(|answer| Reply { answer, charge: None })

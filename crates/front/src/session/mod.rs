@@ -2,8 +2,8 @@
 //!
 //! # Model
 //!
-//! A [`Session`] is a caller and the memory of its connection. It has no other state, so its calls may run
-//! concurrently. `execute` runs requests, `reader` gives reads their types,
+//! A [`Session`] is a caller and the memory of its connection. Its calls share no state, so they may run
+//! concurrently. `execute` runs requests, `space` admits them on a full disk, `reader` gives reads their types,
 //! `txn` has the other steps of a transaction, `backend` connects both to the
 //! transaction runner, `served` has what a bound session adds, and `crate::watch` has the watches.
 //!
@@ -18,10 +18,13 @@ mod backend;
 mod execute;
 mod reader;
 mod served;
+mod space;
 mod txn;
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, OnceLock};
 
+use drover_datadir::disk::DiskUse;
 use drover_kv::Error;
 pub use execute::Reply;
 pub use reader::{Page, Reader};
@@ -48,11 +51,21 @@ use crate::{Caller, Front, Memory};
 pub struct Session {
     caller: Caller,
     memory: Memory,
+    disk_use: Option<DiskUse>,
+    state: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
 }
 
 impl Session {
     pub(crate) fn new(caller: Caller, memory: Memory) -> Self {
-        Self { caller, memory }
+        Self { caller, memory, disk_use: None, state: Arc::default() }
+    }
+
+    /// A value that the protocol keeps with this session and its clones.
+    ///
+    /// # Panics
+    /// If an earlier call named another type.
+    pub fn state<T: Any + Default + Send + Sync>(&self) -> &T {
+        self.state.get_or_init(|| Box::new(T::default())).downcast_ref().expect("a session has one type of state")
     }
 
     /// The authenticated caller.

@@ -16,7 +16,7 @@ impl Session {
     /// [`Session::check`] before showing such a row to the client. A session that is not bound gains nothing.
     #[must_use]
     pub fn for_update(&self) -> Session {
-        Session::new(self.caller_with(true), self.memory.clone())
+        Session { disk_use: self.disk_use, ..Session::new(self.caller_with(true), self.memory.clone()) }
     }
 
     /// Checks that the caller may read all of `reads` and write all of `writes`. Reading needs a read grant, even after

@@ -20,6 +20,10 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
         let result = function(db, Args(&command[1..])).await;
         match &result {
             Ok(reply) => {
+                // A script's commands are counted one by one.
+                if spec.is_write() && !spec.has(Flag::Script) && db.txn.has_written_since(&savepoint) {
+                    super::space::record(db.context, spec.name, command, reply.memory_bytes());
+                }
                 db.txn.release(savepoint);
                 db.txn.hold(reply.memory_bytes())?;
             }

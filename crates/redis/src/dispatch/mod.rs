@@ -8,10 +8,12 @@
 //! | A blocking command | In `blocking` |
 //! | Any other | In a `pipeline` with those that follow it |
 //!
-//! `work` runs data commands in the client's database, and `call` runs one of them in a transaction.
+//! `work` runs data commands in the client's database, and `call` runs one of them in a transaction. `space` decides
+//! what a full disk admits.
 
 mod call;
 mod pipeline;
+mod space;
 pub(crate) mod work;
 
 use std::collections::VecDeque;
@@ -21,6 +23,7 @@ pub(crate) use call::call;
 use drover_adapter::Txn;
 use drover_front::Operation;
 use drover_hlc::Timestamp;
+pub(crate) use space::Admission;
 
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, Reply, Result, blocking};

@@ -93,11 +93,11 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
             }
         }
         ("set", [name, value]) => {
-            store
-                .put(client.session()?, head_key(name), encode_string(value), None)
-                .await
-                .map_err(denied("write", "the key", name))?;
-            Ok(Some(Reply::OK))
+            match store.put(client.session()?, head_key(name), encode_string(value), None).await {
+                // A consumer may still be admitted.
+                Err(error) if error.reason == drover_kv::Reason::DiskFull && !error.is_unknown() => Ok(None),
+                result => Ok(result.map(|()| Some(Reply::OK)).map_err(denied("write", "the key", name))?),
+            }
         }
         _ => Ok(None),
     }

@@ -7,6 +7,7 @@ use drover_adapter::{Command, Job, Store, Txn};
 use drover_kv::Reason::{BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
 
+use super::Admission;
 use crate::{Client, Context, Db, Error, Reply, Result};
 
 /// One command, or the commands of an `EXEC`.
@@ -18,17 +19,23 @@ pub(crate) trait Work: Send + Sync + 'static {
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>>;
 }
 
-struct InContext<W>(W, Context);
+struct InContext<W>(W, Context, Admission);
 
 impl<W: Work> Command<Reply> for InContext<W> {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
-        Box::pin(async move { self.0.run(&mut Db::new(txn, &self.1)).await.or_else(Error::into_reply) })
+        let Self(work, context, admission) = self;
+        Box::pin(async move {
+            admission.begin(context);
+            let reply = work.run(&mut Db::new(txn, context)).await.or_else(Error::into_reply)?;
+            admission.end(context, txn);
+            Ok(reply)
+        })
     }
 }
 
 pub(super) fn job(client: &Client, work: impl Work) -> Job<Reply> {
     let (reads, writes) = work.rows();
-    Job::new(reads, writes, InContext(work, client.context()))
+    Job::new(reads, writes, InContext(work, client.context(), Admission::default()))
 }
 
 /// Runs `work` in `store`, which is the result of [`Databases::existing`](crate::databases::Databases::existing).

@@ -121,6 +121,20 @@ impl PeerService {
         })
     }
 
+    /// Only the node that serves a protocol's client can tell consumers from producers, and it has checked this disk.
+    fn is_too_full_for(&self, op: &GroupOp) -> bool {
+        let disk = *self.disk.borrow();
+        disk.is_too_full_for(disk_use(op)) && (disk.is_too_full_for(DiskUse::Finishing) || !self.is_from_protocol(op))
+    }
+
+    /// Whether `op` writes an attached keyspace, which no other client may.
+    fn is_from_protocol(&self, op: &GroupOp) -> bool {
+        let GroupOp::Write(op) = op else { return false };
+        let routes = self.routes.current();
+        let mut attached = routes.keyspaces().iter().filter(|one| one.served.as_ref().is_some_and(|is| is.attached));
+        attached.any(|one| routes.keyspaces().primary(one.id).is_some_and(|keys| keys.contains(op.kind.record_key())))
+    }
+
     /// Sets or clears the local oracle.
     pub fn set_oracle(&self, oracle: Option<Arc<Oracle>>) {
         *self.oracle.write() = oracle;
@@ -161,7 +175,7 @@ impl NodeService for PeerService {
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
         let _in_flight = (!is_checksum && !is_poll).then(|| self.calls.token());
         let result = match call {
-            Ok(call) if self.disk.borrow().is_too_full_for(disk_use(&call.op)) => {
+            Ok(call) if self.is_too_full_for(&call.op) => {
                 // A follower names the leader, which may have space.
                 self.directory.serving(call.group).and_then(|group| group.leadership()).and(Err(disk_full()))
             }

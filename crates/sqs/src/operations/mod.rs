@@ -8,7 +8,7 @@ mod receive;
 mod send;
 mod tags;
 
-use drover_adapter::Txn;
+use drover_adapter::{Purpose, Txn};
 use drover_aws::Result;
 use futures::future::BoxFuture;
 use listing::Listing;
@@ -69,39 +69,41 @@ pub(crate) struct Operation {
     pub name: &'static str,
     pub grants: Grants,
     pub actor: Actor,
+    purpose: Purpose,
     run: for<'a> fn(&'a mut Txn, &'a Request, &'a Progress) -> BoxFuture<'a, Result<Step>>,
 }
 
 macro_rules! operations {
-    ($($name:ident $grants:ident $actor:ident $run:path;)+) => {
+    ($($name:ident $grants:ident $actor:ident $purpose:ident $run:path;)+) => {
         &[$(Operation {
             name: stringify!($name),
             grants: Grants::$grants,
             actor: Actor::$actor,
+            purpose: Purpose::$purpose,
             run: |txn, request, progress| Box::pin($run(txn, request, progress)),
         }),+]
     };
 }
 
 pub(crate) static OPERATIONS: &[Operation] = operations! {
-    SendMessage                   Write   User  send::one;
-    SendMessageBatch              Write   User  send::many;
-    ReceiveMessage                Both    Node  receive::run;
-    DeleteMessage                 Both    User  receipts::delete;
-    DeleteMessageBatch            Both    User  receipts::delete_many;
-    ChangeMessageVisibility       Both    User  receipts::change;
-    ChangeMessageVisibilityBatch  Both    User  receipts::change_many;
-    CreateQueue                   Write   User  queues::create;
-    DeleteQueue                   Write   User  queues::delete;
-    PurgeQueue                    Write   User  queues::purge;
-    GetQueueUrl                   Either  User  queues::url;
-    GetQueueAttributes            Read    User  queues::attributes;
-    SetQueueAttributes            Write   User  queues::set_attributes;
-    ListQueues                    None    Node  listing::queues;
-    ListDeadLetterSourceQueues    Read    Node  listing::sources;
-    TagQueue                      Write   User  tags::add;
-    UntagQueue                    Write   User  tags::remove;
-    ListQueueTags                 Read    User  tags::list;
+    SendMessage                   Write   User  Adds      send::one;
+    SendMessageBatch              Write   User  Adds      send::many;
+    ReceiveMessage                Both    Node  Takes     receive::run;
+    DeleteMessage                 Both    User  Finishes  receipts::delete;
+    DeleteMessageBatch            Both    User  Finishes  receipts::delete_many;
+    ChangeMessageVisibility       Both    User  Finishes  receipts::change;
+    ChangeMessageVisibilityBatch  Both    User  Finishes  receipts::change_many;
+    CreateQueue                   Write   User  Adds      queues::create;
+    DeleteQueue                   Write   User  Finishes  queues::delete;
+    PurgeQueue                    Write   User  Finishes  queues::purge;
+    GetQueueUrl                   Either  User  Frees     queues::url;
+    GetQueueAttributes            Read    User  Frees     queues::attributes;
+    SetQueueAttributes            Write   User  Adds      queues::set_attributes;
+    ListQueues                    None    Node  Frees     listing::queues;
+    ListDeadLetterSourceQueues    Read    Node  Frees     listing::sources;
+    TagQueue                      Write   User  Adds      tags::add;
+    UntagQueue                    Write   User  Frees     tags::remove;
+    ListQueueTags                 Read    User  Frees     tags::list;
 };
 
 pub(crate) fn find(name: &str) -> Option<&'static Operation> {
@@ -110,6 +112,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Operation> {
 
 /// Runs one step. A step that fails has no effect.
 pub(crate) async fn step(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
+    txn.admit_as(request.operation.purpose);
     let savepoint = txn.savepoint();
     let result = (request.operation.run)(txn, request, progress).await;
     // Otherwise the savepoint ends with the job's, and the memory of the reply stays charged.

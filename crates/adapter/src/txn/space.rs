@@ -1,0 +1,51 @@
+//! Admits the writes of one job on a full disk.
+
+use super::Txn;
+use crate::Result;
+
+/// Why a job writes. Each purpose may go further into the reserve of a full disk than the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// It adds data, which a full disk refuses.
+    Adds,
+    /// It takes work from a queue.
+    Takes,
+    /// It removes data for good.
+    Frees,
+    /// It completes work that was taken, which a refusal could lose.
+    Finishes,
+}
+
+impl Txn {
+    /// Declares why the running job writes. The default is [`Purpose::Frees`] if it only deletes, and otherwise
+    /// [`Purpose::Adds`].
+    pub fn admit_as(&mut self, purpose: Purpose) {
+        self.purpose = Some(purpose);
+    }
+
+    /// Whether the disks would now admit what the running job has written, for `purpose`.
+    pub fn has_space(&self, purpose: Purpose) -> bool {
+        self.check_space(purpose).is_ok()
+    }
+
+    pub(super) fn admit_job(&self) -> Result<()> {
+        let only_deletes = || self.writes.since(0).all(|key| self.writes.rows()[key].is_none());
+        self.check_space(self.purpose.unwrap_or(Purpose::Adds)).or_else(|error| match self.purpose {
+            None if only_deletes() => self.check_space(Purpose::Frees),
+            _ => Err(error),
+        })
+    }
+
+    /// The job's savepoint is the outermost.
+    fn check_space(&self, purpose: Purpose) -> Result<()> {
+        let Some(store) = self.snapshot.as_ref().map(|snapshot| &snapshot.store) else { return Ok(()) };
+        let session = match purpose {
+            Purpose::Adds => &store.background,
+            Purpose::Takes => &store.background.taking(),
+            Purpose::Frees => &store.background.freeing(),
+            Purpose::Finishes => &store.background.finishing(),
+        };
+        session.check_space(store.attachment().id(), self.writes.since(0))
+    }
+}

@@ -1,0 +1,285 @@
+//! Tells consumers from producers on a full disk.
+//!
+//! # Model
+//!
+//! A *unit* is a command, an `EXEC` or a script. Only those of its commands that changed something count.
+//!
+//! | The unit | is admitted as |
+//! |---|---|
+//! | pops | [`Purpose::Takes`], which stops first, so that the jobs in flight can still finish |
+//! | only removes, sets expiries, or stores a cursor | [`Purpose::Frees`] |
+//! | removes and adds, as a job's completion does | [`Purpose::Finishes`] |
+//! | only adds | [`Purpose::Finishes`] if its connection can pay, and otherwise [`Purpose::Adds`] |
+//!
+//! A worker also writes in separate commands, on any connection of its pool and through any node. So each connection
+//! may *update*, as heartbeats and results do, within an allowance that a removal renews. It may *store*, as producers
+//! do, only as much as it has removed.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use drover_adapter::{Purpose, Txn};
+use parking_lot::Mutex;
+
+use crate::Context;
+
+/// A connection's allowance for updates, and the most credit that earlier removals leave.
+const ALLOWANCE_BYTES: usize = 1 << 20;
+/// What a command costs besides its arguments.
+const COMMAND_BYTES: usize = 128;
+/// What a removal earns besides its own size, because a job grows when it is put back.
+const SLACK_BYTES: usize = 512;
+
+/// What all removals on this node have earned. It pays for connections that only record results.
+static SHARED_CREDIT: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Effect {
+    Pops,
+    Removes,
+    Expires,
+    Updates,
+    Stores,
+}
+
+fn effect(name: &str, command: &[Bytes]) -> Effect {
+    let is_any = |word: &Bytes, options: &[&str]| options.iter().any(|one| word.eq_ignore_ascii_case(one.as_bytes()));
+    match name {
+        "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush" | "blpop" | "brpop" | "blmpop" | "blmove" | "brpoplpush"
+        | "spop" | "smove" | "zpopmin" | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => Effect::Pops,
+        "del" | "unlink" | "getdel" | "hdel" | "lrem" | "ltrim" | "srem" | "zrem" | "zremrangebyrank"
+        | "zremrangebyscore" | "zremrangebylex" | "xdel" | "xtrim" => Effect::Removes,
+        "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => Effect::Expires,
+        "hset" | "hsetnx" | "hmset" | "hincrby" | "hincrbyfloat" | "sadd" | "zadd" | "zincrby" | "lset" | "xsetid"
+        | "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "setex" | "psetex" | "publish" => Effect::Updates,
+        "set" if command.iter().skip(3).any(|word| is_any(word, &["ex", "px", "exat", "pxat"])) => Effect::Updates,
+        "xadd" if is_any(&command[2], &["maxlen", "minid"]) => Effect::Updates,
+        _ => Effect::Stores,
+    }
+}
+
+/// Whether Sidekiq or Celery hands a job back or records its result. They do so on connections that look like a
+/// producer's, and drop the job if that fails.
+fn ends_a_job(name: &str, key: &[u8], value: &[u8]) -> bool {
+    let has = |text: &str| value.windows(text.len()).any(|window| window == text.as_bytes());
+    match name {
+        "zadd" => has(r#""retry_count":"#),
+        "rpush" => has(r#""jid":"#) && has(r#""enqueued_at":"#),
+        "lpush" => has(r#""delivery_tag": "#) && has(r#""retries": "#) && !has(r#""retries": 0"#),
+        "set" | "setex" | "publish" => key.starts_with(b"celery-task-meta-"),
+        _ => false,
+    }
+}
+
+/// What the commands of a unit have changed.
+#[derive(Default)]
+struct Tally {
+    pops: bool,
+    stores: bool,
+    /// Whether it has removed a member by name, as a scheduler does before it pushes a job that is due.
+    unschedules: bool,
+    removed_bytes: usize,
+    added_bytes: usize,
+    /// The name, key and last argument of the last command that added.
+    last_added: Option<(&'static str, Bytes, Bytes)>,
+}
+
+impl Tally {
+    fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+        let bytes = COMMAND_BYTES + command.iter().map(Bytes::len).sum::<usize>();
+        match effect(name, command) {
+            Effect::Expires => {}
+            effect @ (Effect::Pops | Effect::Removes) => {
+                self.pops |= effect == Effect::Pops;
+                self.unschedules |= name == "zrem";
+                self.removed_bytes += bytes + reply_bytes;
+            }
+            effect @ (Effect::Updates | Effect::Stores) => {
+                self.stores |= effect == Effect::Stores;
+                self.added_bytes += bytes;
+                self.last_added = Some((name, command[1].clone(), command[command.len() - 1].clone()));
+            }
+        }
+    }
+}
+
+/// What a connection may still add while the disk is full.
+#[derive(Default)]
+struct Balance {
+    credit: usize,
+    /// The bytes of its updates since its last removal.
+    updated: usize,
+    /// Whether it has tried to store more than it removed.
+    is_producer: bool,
+}
+
+impl Balance {
+    fn earn(&mut self, tally: &Tally, shared: &AtomicUsize) {
+        let earned = tally.removed_bytes + SLACK_BYTES;
+        let plus = |credit: usize| (credit + earned).min(ALLOWANCE_BYTES.max(earned));
+        shared.update(Ordering::Relaxed, Ordering::Relaxed, plus);
+        self.updated = 0;
+        if !self.is_producer || tally.unschedules {
+            self.credit = plus(self.credit);
+        }
+    }
+
+    fn pay(&mut self, tally: &Tally, shared: &AtomicUsize) -> bool {
+        let minus = |credit: usize| credit.checked_sub(tally.added_bytes);
+        if tally.last_added.as_ref().is_some_and(|(name, key, value)| ends_a_job(name, key, value)) {
+            true
+        } else if tally.stores {
+            let rest = minus(self.credit);
+            self.credit = rest.unwrap_or(0);
+            self.is_producer |= rest.is_none();
+            rest.is_some()
+        } else if self.updated < ALLOWANCE_BYTES {
+            // The last update may overdraw, so that one of any size passes.
+            self.updated += tally.added_bytes;
+            true
+        } else {
+            shared.try_update(Ordering::Relaxed, Ordering::Relaxed, minus).is_ok()
+        }
+    }
+}
+
+/// A connection runs one unit at a time.
+#[derive(Default)]
+struct Account {
+    tally: Tally,
+    balance: Balance,
+}
+
+fn with_account(context: &Context, change: impl FnOnce(&mut Account)) {
+    if let Some(session) = &context.session {
+        change(&mut session.state::<Mutex<Account>>().lock());
+    }
+}
+
+/// Counts a write command that has changed rows towards the running unit.
+pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+    with_account(context, |account| account.tally.add(name, command, reply_bytes));
+}
+
+/// The admission of one unit. It earns or pays once, however often it runs.
+#[derive(Default)]
+pub(crate) struct Admission {
+    is_settled: AtomicBool,
+}
+
+impl Admission {
+    pub fn begin(&self, context: &Context) {
+        with_account(context, |account| account.tally = Tally::default());
+    }
+
+    /// Tells `txn` how to admit what the unit has written since [`Admission::begin`].
+    pub fn end(&self, context: &Context, txn: &mut Txn) {
+        with_account(context, |Account { tally, balance }| {
+            let has_space = || txn.has_space(Purpose::Adds);
+            let purpose = self.decide(&std::mem::take(tally), balance, &SHARED_CREDIT, has_space);
+            txn.admit_as(purpose);
+        });
+    }
+
+    fn decide(
+        &self,
+        tally: &Tally,
+        balance: &mut Balance,
+        shared: &AtomicUsize,
+        has_space: impl Fn() -> bool,
+    ) -> Purpose {
+        if tally.removed_bytes > 0 && !self.is_settled.swap(true, Ordering::Relaxed) {
+            balance.earn(tally, shared);
+        }
+        if tally.pops {
+            Purpose::Takes
+        } else if tally.added_bytes == 0 {
+            Purpose::Frees
+        } else if self.is_settled.load(Ordering::Relaxed) {
+            Purpose::Finishes
+        } else if has_space() {
+            (balance.updated, balance.is_producer) = (0, false);
+            // A disk that fills before the job ends must not refuse it without a chance to pay.
+            Purpose::Finishes
+        } else if balance.pay(tally, shared) {
+            self.is_settled.store(true, Ordering::Relaxed);
+            Purpose::Finishes
+        } else {
+            Purpose::Adds
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Purpose::{Adds, Finishes, Frees, Takes};
+
+    use super::*;
+    use crate::table;
+
+    /// Semicolons separate the commands. `JOB` is 200 KB, as is the reply of a pop.
+    fn tally(unit: &str) -> Tally {
+        let mut tally = Tally::default();
+        for line in unit.replace("JOB", &"j".repeat(200_000)).split(';') {
+            let command: Vec<Bytes> = line.split('|').map(|word| word.to_owned().into()).collect();
+            let name = table::resolve(&command).unwrap().name;
+            tally.add(name, &command, if name.contains("pop") { 200_000 } else { 0 });
+        }
+        tally
+    }
+
+    /// Runs units on one connection to a full disk.
+    fn check(shared: &AtomicUsize, units: &[(&str, Purpose)]) {
+        let mut balance = Balance::default();
+        for (index, (unit, expected)) in units.iter().enumerate() {
+            let found = Admission::default().decide(&tally(unit), &mut balance, shared, || false);
+            assert_eq!(found, *expected, "{index}: {unit}");
+        }
+    }
+
+    #[test]
+    fn a_new_connection_may_remove_and_update_but_not_store() {
+        for unit in [
+            ("sadd|queues|q;lpush|q|a", Adds),
+            ("rpush|q|a;expire|q|9", Adds),
+            ("set|ex|ex", Adds),
+            ("xadd|s|*|f|v", Adds),
+            (r#"lpush|q|{"retries": 0, "delivery_tag": "a"}"#, Adds),
+            (r#"lpush|q|{"retries": 1, "delivery_tag": "a"}"#, Finishes),
+            (r#"rpush|q|{"jid":"a","enqueued_at":1}"#, Finishes),
+            ("set|lock|a|NX|PX|9", Finishes),
+            ("hset|job|progress|5;xadd|events|MAXLEN|9|*|f|v", Finishes),
+            ("zadd|retry|1|JOB", Finishes),
+            ("zrem|delayed|a;rpush|q|JOB", Finishes),
+            ("rpoplpush|q|active;set|lock|a", Takes),
+            ("ltrim|q|0|1", Frees),
+            ("expire|q|9", Frees),
+        ] {
+            check(&AtomicUsize::new(0), &[unit]);
+        }
+    }
+
+    #[test]
+    fn a_connection_stores_what_it_removed_until_it_has_tried_to_store_more() {
+        let (pop, unschedule) = (("rpop|q", Takes), ("zrem|schedule|JOB", Frees));
+        let (push, refused) = (("lpush|q|JOB", Finishes), ("lpush|q|JOB", Adds));
+        check(&AtomicUsize::new(0), &[pop, push, refused, pop, refused, unschedule, push, refused]);
+    }
+
+    #[test]
+    fn updates_beyond_the_allowance_need_a_removal_on_the_node() {
+        let (shared, update, refused) = (AtomicUsize::new(0), ("hset|h|f|JOB", Finishes), ("hset|h|f|JOB", Adds));
+        let allowance = [update; 6];
+        check(&shared, &[&allowance[..], &[refused, ("del|h", Frees)], &allowance, &[refused]].concat());
+        check(&shared, &[("rpop|q", Takes)]);
+        check(&shared, &[&allowance[..], &[update, refused]].concat());
+    }
+
+    #[test]
+    fn a_unit_that_runs_again_pays_once() {
+        let (admission, mut balance) = (Admission::default(), Balance { credit: 250_000, ..Balance::default() });
+        for _ in 0..2 {
+            assert_eq!(admission.decide(&tally("lpush|q|JOB"), &mut balance, &AtomicUsize::new(0), || false), Finishes);
+        }
+    }
+}
