@@ -438,6 +438,9 @@ guards! {
     /// H42: a transaction's outcome would be removed while unresolved locks still depend on it.
     TxnRecordsKept:
         "drover-fsm::integration" "txn::records_stay_until_the_horizon_has_passed_and_all_is_resolved";
+    /// H42: the outcome of a large transaction would be removed although only the locks that it lists are resolved.
+    TxnSpansResolved:
+        "drover-coordinator::integration" "chunks::the_sweep_finishes_a_large_commit_that_lost_its_coordinator";
     /// H51: a prepared transaction would lose the snapshot that it is validated against.
     SafePointBehindLocks:
         "drover-fsm::integration" "txn::the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks",

@@ -190,7 +190,7 @@ pub struct TxnDecide {
     pub fingerprint: u64,
     /// The keys that are locked in the primary's group, the primary first.
     pub keys: Vec<Bytes>,
-    /// The keys locked in other groups.
+    /// The keys locked in other groups. A large transaction lists the primary, and then the bounds of its other keys.
     pub remote: Vec<Bytes>,
 }
 

@@ -5,7 +5,7 @@
 //!
 //! 1. *Queued* behind the earlier reservations that it overlaps. It delays no write.
 //! 2. *Active* until it is released or its lease ends. The holder is answered once the writes and locks that came
-//!    before it are gone, so that its snapshot includes them.
+//!    before it are gone, so that its snapshot includes them. Repeating the request renews the lease.
 //! 3. *Ended*. It stays in the queue until the writes that it delayed have had their turn. A write therefore does not
 //!    wait for a series of reservations.
 
@@ -31,6 +31,8 @@ use crate::leadership::Leadership;
 
 /// Maximum number of reservations in a group, in any stage.
 const MAX_RESERVATIONS: usize = 128;
+/// Renewals cannot keep a reservation active for longer.
+const MAX_ACTIVE: Duration = Duration::from_secs(300);
 /// Time for a refused write to come back. It exceeds a coordinator's longest backoff plus a slow round trip.
 const RETRY_WINDOW: Duration = Duration::from_millis(400);
 /// How often an active reservation checks whether earlier locks on its keys are gone.
@@ -41,6 +43,8 @@ const LOCK_POLL: Duration = Duration::from_millis(2);
 struct Slot {
     reservation: Reservation,
     activated: AtomicBool,
+    renewal: Notify,
+    renewed: AtomicBool,
     ended: CancellationToken,
     /// The writes that wait for this reservation.
     delayed: TaskTracker,
@@ -51,6 +55,11 @@ struct Slot {
 impl Slot {
     fn is_active(&self) -> bool {
         self.activated.load(Ordering::SeqCst) && !self.ended.is_cancelled()
+    }
+
+    /// Whether a refused write will soon come back. After a renewal, that may take until the end.
+    fn expects_retry(&self) -> bool {
+        self.refused.load(Ordering::SeqCst) && !(self.renewed.load(Ordering::SeqCst) && self.is_active())
     }
 
     fn blocks(&self, kind: &WriteKind) -> bool {
@@ -86,7 +95,7 @@ impl State {
         let mut ahead = self.queue.iter().take_while(|other| !Arc::ptr_eq(other, slot));
         let wanted = slot.reservation.intervals();
         // A refused write may have many keys, so any new reservation could block its retry.
-        if self.queue.iter().any(|other| other.refused.load(Ordering::SeqCst))
+        if self.queue.iter().any(|other| other.expects_retry())
             || ahead.any(|other| wanted.iter().any(|interval| other.reservation.overlaps(interval)))
         {
             return None;
@@ -103,7 +112,7 @@ impl State {
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     state: Mutex<State>,
-    /// Notified when a reservation leaves the queue.
+    /// Notified when a reservation leaves the queue, or is renewed.
     left: Notify,
 }
 
@@ -111,6 +120,17 @@ impl Reservations {
     fn release(&self, id: TxnId) {
         let state = self.state.lock();
         state.queue.iter().filter(|slot| slot.reservation.id() == id).for_each(|slot| slot.ended.cancel());
+    }
+
+    /// Restarts the lease, if the same reservation is active.
+    fn renew(&self, reservation: &Reservation) -> bool {
+        let state = self.state.lock();
+        let same = state.queue.iter().find(|slot| slot.is_active() && slot.reservation == *reservation);
+        let Some(slot) = same else { return false };
+        slot.renewed.store(true, Ordering::SeqCst);
+        slot.renewal.notify_one();
+        self.left.notify_waiters();
+        true
     }
 
     fn enqueue(&self, reservation: Reservation) -> Result<Arc<Slot>, Error> {
@@ -123,6 +143,8 @@ impl Reservations {
         let slot = Arc::new(Slot {
             reservation,
             activated: AtomicBool::new(false),
+            renewal: Notify::new(),
+            renewed: AtomicBool::new(false),
             ended: CancellationToken::new(),
             delayed: TaskTracker::new(),
             refused: AtomicBool::new(false),
@@ -142,7 +164,9 @@ impl Reservations {
                 left.await;
             };
             if activated.send(in_flight).is_ok() {
-                tokio::time::sleep(slot.reservation.lease()).await;
+                let lease = slot.reservation.lease();
+                let renewals = async { while tokio::time::timeout(lease, slot.renewal.notified()).await.is_ok() {} };
+                let _ = tokio::time::timeout(MAX_ACTIVE, renewals).await;
             }
         };
         slot.ended.run_until_cancelled(leased).await;
@@ -184,7 +208,7 @@ impl Reservations {
 }
 
 impl Group {
-    /// Replaces the transaction's reservation, or releases it if the lease is zero. When the call succeeds, other
+    /// Renews or replaces the transaction's reservation, or releases it if the lease is zero. When the call succeeds, other
     /// writes to the keys have finished or wait.
     ///
     /// # Errors
@@ -197,6 +221,9 @@ impl Group {
     ) -> BoxFuture<'_, Result<(), Error>> {
         async move {
             let leadership = self.leadership()?;
+            if leadership.reservations.renew(&reservation) {
+                return Ok(());
+            }
             leadership.reservations.release(reservation.id());
             if reservation.lease().is_zero() {
                 return Ok(());
@@ -335,6 +362,21 @@ mod tests {
         assert!(all.try_admit(&write("hot")).is_ok());
         other.await.unwrap();
         assert!(released.elapsed() >= RETRY_WINDOW);
+    }
+
+    #[tokio::test]
+    async fn a_renewed_reservation_lasts_and_delays_no_other() {
+        let all = Arc::default();
+        start(&all, 1, "hot").await.unwrap();
+        all.admit_after(&all.try_admit(&write("hot")).unwrap_err(), Duration::ZERO).await.unwrap_err();
+        let mut other = start(&all, 2, "other");
+        for _ in 0..8 {
+            tokio::time::sleep(Reservation::MAX_LEASE / 6).await;
+            assert!(all.renew(&reservation(1, "hot")));
+        }
+        assert!(other.try_recv().is_ok() && all.try_admit(&write("hot")).is_err());
+        all.release(TxnId([1; 16]));
+        assert!(!all.renew(&reservation(1, "hot")) && all.try_admit(&write("hot")).is_ok());
     }
 
     #[test]

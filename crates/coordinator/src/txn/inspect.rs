@@ -21,6 +21,7 @@ use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::held::Held;
 use crate::txn::resolve::Resolution;
+use crate::txn::spans;
 
 /// A transaction that holds locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,10 +56,10 @@ pub struct LockSweep {
 }
 
 /// Maximum number of locks read by one request and resolved by one log entry.
-const LOCKS_PER_READ: u32 = 1_000;
+pub(super) const LOCKS_PER_READ: u32 = 1_000;
 
 /// Number of transactions whose locks are resolved concurrently.
-const RESOLVE_CONCURRENCY: usize = 16;
+pub(super) const RESOLVE_CONCURRENCY: usize = 16;
 /// Timeout for one lookup or one transaction's resolution, since the group it needs may be unavailable.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -122,7 +123,7 @@ impl Coordinator {
     }
 
     /// Reads locks from `start` to the end of its route. Also returns the key at which to continue.
-    async fn locks(
+    pub(super) async fn locks(
         &self,
         start: Bytes,
         limit: u32,
@@ -269,12 +270,14 @@ impl Coordinator {
             Err(_) => return ended,
         };
         sweep.records = found.resume;
-        let mut finished =
-            stream::iter(found.unsettled)
-                .map(|committed| async move {
-                    self.finish_txn(&committed, deadline.min(Instant::now() + STEP_TIMEOUT)).await
-                })
-                .buffer_unordered(RESOLVE_CONCURRENCY);
+        let mut finished = stream::iter(found.unsettled)
+            .map(|committed| async move {
+                // A scan of spans starts over in each round, so it gets the whole round.
+                let has_spans = spans::parse(&committed.primary, &committed.remote).is_some();
+                let until = if has_spans { deadline } else { deadline.min(Instant::now() + STEP_TIMEOUT) };
+                self.finish_txn(&committed, until).await
+            })
+            .buffer_unordered(RESOLVE_CONCURRENCY);
         while let Some(finished) = finished.next().await {
             if let Err(error) = finished {
                 ended = Err(error);

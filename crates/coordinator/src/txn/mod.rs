@@ -19,6 +19,7 @@ mod outcome;
 mod plan;
 mod reserve;
 mod resolve;
+mod spans;
 
 pub(crate) use backlog::Backlog;
 pub use held::Held;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_fsm::TxnCrash;
-use drover_guards::{InjectedBug, Moment, is_injected};
+use drover_guards::{self as guards, Guard, InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::{
@@ -17,6 +17,7 @@ use crate::coordinator::{Coordinator, unexpected_response};
 use crate::keyspace::Scope;
 use crate::txn::held::Held;
 use crate::txn::plan::{partition_keys, partition_keys_by_route};
+use crate::txn::spans;
 
 /// The action to take on a lock, given the transaction's status in the primary's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +103,7 @@ impl Coordinator {
         .boxed()
     }
 
-    /// Resolves a committed transaction's locks on its `remote` keys, then marks its record as finished.
+    /// Resolves a committed transaction's locks on its `remote` keys or spans, then marks its record as finished.
     ///
     /// # Errors
     /// A required group did not respond in time. The lock sweep retries later.
@@ -114,12 +115,15 @@ impl Coordinator {
             self.txn_step(finish(earlier), deadline).await?;
         }
         let verdict = Verdict::Committed { commit_ts: committed.commit_ts };
-        let parts = partition_keys(&self.routes().current(), &committed.remote);
-        let resolved = parts.into_values().map(|keys| async move {
-            let resolve = TxnResolve { txn: committed.txn, start_ts: committed.start_ts, verdict, keys };
-            self.resolve_keys(resolve, deadline).await
-        });
-        futures::future::try_join_all(resolved).await?;
+        let resolve = |keys| TxnResolve { txn: committed.txn, start_ts: committed.start_ts, verdict, keys };
+        if let Some(spans) = spans::parse(&committed.primary, &committed.remote)
+            && guards::on(Guard::TxnSpansResolved)
+        {
+            Box::pin(self.resolve_spans(&resolve(Vec::new()), spans, deadline)).await?;
+        } else {
+            let parts = partition_keys(&self.routes().current(), &committed.remote).into_values();
+            futures::future::try_join_all(parts.map(|keys| self.resolve_keys(resolve(keys), deadline))).await?;
+        }
         self.txn_step(finish(committed.txn), deadline).await.map(|_| ())
     }
 

@@ -383,7 +383,7 @@ impl Fixture {
     }
 
     /// The total number of locks and of applied entries.
-    fn locks_and_entries(&self) -> (u64, u64) {
+    pub fn locks_and_entries(&self) -> (u64, u64) {
         let of = |group: &Arc<Group>| {
             let index = group.fsm().applied_log_id().borrow().unwrap().index;
             (group.fsm().state().locks, index)

@@ -89,11 +89,10 @@ impl FsmHandle {
                     resume = Some(key);
                     return ControlFlow::Break(());
                 }
+                // The values count too, because one entry resolves all of these locks.
+                key_bytes += key.len() + lock.len();
                 match Lock::decode(lock) {
-                    Ok(lock) => {
-                        key_bytes += key.len() + lock.primary.len();
-                        locks.push(lock.info(key));
-                    }
+                    Ok(lock) => locks.push(lock.info(key)),
                     Err(error) => result = Err(error),
                 }
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -146,6 +146,10 @@ impl CommitAttempt<'_> {
         Error { certainty: Certainty::Unknown, message, ..error }
     }
 
+    async fn release_locks(&self, plan: &Plan) {
+        if self.is_chunked { Box::pin(self.roll_back_chunks()).await } else { self.roll_back_in_the_background(plan) }
+    }
+
     /// Runs the multi-group protocol. `unknown` is true if an earlier attempt's entry may still be in flight.
     pub(super) async fn commit_multi_group(
         &self,
@@ -183,7 +187,7 @@ impl CommitAttempt<'_> {
             Ok(commit_ts) => commit_ts,
             Err(ended) => {
                 // Only this attempt could send its decision, and it never will, so a rollback is safe.
-                self.roll_back_in_the_background(plan);
+                self.release_locks(plan).await;
                 return match ended {
                     Ended::Failed(error) => self.end(error, unknown, plan).await,
                     Ended::Committed(_) | Ended::Again | Ended::Fenced => Err(ended),
@@ -193,10 +197,11 @@ impl CommitAttempt<'_> {
         if !guards::on(Guard::TxnAnswerAfterDecision) {
             let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
             let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
-            let (origin, not_after) = (self.origin.clone(), self.not_after);
+            let (origin, not_after, is_chunked) = (self.origin.clone(), self.not_after, self.is_chunked);
             tokio::spawn(async move {
                 let (coordinator, request) = (&coordinator, &request);
-                let this = CommitAttempt { coordinator, request, origin, txn, fingerprint, not_after, deadline };
+                let this =
+                    CommitAttempt { coordinator, request, origin, txn, fingerprint, not_after, is_chunked, deadline };
                 drop(this.decide(commit_ts, prepared_by).await);
             });
             return Ok(commit_ts);
@@ -207,22 +212,25 @@ impl CommitAttempt<'_> {
         };
         match decided {
             Ok((decided_at, remote)) if decided_at == commit_ts => {
-                self.resolve_in_the_background(plan, commit_ts, remote);
+                match self.is_chunked {
+                    true => Box::pin(self.finish_chunks(commit_ts, remote)).await,
+                    false => self.resolve_in_the_background(plan, commit_ts, remote),
+                }
                 Ok(commit_ts)
             }
             // Another attempt committed and resolves its own locks.
             Ok((decided_at, _)) => {
-                self.roll_back_in_the_background(plan);
+                self.release_locks(plan).await;
                 Ok(decided_at)
             }
             Err(error) if error.is_unknown() => Err(self.unknown(error, plan).into()),
             // A range is sealed only without locks, so the primary lock has been rolled back. Start again.
             Err(error) if error.reason == Reason::RouteFenced => {
-                self.roll_back_in_the_background(plan);
+                self.release_locks(plan).await;
                 Err(Ended::Fenced)
             }
             Err(error) => {
-                self.roll_back_in_the_background(plan);
+                self.release_locks(plan).await;
                 self.end(error, unknown, plan).await
             }
         }

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_fsm::UnfinishedTxn;
 use drover_hlc::Timestamp;
-use drover_kv::{Outcome, TxnResolve, TxnStatus, TxnWrite, Verdict};
+use drover_kv::{Outcome, TxnResolve, TxnStatus, TxnWrite};
 use futures::FutureExt;
 
 use super::CommitAttempt;
+use super::chunks::unlock;
 use crate::txn::plan::Plan;
 
 /// Timeout for background lock cleanup after a commit or rollback.
@@ -27,7 +28,8 @@ impl CommitAttempt<'_> {
     fn detach(&self, plan: &Plan, cleanup: impl Future<Output = ()> + Send + 'static) {
         // The keys are slices of the request, so they keep all of it in memory.
         let request_bytes = self.bytes_written() + self.request.reads.payload_bytes();
-        let bytes = TASK_BYTES + request_bytes + KEY_BYTES * self.request.mutations.len();
+        let key_bytes = if self.is_chunked { 0 } else { request_bytes + KEY_BYTES * self.request.mutations.len() };
+        let bytes = TASK_BYTES + key_bytes;
         match self.coordinator.backlog.charge(plan.written_groups(), bytes) {
             Some(charge) => drop(tokio::spawn(cleanup.map(|()| drop(charge)))),
             None => tracing::info!(txn = %self.txn, "too much cleanup; leaving this transaction to lock resolution"),
@@ -55,7 +57,8 @@ impl CommitAttempt<'_> {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         let (keyspace, rollback) = (self.origin.keyspace, self.rollback(&self.origin.primary));
-        let (steps, keys) = (self.undo(plan), self.keys());
+        let (is_chunked, undo) = (self.is_chunked, self.undo_step(Vec::new()));
+        let (steps, keys) = if is_chunked { (Vec::new(), self.spans()) } else { (self.undo(plan), self.secondaries()) };
         self.detach(plan, async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
             let Some(_permit) = coordinator.settle_permit(deadline).await else {
@@ -64,6 +67,7 @@ impl CommitAttempt<'_> {
             };
             let settled = async {
                 match coordinator.roll_back(keyspace, rollback, deadline).await? {
+                    Outcome::TxnRolledBack if is_chunked => unlock(&coordinator, undo, keys, deadline).await,
                     Outcome::TxnRolledBack => {
                         let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
                         futures::future::try_join_all(resolved).await.map(|_| ())
@@ -85,9 +89,8 @@ impl CommitAttempt<'_> {
 
     /// The steps that remove this attempt's locks. A single-group commit has none.
     fn undo(&self, plan: &Plan) -> Vec<TxnResolve> {
-        let (txn, start_ts, verdict) = (self.txn, self.request.start_ts, Verdict::RolledBack);
         let writers = plan.writers().filter(|_| plan.single().is_none());
-        writers.map(|(_, part)| TxnResolve { txn, start_ts, verdict, keys: part.keys() }).collect()
+        writers.map(|(_, part)| self.undo_step(part.keys())).collect()
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]

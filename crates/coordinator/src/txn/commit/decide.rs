@@ -28,10 +28,15 @@ impl CommitAttempt<'_> {
         loop {
             let routes = self.coordinator.routes().current();
             let (version, group) = (routes.version(), routes.route_of(self.primary()).group);
-            let mut parts = partition_keys(&routes, &self.keys());
+            let mut keys = vec![self.primary().clone()];
+            let remote = if self.is_chunked {
+                self.spans()
+            } else {
+                let mut parts = partition_keys(&routes, &self.secondaries());
+                keys.extend(parts.remove(&group).unwrap_or_default());
+                parts.into_values().flatten().collect()
+            };
             drop(routes);
-            let keys = parts.remove(&group).unwrap_or_default();
-            let remote: Vec<Bytes> = parts.into_values().flatten().collect();
             let decide = TxnDecide {
                 txn: self.txn,
                 start_ts: self.request.start_ts,
@@ -46,12 +51,12 @@ impl CommitAttempt<'_> {
             let kind = WriteKind::Txn(Box::new(step));
             let op = GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency: None });
             let dispatcher = self.coordinator.dispatcher();
-            match dispatcher.call_routed(group, op, Repeat::Recognised, &mut attempts, self.deadline).await {
+            match dispatcher.call_routed(group, op, Repeat::Recognised, &mut attempts, self.step_deadline()).await {
                 Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
                     // This may be the result of an earlier decision under an older map. Keys that it left locked in
                     // other groups may now share the primary's group, and so be missing from `remote`.
-                    let left = if version == prepared_by { remote } else { self.keys() };
+                    let left = if version == prepared_by || self.is_chunked { remote } else { self.secondaries() };
                     return Ok((commit_ts, left));
                 }
                 Ok(other) => return Err(unexpected_response(&other)),

@@ -12,8 +12,11 @@
 //! Correctness depends on this order. A read served before the locks were taken has a timestamp below the commit
 //! timestamp. A write that registers after the refresh has a timestamp above it. Once the decision is in the log of the
 //! primary's group, any request that hits a lock can find the outcome there.
+//!
+//! A transaction that exceeds the limits of a request takes these steps in `chunks`.
 
 mod attempt;
+mod chunks;
 mod cleanup;
 mod decide;
 mod prepare;
@@ -30,10 +33,12 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::named_key::name_key;
 use drover_kv::{
-    Attempt, Error, Idempotency, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite, WriteKind,
-    WriteOp,
+    Attempt, Error, Idempotency, Limits, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite,
+    WriteKind, WriteOp,
 };
 use drover_wire::{CommitRequest, GroupOp};
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use rand::Rng;
 
 use crate::coordinator::Coordinator;
@@ -106,6 +111,7 @@ struct CommitAttempt<'a> {
     fingerprint: u64,
     /// The highest commit timestamp allowed.
     not_after: Option<Timestamp>,
+    is_chunked: bool,
     deadline: Instant,
 }
 
@@ -122,6 +128,28 @@ impl Coordinator {
         committed.map_err(|error| with_user_keys(&self.routes().peek(), KeyspaceId::DEFAULT, error))
     }
 
+    /// Commits a protocol's transaction within `limits`. These may exceed a request's from cluster version 0.5, which
+    /// the caller checks. It also accounts for the memory.
+    ///
+    /// # Errors
+    /// As [`Coordinator::commit`].
+    pub fn commit_large(
+        self: &Arc<Self>,
+        (sender, keyspace): (Sender, KeyspaceId),
+        request: CommitRequest,
+        not_after: Option<Timestamp>,
+        limits: Limits,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Timestamp, Error>> {
+        async move {
+            let is_chunked = self.limits().check_txn(&request.mutations, &request.reads).is_err();
+            limits.check_txn(&request.mutations, &request.reads)?;
+            self.commit_checked(sender, keyspace, request, not_after, is_chunked, deadline).await
+        }
+        .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
+        .boxed()
+    }
+
     pub(crate) async fn commit_in(
         self: &Arc<Self>,
         sender: Sender,
@@ -131,6 +159,18 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
+        self.commit_checked(sender, keyspace, request, not_after, false, deadline).await
+    }
+
+    async fn commit_checked(
+        self: &Arc<Self>,
+        sender: Sender,
+        keyspace: KeyspaceId,
+        request: CommitRequest,
+        not_after: Option<Timestamp>,
+        is_chunked: bool,
+        deadline: Instant,
+    ) -> Result<Timestamp, Error> {
         for mutation in &request.mutations {
             match mutation.update.as_until() {
                 Some(_) => self.check_history(deadline).await?,
@@ -147,7 +187,7 @@ impl Coordinator {
             let allowed = self.check_served_version("transactions with a not_after", deadline).await;
             allowed.map_err(|error| Attempts::after(request.number > 1).failed_before_sending(error))?;
         }
-        self.commit_with_retries(sender, keyspace, &request, not_after, deadline).await
+        self.commit_with_retries(sender, keyspace, &request, not_after, is_chunked, deadline).await
     }
 
     async fn commit_with_retries(
@@ -156,6 +196,7 @@ impl Coordinator {
         keyspace: KeyspaceId,
         request: &CommitRequest,
         not_after: Option<Timestamp>,
+        is_chunked: bool,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         // The top bit is clear so that this coordinator can increment the value for each retry.
@@ -167,8 +208,9 @@ impl Coordinator {
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
         loop {
-            let (routes, stored) =
-                self.translate(sender, keyspace, request, &mut park_state, &mut attempts, deadline).await?;
+            let (routes, stored) = self
+                .translate((sender, keyspace), request, is_chunked, &mut park_state, &mut attempts, deadline)
+                .await?;
             let primary = request.mutations[0].key.clone();
             let origin = Origin { sender, keyspace, primary, keyspaces_version: routes.keyspaces().version() };
             let request = &*stored.request;
@@ -178,10 +220,11 @@ impl Coordinator {
                 self.backlog.admit(&plan.written_groups())?;
             }
             let txn = TxnRef { id: request.id, attempt };
-            let this = CommitAttempt { coordinator: self, request, origin, txn, fingerprint, not_after, deadline };
+            let this =
+                CommitAttempt { coordinator: self, request, origin, txn, fingerprint, not_after, is_chunked, deadline };
             let held = wake_reason == WakeReason::RoutesChanged
                 && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
-            let ended = match plan.single() {
+            let ended = match plan.single().filter(|_| !is_chunked) {
                 _ if stored.is_pinned || locked_as.is_some_and(|earlier| earlier != fingerprint) => {
                     Box::pin(this.end_after_switch(&plan, attempts.is_unknown())).await
                 }
@@ -210,7 +253,7 @@ impl Coordinator {
                 }
                 Err(Ended::Fenced) => {
                     let interest = Interest::new(this.keys_written(), &routes);
-                    match self.park(interest, this.bytes_written(), &mut park_state, &attempts, deadline).await {
+                    match self.park(interest, this.bytes_parked(), &mut park_state, &attempts, deadline).await {
                         Ok(why) => wake_reason = why,
                         Err(error) => return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error }),
                     }
@@ -227,17 +270,19 @@ impl Coordinator {
     /// Translates a transaction by the current map. Parks it while a switch of its keys is paused.
     async fn translate<'r>(
         &self,
-        sender: Sender,
-        keyspace: KeyspaceId,
+        (sender, keyspace): (Sender, KeyspaceId),
         request: &'r CommitRequest,
+        is_chunked: bool,
         park_state: &mut ParkState,
         attempts: &mut Attempts,
         deadline: Instant,
     ) -> Result<(Arc<RouteMap>, StoredCommit<'r>), Error> {
+        // Only chunks must fit a message.
+        let limits = if is_chunked { Limits { batch_bytes: usize::MAX, ..*self.limits() } } else { *self.limits() };
         loop {
             let routes = self.routes().current();
             let layout = sender.check(&routes, keyspace).and_then(|()| Layout::new(&routes, keyspace));
-            match layout.and_then(|layout| StoredCommit::new(&layout, request, self.limits())) {
+            match layout.and_then(|layout| StoredCommit::new(&layout, request, &limits)) {
                 Ok(stored) => return Ok((routes, stored)),
                 Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
                 Err(error) => return Err(attempts.failed_before_sending(error)),
@@ -274,7 +319,13 @@ impl CommitAttempt<'_> {
         self.request.mutations.iter().map(Mutation::payload_bytes).sum()
     }
 
-    fn keys(&self) -> Vec<Bytes> {
-        self.request.mutations.iter().map(|mutation| mutation.key.clone()).collect()
+    /// A large transaction has its own budget.
+    fn bytes_parked(&self) -> usize {
+        if self.is_chunked { 0 } else { self.bytes_written() }
+    }
+
+    /// The written keys besides the primary.
+    fn secondaries(&self) -> Vec<Bytes> {
+        self.request.mutations[1..].iter().map(|mutation| mutation.key.clone()).collect()
     }
 }

@@ -10,6 +10,7 @@ use drover_kv::{Certainty, Error, LockInfo, Mutation, Outcome, Reason, TxnHeartb
 use drover_raftgroup::reached;
 use drover_wire::GroupReply;
 
+use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
@@ -59,9 +60,11 @@ impl CommitAttempt<'_> {
     ) -> Result<Option<Timestamp>, Ended> {
         // Each lock repeats the primary key, so with a long one a small entry could expand to gigabytes in apply.
         let overhead_bytes = self.coordinator.options().txn_prepare_overhead_bytes / plan.writers().count();
-        let chunks = plan.parts[&group].mutations.chunks((overhead_bytes / self.primary().len()).max(1));
+        let max_rows = overhead_bytes / self.primary().len();
+        let limits = if self.is_chunked { (max_rows.min(CHUNK_ROWS), CHUNK_BYTES) } else { (max_rows, usize::MAX) };
+        let chunks = split(&plan.parts[&group].mutations, limits, Mutation::payload_bytes);
         let mut changes_at = None;
-        for (index, chunk) in chunks.enumerate() {
+        for (index, chunk) in chunks.into_iter().enumerate() {
             let expiry = self.prepare_chunk(plan, group, chunk, supersedes, alone && index == 0).await?;
             changes_at = changes_at.into_iter().chain(expiry).min();
         }
@@ -97,16 +100,11 @@ impl CommitAttempt<'_> {
         let answer = loop {
             let routes = self.coordinator.routes().current();
             let dispatcher = self.coordinator.dispatcher();
-            match dispatcher.call_routed(group, op.clone(), repeat, &mut attempts, self.deadline).await {
+            match dispatcher.call_routed(group, op.clone(), repeat, &mut attempts, self.step_deadline()).await {
                 Err(CallError::Fenced(_)) => {
                     let interest = Interest::new(self.keys_written(), &routes);
-                    let parked = self.coordinator.park(
-                        interest,
-                        self.bytes_written(),
-                        &mut park_state,
-                        &attempts,
-                        self.deadline,
-                    );
+                    let parked =
+                        self.coordinator.park(interest, self.bytes_parked(), &mut park_state, &attempts, self.deadline);
                     if let Err(error) = parked.await {
                         break Err(CallError::Failed(error));
                     }
@@ -154,8 +152,9 @@ impl CommitAttempt<'_> {
 
     fn lock_ttl_ms(&self) -> u64 {
         match self.origin.sender {
-            Sender::Native => self.coordinator.lock_ttl_ms(),
-            Sender::Protocol { .. } => self.coordinator.lock_ttl_ms().min(PROTOCOL_LOCK_TTL_MS),
+            Sender::Protocol { .. } if !self.is_chunked => self.coordinator.lock_ttl_ms().min(PROTOCOL_LOCK_TTL_MS),
+            // A late heartbeat would waste a whole large transaction.
+            Sender::Native | Sender::Protocol { .. } => self.coordinator.lock_ttl_ms(),
         }
     }
 

@@ -9,6 +9,7 @@ use drover_kv::named_key::name_key;
 use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest};
 use drover_wire::{GroupOp, GroupReply};
 
+use super::chunks::split_reads;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
@@ -20,11 +21,18 @@ use crate::txn::resolve::Resolution;
 impl CommitAttempt<'_> {
     /// Checks that the read set is unchanged between the start timestamp and `commit_ts`. The prepares already checked
     /// the locked keys, so those are checked again only if a value has expired (`changes_at`).
-    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn refresh(&self, commit_ts: Timestamp, changes_at: Option<Timestamp>) -> Result<(), Ended> {
+        let locked = self.request.mutations.iter().map(|mutation| &mutation.key);
+        let open = to_refresh(&self.request.reads, &locked.collect(), changes_at, commit_ts);
+        for reads in if self.is_chunked { split_reads(&open) } else { vec![open] } {
+            self.refresh_reads(reads, commit_ts).await?;
+        }
+        Ok(())
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    async fn refresh_reads(&self, mut open: ReadSet, commit_ts: Timestamp) -> Result<(), Ended> {
         let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
-        let locked = self.request.mutations.iter().map(|mutation| &mutation.key).collect();
-        let mut open = to_refresh(&self.request.reads, &locked, changes_at, commit_ts);
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
             // The route keys may be outdated, and the newer version would hide that from the groups.
@@ -44,7 +52,7 @@ impl CommitAttempt<'_> {
                 let op = GroupOp::Read { op: ReadOp::Refresh(request), observed_version: Some(version) };
                 let mut tried = Attempts::default();
                 let dispatcher = self.coordinator.dispatcher();
-                let answer = dispatcher.call_routed(group, op, Repeat::Read, &mut tried, self.deadline).await;
+                let answer = dispatcher.call_routed(group, op, Repeat::Read, &mut tried, self.step_deadline()).await;
                 (reads, tried, answer)
             });
             open = ReadSet::default();
