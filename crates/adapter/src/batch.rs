@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::Large;
 use drover_keys::Interval;
 use drover_kv::{Error, Reason, Reservation, TxnId};
 use drover_txn::{TransactionOptions, is_conflict};
 use tokio::time::Instant;
 
 use crate::job::{Pipeline, Receipt};
+use crate::large::LONGEST;
 use crate::queue::{Keys, Ready};
 use crate::wait::Woken;
 use crate::{Result, Store, Txn};
@@ -52,13 +54,17 @@ struct Batch {
     /// What the last run with a conflict read, and how long it took.
     footprint: Vec<Interval>,
     took: Duration,
+    /// Whether the first job has exceeded the limits of an ordinary transaction.
+    needs_large: bool,
+    /// Kept through that job's conflicts.
+    large: Option<Arc<Large>>,
 }
 
 /// A batch has its own task, because it must outlive any one of its clients.
 pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) {
-    let (conflicts, footprint, took) = Default::default();
-    let (store, pipelines) = (Arc::clone(store), items.into());
-    tokio::spawn(Batch { store, keys, pipelines, max_jobs: MAX_JOBS, conflicts, footprint, took }.drive());
+    let (conflicts, footprint, took, needs_large, large) = Default::default();
+    let (store, pipelines, max_jobs) = (Arc::clone(store), items.into(), MAX_JOBS);
+    tokio::spawn(Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large }.drive());
 }
 
 impl Drop for Batch {
@@ -70,7 +76,14 @@ impl Drop for Batch {
 
 impl Batch {
     async fn drive(mut self) {
-        while self.prune() {
+        while self.prune().await {
+            if self.needs_large
+                && self.large.is_none()
+                && let Err(error) = Box::pin(self.become_large()).await
+            {
+                self.answer(1, &Err(error));
+                continue;
+            }
             let id = TxnId(rand::random());
             let reservation = self.reservation(id);
             if let Some(reservation) = &reservation {
@@ -78,7 +91,10 @@ impl Batch {
             }
             // Pipelines may join only before the snapshot is taken.
             self.pipelines.extend(self.store.queue.lock().join(&self.keys));
-            self.run(id).await;
+            match self.needs_large {
+                true => Box::pin(Arc::clone(&self.store).run_large(reservation.clone(), self.run(id))).await,
+                false => self.run(id).await,
+            }
             if let Some(reservation) = reservation {
                 self.reserve(reservation.release()).await;
             }
@@ -89,26 +105,43 @@ impl Batch {
     }
 
     /// Removes the pipelines that are withdrawn or out of time, and returns whether any remain.
-    fn prune(&mut self) -> bool {
+    async fn prune(&mut self) -> bool {
         let now = Instant::now();
-        self.pipelines.retain(|pipeline| !pipeline.is_withdrawn());
-        while let Some(late) = self.pipelines.pop_front_if(|pipeline| pipeline.deadline <= now) {
-            let message =
-                "the command timed out because its keys are contended or unavailable; nothing was changed; try again";
-            late.answer(usize::MAX, &Err(Error::definite(Reason::Timeout, message)));
+        let is_late = self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now);
+        if is_late && (self.needs_large || self.store.has_large().await) {
+            let extended = now + self.store.attachment().default_timeout();
+            self.pipelines.iter_mut().for_each(|pipeline| pipeline.deadline = extended.min(pipeline.arrived + LONGEST));
         }
+        while self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now || pipeline.is_withdrawn()) {
+            let late = self.pipelines.pop_front().expect("there is a first pipeline");
+            late.answer(usize::MAX, &Err(timed_out()));
+            (self.needs_large, self.large) = (false, None);
+        }
+        self.pipelines.retain(|pipeline| !pipeline.is_withdrawn());
         !self.pipelines.is_empty()
+    }
+
+    async fn become_large(&mut self) -> Result<()> {
+        let large = tokio::time::timeout_at(self.pipelines[0].arrived + LONGEST, self.store.attachment().large());
+        self.large = Some(Arc::new(large.await.map_err(|_| timed_out())??));
+        Ok(())
+    }
+
+    /// Whether `error` came from waiting for another large transaction, since `started`.
+    async fn was_delayed(&self, error: &Error, started: Instant) -> bool {
+        !self.needs_large && self.store.is_delayed_by_large(error, started).await
     }
 
     /// With reservations, the nodes that write a contended key take turns at its leader.
     fn reservation(&self, id: TxnId) -> Option<Reservation> {
         let mut contention = self.store.contention.lock();
         let contended = contention.keys(Instant::now());
-        if self.conflicts == 0 && !self.keys.iter().any(|key| contended.contains(key)) {
+        if self.conflicts == 0 && !self.needs_large && !self.keys.iter().any(|key| contended.contains(key)) {
             return None;
         }
         let ranges: Vec<_> = self.keys.iter().cloned().map(Interval::point).chain(self.footprint.clone()).collect();
-        (!ranges.is_empty()).then(|| Reservation::new(id, ranges, self.took * 2 + LEASE_STEP * (self.conflicts + 1)))
+        let lease = if self.needs_large { Duration::MAX } else { self.took * 2 + LEASE_STEP * (self.conflicts + 1) };
+        (!ranges.is_empty()).then(|| Reservation::new(id, ranges, lease))
     }
 
     async fn reserve(&self, reservation: Reservation) {
@@ -119,26 +152,34 @@ impl Batch {
     /// Runs one transaction, and answers its pipelines unless it must run again.
     async fn run(&mut self, id: TxnId) {
         let started = Instant::now();
-        let steps = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).take(self.max_jobs);
+        let max_jobs = if self.needs_large { 1 } else { self.max_jobs };
+        let steps = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).take(max_jobs);
         let jobs = steps.clone().count();
         let declared = steps.flat_map(|step| step.writes.iter().chain(&step.reads)).cloned().collect();
-        let mut txn = match Txn::begin(&self.store, id, declared, jobs).await {
+        let mut txn = match Txn::begin(&self.store, id, declared, jobs, self.large.clone()).await {
             Ok(txn) => txn,
+            Err(error) if self.was_delayed(&error, started).await => return,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
         };
         let mut woken = Woken::new(&self.store);
         let (jobs, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
-        if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn) || woken.is_withdrawn() {
+        if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn)
+            || woken.is_withdrawn()
+            || self.needs_large != txn.is_large()
+            || self.forget_timeouts(started).await
+        {
             return woken.finish(None);
         }
         let size = jobs + woken.count();
         let outcome = match txn.commit().await {
             Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
-                (self.conflicts, self.footprint, self.took) = (self.conflicts + 1, txn.footprint(), started.elapsed());
+                self.footprint = Reservation::new(id, txn.footprint(), Duration::ZERO).intervals().to_vec();
+                (self.conflicts, self.took) = (self.conflicts + 1, started.elapsed());
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
                 return woken.finish(None);
             }
+            Err(error) if self.was_delayed(&error, started).await => return woken.finish(None),
             Err(error) if size > 1 && !error.is_transient() && error.reason != Reason::Timeout => {
                 self.max_jobs = size / 2;
                 return woken.finish(None);
@@ -149,22 +190,34 @@ impl Batch {
         self.answer(jobs, &outcome);
     }
 
+    /// Lets the jobs run again whose reads a large transaction has delayed, and returns whether there are any.
+    async fn forget_timeouts(&mut self, started: Instant) -> bool {
+        let is_timeout = |error: &Error| error.reason == Reason::Timeout;
+        let mut failures = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).flat_map(|step| &step.failure);
+        let Some(error) = failures.find(|error| is_timeout(error)).cloned() else { return false };
+        let was_delayed = self.was_delayed(&error, started).await;
+        for step in self.pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.steps) {
+            step.failure.take_if(|error| was_delayed && is_timeout(error));
+        }
+        was_delayed
+    }
+
     /// Runs jobs in order, and the waiters that they wake, until the transaction is full. Returns how many jobs ran, and
     /// of how many pipelines.
     async fn run_jobs(&mut self, txn: &mut Txn, woken: &mut Woken) -> (usize, usize) {
         let (started, mut jobs, mut pipelines) = (Instant::now(), 0, 0);
         // The prefetched rows do not count, or each transaction could fetch them all and run one job.
         let max_bytes = txn.memory_bytes() + MAX_BYTES;
-        let is_full = |txn: &Txn, size: usize| {
-            size > 0 && (size >= self.max_jobs || txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN)
-        };
+        let is_spent = |txn: &Txn| txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN;
+        // A large transaction runs one job, and no waiter.
+        let is_full = |txn: &Txn, size: usize| txn.is_large() || (size > 0 && (size >= self.max_jobs || is_spent(txn)));
         // Another node may have written these rows, and the waiters came before the jobs.
         woken.note(self.keys.iter());
         woken.serve(txn, 0, &is_full).await;
         for (index, Pipeline { session, steps, .. }) in self.pipelines.iter_mut().enumerate() {
             for step in steps {
                 let size = jobs + woken.count();
-                if is_full(txn, size) {
+                if size > 0 && is_full(txn, size) {
                     return (jobs, pipelines);
                 }
                 if step.failure.is_none() {
@@ -173,8 +226,11 @@ impl Batch {
                     let result = step.call.run(txn).await;
                     woken.note(txn.written_since(&savepoint));
                     match txn.end_job(savepoint, result).await {
-                        // It may fit a transaction of its own.
-                        Err(error) if size > 0 && error.reason == Reason::BatchTooLarge => return (jobs, pipelines),
+                        // It may fit a transaction of its own, or else the large one.
+                        Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
+                            self.needs_large = size == 0;
+                            return (jobs, pipelines);
+                        }
                         result => step.failure = result.err(),
                     }
                 }
@@ -192,7 +248,12 @@ impl Batch {
             pipeline.answer(count, outcome);
             jobs -= count;
         }
-        (self.max_jobs, self.conflicts) = (MAX_JOBS, 0);
+        (self.max_jobs, self.conflicts, self.needs_large, self.large) = (MAX_JOBS, 0, false, None);
         self.footprint.clear();
     }
+}
+
+fn timed_out() -> Error {
+    let message = "the command timed out because its keys are contended or unavailable; nothing was changed; try again";
+    Error::definite(Reason::Timeout, message)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::Session;
+use drover_front::{Large, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, TxnStatus};
@@ -17,7 +17,7 @@ const SETTLE_BACKOFF: Duration = Duration::from_millis(50);
 /// A definite error means that the transaction will never commit. One without writes takes effect at its snapshot.
 pub(crate) async fn commit(
     store: &Store,
-    session: &Session,
+    (session, large): (&Session, Option<&Large>),
     id: TxnId,
     start_ts: Timestamp,
     not_after: Option<Timestamp>,
@@ -26,14 +26,18 @@ pub(crate) async fn commit(
     let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
     let not_after = not_after.filter(|_| guards::on(Guard::LeaseBoundsCommit));
     let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
-    match Box::pin(session.commit_by(store.attachment().id(), request, not_after, None)).await {
+    let result = match large {
+        Some(large) => Box::pin(large.commit(request, not_after)).await.map(drop),
+        None => Box::pin(session.commit_by(store.attachment().id(), request, not_after, None)).await.map(drop),
+    };
+    match result {
         Err(error) if error.is_unknown() && !guards::on(Guard::LostCommitSettled) => Err(rolled_back()),
         Err(error) if error.is_unknown() => match Box::pin(settle(store, session, id, start_ts, primary)).await {
             Some(TxnStatus::Committed { .. }) => Ok(()),
             Some(TxnStatus::RolledBack { .. }) => Err(rolled_back()),
             _ => Err(error),
         },
-        result => result.map(drop),
+        result => result,
     }
 }
 

@@ -80,7 +80,8 @@ pub(crate) type Receipt = (Timestamp, Arc<[Received]>);
 pub(crate) struct Pipeline {
     /// Bound to the store's attachment.
     pub session: Session,
-    /// No run starts after this.
+    pub arrived: Instant,
+    /// No run starts after this, unless a large transaction is the cause.
     pub deadline: Instant,
     pub steps: Vec<Step>,
 }

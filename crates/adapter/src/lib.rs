@@ -13,6 +13,8 @@
 //!
 //! A command that finds nothing can [`Store::wait`] for a row. The batch that writes the row then runs it too.
 //!
+//! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction.
+//!
 //! # Invariants
 //!
 //! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
@@ -27,6 +29,7 @@
 mod batch;
 mod commit;
 mod job;
+mod large;
 mod queue;
 mod store;
 mod sweep;

@@ -35,6 +35,8 @@ pub struct Store {
     pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
+    /// When the last large transaction on this store ended.
+    pub(crate) large_ended: Mutex<Option<Instant>>,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -50,6 +52,7 @@ impl Store {
             lines: Mutex::default(),
             hints,
             discarded: discarded.into(),
+            large_ended: Mutex::default(),
             blind_snapshot: Mutex::default(),
         })
     }
@@ -96,8 +99,8 @@ impl Store {
         // A user must not be able to delay the writers of rows that it may not write.
         let keys =
             steps.iter().flat_map(|step| &step.writes).filter(|key| self.may_write(session, key)).cloned().collect();
-        let deadline = Instant::now() + self.attachment.default_timeout();
-        let pipeline = Pipeline { session: self.attachment.bind(session), deadline, steps };
+        let (session, arrived) = (self.attachment.bind(session), Instant::now());
+        let pipeline = Pipeline { session, arrived, deadline: arrived + self.attachment.default_timeout(), steps };
         let ready = self.queue.lock().arrive(keys, pipeline);
         if let Some(ready) = ready {
             batch::start(self, ready);
@@ -109,7 +112,13 @@ impl Store {
     /// # Errors
     /// Always definite.
     pub async fn get(&self, session: &Session, key: Bytes) -> Result<Option<Row>> {
-        Ok(self.attachment.bind(session).reader(self.attachment.id(), None).get(key).await?.map(Row::from))
+        let (session, arrived) = (self.attachment.bind(session), Instant::now());
+        loop {
+            match session.reader(self.attachment.id(), None).get(key.clone()).await {
+                Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
+                result => return Ok(result?.map(Row::from)),
+            }
+        }
     }
 
     /// Overwrites a row with one request, without reading it or queueing. A full disk still admits an internal row, such
@@ -121,11 +130,12 @@ impl Store {
         let update: Update = drover_wire::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
         let session = if mutation.key.starts_with(b"\0\0") { session.freeing() } else { session };
-        let deadline = Instant::now() + self.attachment.default_timeout();
-        let mut max_age = BLIND_SNAPSHOT_AGE;
+        let (arrived, mut max_age) = (Instant::now(), BLIND_SNAPSHOT_AGE);
+        let deadline = arrived + self.attachment.default_timeout();
         loop {
             match self.commit_blind(&session, mutation.clone(), max_age, None).await {
                 Err(error) if !error.is_unknown() && is_conflict(error.reason) && Instant::now() < deadline => {}
+                Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
                 result => return result,
             }
             max_age = Duration::ZERO;
@@ -169,7 +179,7 @@ impl Store {
             }
         };
         let changes = (vec![mutation], ReadSet::default());
-        commit::commit(self, session, TxnId(rand::random()), start_ts, not_after, changes).await
+        commit::commit(self, (session, None), TxnId(rand::random()), start_ts, not_after, changes).await
     }
 
     /// Runs a native request in the keyspace. `session` must be bound to the attachment.

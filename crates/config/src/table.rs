@@ -489,6 +489,12 @@ group = 3
         "keyspace" => keyspace: Option<KeyspaceName>;
     }
 
+    /// Scripts on the Redis port; see `docs/using/redis-scripts.md`.
+    lua: Lua in Extensions {
+        /// CPU time of one script, without that of its commands. A script that exceeds it has no effect.
+        "time_limit_ms" => time_limit: Duration, default "1m", range SECOND..=4 * MINUTE;
+    }
+
     /// The port for DynamoDB and SQS clients; see `docs/using/aws.md`.
     aws: Aws in Extensions {
         /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.

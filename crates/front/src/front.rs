@@ -184,7 +184,11 @@ impl Front {
         Some(peers.states.clone().into_iter().chain([(peers.observer, own)]).collect())
     }
 
-    fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {
+    pub(crate) fn max_commit(&self) -> Duration {
+        self.parts.max_commit
+    }
+
+    pub(crate) fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {
         self.check_serving()?;
         if self.parts.disk.borrow().is_too_full_for(disk_use) {
             return Err(disk_full());

@@ -53,6 +53,6 @@ pub use front::{DISPUTED, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
-pub use served::{Attachment, PerAttachment, ServedKeyspace};
+pub use served::{Attachment, Large, PerAttachment, ServedKeyspace};
 pub use session::{Page, Reader, Reply, Session};
 pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};

@@ -1,26 +1,34 @@
 //! The limits of one run.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
 /// The stack that a [`Sandbox`](crate::Sandbox)'s thread needs for the deepest source text, JSON and callbacks.
 pub const STACK_BYTES: usize = 32 << 20;
-/// The heap of a virtual machine, including its garbage.
-pub(crate) const HEAP_BYTES: usize = 64 << 20;
-/// Any one thing that is built outside that heap: a command, a reply, or encoded text.
-const OUTPUT_BYTES: usize = 32 << 20;
+
+/// What each run of a sandbox may use.
+#[derive(Clone)]
+pub(crate) struct Limits {
+    pub cpu: Duration,
+    /// The heap of the virtual machine, including its garbage. Any one thing that is built outside it, such as a command,
+    /// a reply or encoded text, may take half as much.
+    pub heap_bytes: usize,
+    pub is_killed: Arc<AtomicBool>,
+}
 
 /// Why a script was stopped where Redis would have continued. The caller must undo its commands.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Abort {
-    /// The thread's CPU time, which includes that of the commands.
+    /// The thread's CPU time, without that of the commands.
     #[error("the script used more than {0:?} of CPU time")]
     Time(Duration),
     /// The heap, or one value outside it.
-    #[error("the script needs more than {} MiB of memory, or {} MiB for one result", HEAP_BYTES >> 20, OUTPUT_BYTES >> 20)]
+    #[error("the script needs too much memory")]
     Memory,
     /// The stack.
     #[error("the script nests calls or values too deeply")]
@@ -31,6 +39,9 @@ pub enum Abort {
     /// The host returned no reply.
     #[error("a command of the script failed")]
     Host,
+    /// Another thread stopped it.
+    #[error("Script killed by user with SCRIPT KILL")]
+    Killed,
     /// A fault of the sandbox.
     #[error("the Lua interpreter failed: {0}")]
     Internal(String),
@@ -55,7 +66,7 @@ impl Abort {
 ///
 /// It counts CPU time and not instructions, because one instruction can copy megabytes.
 pub(crate) struct Meter {
-    limit: Duration,
+    limits: Limits,
     cpu_deadline: Cell<Duration>,
     /// The limit cannot be reached before this. Reading the CPU clock takes a system call.
     next_check: Cell<Instant>,
@@ -63,31 +74,39 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub fn new(limit: Duration) -> Self {
-        Self { limit, cpu_deadline: (cpu_time() + limit).into(), next_check: Instant::now().into(), abort: None.into() }
+    pub fn new(limits: Limits) -> Self {
+        let cpu_deadline = (cpu_time() + limits.cpu).into();
+        Self { limits, cpu_deadline, next_check: Instant::now().into(), abort: None.into() }
     }
 
     pub fn restart(&self) {
-        self.next_check.set(Instant::now() + self.limit);
-        self.cpu_deadline.set(cpu_time() + self.limit);
+        self.next_check.set(Instant::now() + self.limits.cpu);
+        self.cpu_deadline.set(cpu_time() + self.limits.cpu);
+    }
+
+    /// Runs `work` without counting its time.
+    pub fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (before, output) = (cpu_time(), work());
+        self.cpu_deadline.set(self.cpu_deadline.get() + cpu_time().saturating_sub(before));
+        output
     }
 
     /// Fails if the run must stop.
     pub fn check(&self) -> mlua::Result<()> {
-        if let Some(abort) = self.aborted() {
+        if let Some(abort) = self.aborted().or(self.limits.is_killed.load(Ordering::Relaxed).then_some(Abort::Killed)) {
             return Err(self.abort(abort));
         }
         let now = Instant::now();
         if now >= self.next_check.get() {
             let left = self.cpu_deadline.get().checked_sub(cpu_time());
-            self.next_check.set(now + left.ok_or_else(|| self.abort(Abort::Time(self.limit)))?);
+            self.next_check.set(now + left.ok_or_else(|| self.abort(Abort::Time(self.limits.cpu)))?);
         }
         Ok(())
     }
 
     /// Like [`Meter::check`], while building something of this size outside the heap.
     pub fn check_output(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > OUTPUT_BYTES { Err(self.abort(Abort::Memory)) } else { self.check() }
+        if bytes > self.limits.heap_bytes / 2 { Err(self.abort(Abort::Memory)) } else { self.check() }
     }
 
     /// Stops the run, and returns an error to unwind it with.
@@ -100,6 +119,6 @@ impl Meter {
     }
 }
 
-fn cpu_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().expect("CPU time is not negative")
 }

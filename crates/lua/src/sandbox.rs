@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,10 +14,11 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState};
 
 use crate::convert::{Exporter, one_line, to_lua};
-use crate::limits::{HEAP_BYTES, Meter};
+use crate::limits::{Limits, Meter};
 use crate::native::{self, CHUNK, Library, State};
 use crate::{Abort, bit, json, msgpack, random, sha1_hex, source};
 
+const DEFAULT_HEAP_BYTES: usize = 64 << 20;
 /// A machine that keeps more than this between runs is replaced, together with its compiled scripts.
 const RETAINED_BYTES: usize = 8 << 20;
 /// More than the number of the prelude's frames between an error and the script's own code.
@@ -26,14 +29,19 @@ pub type Host<'a> = &'a mut dyn FnMut(&[Bytes], bool) -> Option<Reply>;
 
 /// Runs scripts, one at a time. Its thread needs a stack of [`STACK_BYTES`](crate::STACK_BYTES).
 pub struct Sandbox {
-    cpu_limit: Duration,
+    limits: Limits,
     machine: Option<Machine>,
 }
 
 impl Sandbox {
     /// Creates a sandbox in which each run may use this much CPU time.
     pub fn new(cpu_limit: Duration) -> Self {
-        Self { cpu_limit, machine: None }
+        Self::with_limits(cpu_limit, DEFAULT_HEAP_BYTES, Arc::default())
+    }
+
+    /// Like [`Sandbox::new`], with a heap of this size. Every run fails while `is_killed` is set.
+    pub fn with_limits(cpu_limit: Duration, heap_bytes: usize, is_killed: Arc<AtomicBool>) -> Self {
+        Self { limits: Limits { cpu: cpu_limit, heap_bytes, is_killed }, machine: None }
     }
 
     /// Compiles a script. If it is invalid, returns a message without an error code.
@@ -53,7 +61,7 @@ impl Sandbox {
     }
 
     fn with_machine<T>(&mut self, work: impl FnOnce(&mut Machine) -> mlua::Result<T>) -> Result<T, Abort> {
-        let mut machine = self.machine.take().map_or_else(|| Machine::new(self.cpu_limit), Ok).map_err(classify)?;
+        let mut machine = self.machine.take().map_or_else(|| Machine::new(&self.limits), Ok).map_err(classify)?;
         let result = work(&mut machine);
         let output = machine.state.meter.aborted().map_or(result.map_err(classify), Err)?;
         self.machine = (machine.lua.used_memory() + machine.source_bytes <= RETAINED_BYTES).then_some(machine);
@@ -78,9 +86,9 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(cpu_limit: Duration) -> mlua::Result<Self> {
+    fn new(limits: &Limits) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
-        let meter = Meter::new(cpu_limit);
+        let meter = Meter::new(limits.clone());
         let state = Rc::new(State { meter, resp3: Cell::default(), random: Cell::default(), json: Cell::default() });
         let libraries = [define_internals, bit::define, json::define, msgpack::define, random::define].map(|define| {
             let library = Library { lua: &lua, state: &state, table: lua.create_table()? };
@@ -90,7 +98,7 @@ impl Machine {
         let (globals, run) = lua.load(include_str!("prelude.lua")).set_name("=library").call(libraries)?;
         let metered = Rc::clone(&state);
         lua.set_interrupt(move |_| metered.meter.check().map(|()| VmState::Continue));
-        lua.set_memory_limit(HEAP_BYTES)?;
+        lua.set_memory_limit(limits.heap_bytes)?;
         Ok(Self { lua, state, globals, run, functions: HashMap::new(), source_bytes: 0 })
     }
 
@@ -147,7 +155,9 @@ fn command(lua: &Lua, state: &State, args: MultiValue, host: Host<'_>) -> mlua::
     let reply = match Exporter::new(state).command(args)?.as_deref() {
         None => Reply::Error("ERR Lua redis lib command arguments must be strings or integers".into()),
         Some([]) => Reply::Error("ERR Please specify at least one argument for this redis lib call".into()),
-        Some(command) => host(command, state.resp3.get()).ok_or_else(|| state.meter.abort(Abort::Host))?,
+        Some(command) => {
+            state.meter.exclude(|| host(command, state.resp3.get())).ok_or_else(|| state.meter.abort(Abort::Host))?
+        }
     };
     to_lua(lua, reply, state.resp3.get())
 }

@@ -83,6 +83,19 @@ fn no_script_outlasts_its_cpu_time() {
 }
 
 #[test]
+fn commands_do_not_count_against_the_cpu_time() {
+    with_sandbox(Duration::from_millis(30), |sandbox| {
+        let mut spin = |_: &[bytes::Bytes], _| {
+            let until = crate::limits::cpu_time() + Duration::from_millis(20);
+            while crate::limits::cpu_time() < until {}
+            Some(Reply::OK)
+        };
+        let script = b"for i = 1, 3 do redis.call('spin') end return 1";
+        assert_eq!(sandbox.run(script, &[], &[], &mut spin), Ok(Reply::Integer(1)));
+    });
+}
+
+#[test]
 fn a_script_cannot_catch_a_limit() {
     with_sandbox(AMPLE, |sandbox| {
         let shared = "local t, s = {}, ('a'):rep(1e6) for i = 1, 999 do t[i] = s end";

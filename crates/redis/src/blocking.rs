@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::db::Blocked;
 use crate::dispatch::Admission;
-use crate::rows::{Kind, head_key};
+use crate::rows::{Kind, head_key, head_keys};
 use crate::{Client, Context, Db, Error, Reply, Result, dispatch, table};
 
 /// What a client that has left gets. A null would report a timeout.
@@ -72,7 +72,7 @@ async fn wait(
             store = created(client) => store,
         },
     };
-    let rows = again.blocked.names.iter().map(|name| head_key(name)).collect();
+    let rows = again.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
     // Pops compete for elements. Readers of a stream do not.
     let class = again.blocked.read.is_none().then_some(again.kind as u8);
     Ok(store.wait(client.session()?, rows, after, class, again)?.until(stop).await?.map(|done| done.output))

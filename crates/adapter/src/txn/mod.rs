@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cache::Cache;
-use drover_front::{Received, Session};
+use drover_front::{Large, Received, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
@@ -41,6 +41,8 @@ const CHARGE_BYTES: usize = 64 << 10;
 const LARGE_CHARGE_BYTES: usize = 1 << 20;
 /// A transaction that holds this much is told that its own size is the problem.
 const LARGE_BYTES: usize = 24 << 20;
+/// A large transaction probably wants the next rows too.
+const LARGE_READ_AHEAD: usize = 128;
 /// The limit of a transaction without a node, and so without a budget.
 const UNCHARGED_BYTES: usize = 64 << 20;
 
@@ -85,6 +87,8 @@ pub struct Txn {
     /// The earliest bound that a job has put on the commit timestamp. Never below `now`.
     not_after: Option<Timestamp>,
     limits: Limits,
+    /// Set in the large transaction, which takes its limits and its memory from here.
+    large: Option<Arc<Large>>,
     id: [u8; 16],
     issued_ids: u32,
     /// A scan fetches at least this many rows, because the next jobs probably want the next rows.
@@ -147,6 +151,16 @@ impl Txn {
     /// The size limits of rows and transactions.
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// Whether this is the large transaction. In any other, a job that fails with `BATCH_TOO_LARGE` runs again.
+    pub fn is_large(&self) -> bool {
+        self.large.is_some()
+    }
+
+    /// Fails at once if this many further rows would exceed the limit.
+    pub fn expect_writes(&self, rows: usize) -> Result<()> {
+        check_count("writes", self.writes.rows().len() + rows, self.limits.txn_mutations, "txn.max_mutations")
     }
 
     /// Whether further writes of this size would take at most half of what the limits still allow.
@@ -216,7 +230,7 @@ impl Txn {
     fn write(&mut self, key: Bytes, row: Option<Row>) -> Result<()> {
         self.limits.check_key(&key)?;
         self.writes.write(key, row);
-        check_count("writes", self.writes.rows().len(), self.limits.txn_mutations, "txn.max_mutations")?;
+        self.expect_writes(0)?;
         self.limits.check_batch(self.writes.payload_bytes() + self.read_bytes)?;
         self.hold(0)
     }
@@ -231,9 +245,10 @@ impl Txn {
     pub fn hold(&mut self, bytes: usize) -> Result<()> {
         let total = self.memory_bytes().saturating_add(bytes);
         let missing = total.saturating_sub(self.charged);
-        match &self.snapshot {
-            None if total > UNCHARGED_BYTES => return Err(too_much(total)),
-            Some(snapshot) if missing >= CHARGE_BYTES => {
+        match (&self.snapshot, &self.large) {
+            (None, _) if total > UNCHARGED_BYTES => return Err(too_much(total)),
+            (_, Some(large)) if total > large.memory_bytes() => return Err(too_much(total)),
+            (Some(snapshot), None) if missing >= CHARGE_BYTES => {
                 let memory = snapshot.store.background.memory();
                 if total > memory.request_capacity() {
                     return Err(too_much(total));
@@ -271,10 +286,20 @@ impl Txn {
 /// The steps that a batch takes.
 impl Txn {
     /// Takes a snapshot, and fetches the `declared` rows with the same request if they fit.
-    pub(crate) async fn begin(store: &Arc<Store>, id: TxnId, declared: BTreeSet<Bytes>, jobs: usize) -> Result<Self> {
-        let (snapshot, rows) = Snapshot::take(store, declared.into_iter().collect()).await?;
-        let (now, limits) = (snapshot.at, *store.attachment().limits());
-        let mut txn = Self { snapshot: Some(snapshot), now, limits, id: id.0, read_ahead: jobs, ..Self::default() };
+    pub(crate) async fn begin(
+        store: &Arc<Store>,
+        id: TxnId,
+        declared: BTreeSet<Bytes>,
+        jobs: usize,
+        large: Option<Arc<Large>>,
+    ) -> Result<Self> {
+        let (snapshot, rows) = Snapshot::take(store, declared.into_iter().collect(), large.is_some()).await?;
+        let (limits, read_ahead) = match &large {
+            Some(large) => (*large.limits(), LARGE_READ_AHEAD),
+            None => (*store.attachment().limits(), jobs),
+        };
+        let now = snapshot.at;
+        let mut txn = Self { snapshot: Some(snapshot), now, limits, large, id: id.0, read_ahead, ..Self::default() };
         txn.cache.insert(rows, None);
         txn.hold(0)?;
         Ok(txn)
@@ -313,15 +338,23 @@ impl Txn {
     pub(crate) async fn commit(&mut self) -> Result<()> {
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         let mut mutations = Vec::with_capacity(self.writes.rows().len());
-        for (key, row) in self.writes.rows() {
-            let put = |row: &Row| drover_wire::checked_put(row.value.clone(), row.ttl_ms, row.expire_at);
-            mutations.push(Mutation { key: key.clone(), update: row.as_ref().map_or(Ok(Update::Delete), put)? });
+        for (key, row) in self.writes.take() {
+            let put = |row: Row| drover_wire::checked_put(row.value, row.ttl_ms, row.expire_at);
+            mutations.push(Mutation { key, update: row.map_or(Ok(Update::Delete), put)? });
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
         let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
         // The disks have admitted each job, and a commit must not fail the most urgent one.
         let session = store.background.finishing();
-        commit::commit(store, &session, TxnId(self.id), self.now, self.not_after, (mutations, reads)).await?;
+        commit::commit(
+            store,
+            (&session, self.large.as_deref()),
+            TxnId(self.id),
+            self.now,
+            self.not_after,
+            (mutations, reads),
+        )
+        .await?;
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }
@@ -356,15 +389,16 @@ fn check_count(verb: &str, rows: usize, limit: usize, setting: &str) -> Result<(
     if rows <= limit {
         return Ok(());
     }
-    let message =
-        format!("the command {verb} more than {limit} rows ({setting}); nothing was changed; work in smaller steps");
+    let message = format!(
+        "the command {verb} more than {limit} rows; nothing was changed; work in smaller steps, or raise {setting}"
+    );
     Err(Error::definite(Reason::BatchTooLarge, message))
 }
 
 fn too_much(bytes: usize) -> Error {
     let message = format!(
-        "the command needs over {} MiB, which is more than this node has free; nothing was changed; request less at a \
-         time, or raise limits.inflight_bytes",
+        "the command needs over {} MiB, which is more than this node allows; nothing was changed; request less at a \
+         time, or raise limits.batch_bytes",
         bytes >> 20
     );
     Error::definite(Reason::BatchTooLarge, message)

@@ -1,6 +1,7 @@
 //! The requests that a transaction sends before its commit.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,23 +15,28 @@ use tokio::time::Instant;
 
 use super::Row;
 use super::writes::Rows;
+use crate::large::LONGEST;
 use crate::{Result, Store, unexpected};
 
 /// The most rows that one request reads.
 pub(super) const PAGE_ROWS: usize = 4096;
 pub(super) const PAGE_BYTES: u64 = 1 << 20;
+const MANY_REQUESTS: usize = 100;
 
 pub(super) struct Snapshot {
     pub store: Arc<Store>,
     pub at: Timestamp,
     /// The session of the running job.
     pub user: Session,
-    deadline: Instant,
+    taken: Instant,
+    /// How long it may go on sending requests.
+    lifetime: Duration,
+    requests: AtomicUsize,
 }
 
 impl Snapshot {
     /// Takes a new snapshot, and returns those of `keys` that the same request could read.
-    pub async fn take(store: &Arc<Store>, mut keys: Vec<Bytes>) -> Result<(Self, Rows)> {
+    pub async fn take(store: &Arc<Store>, mut keys: Vec<Bytes>, is_large: bool) -> Result<(Self, Rows)> {
         keys.retain(|key| store.attachment().limits().check_key(key).is_ok());
         let fetched = if keys.is_empty() { None } else { Some(store.reader(None).get_many(&keys).await) };
         let (rows, at) = match fetched {
@@ -39,9 +45,10 @@ impl Snapshot {
             }
             Some(fetched) => fetched?,
         };
-        let deadline = Instant::now() + store.attachment().default_timeout();
+        let lifetime = if is_large { LONGEST } else { store.attachment().default_timeout() / 2 };
+        let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
         Ok((
-            Self { store: Arc::clone(store), at, user: store.background.clone(), deadline },
+            Self { store: Arc::clone(store), at, user, taken, lifetime, requests },
             keys.into_iter().zip(rows_of(rows)).collect(),
         ))
     }
@@ -57,8 +64,9 @@ impl Snapshot {
 
     /// The timestamp of the newest put or delete that is still stored, even if it is after the snapshot.
     pub async fn latest_commit(&self, key: &Bytes) -> Result<Option<Timestamp>> {
+        self.count_request()?;
         let request = Request::LatestCommitTs { key: key.clone(), options: ReadOptions::default() };
-        match self.store.execute(&self.store.background, request, self.timeout()?).await? {
+        match self.store.execute(&self.store.background, request, None).await? {
             Answer::LatestCommitTs(at) => Ok(at),
             _ => Err(unexpected()),
         }
@@ -91,15 +99,18 @@ impl Snapshot {
     }
 
     fn reader(&self) -> Result<Reader<'_>> {
-        Ok(self.store.reader(self.timeout()?).at(self.at))
+        self.count_request().map(|()| self.store.reader(None).at(self.at))
     }
 
-    fn timeout(&self) -> Result<Option<Duration>> {
-        let message = "the command's reads took longer than limits.default_deadline_ms; nothing was changed; request less at a time";
-        self.deadline
-            .checked_duration_since(Instant::now())
-            .map(Some)
-            .ok_or_else(|| Error::definite(Reason::Timeout, message))
+    /// Each request has its own timeout. A transaction that is slow because of their number is too large.
+    fn count_request(&self) -> Result<()> {
+        let (requests, lifetime) = (self.requests.fetch_add(1, Ordering::Relaxed), self.lifetime);
+        if requests < MANY_REQUESTS || self.taken.elapsed() < lifetime {
+            return Ok(());
+        }
+        let message =
+            format!("the command's reads took over {lifetime:?}; nothing was changed; request less at a time");
+        Err(Error::definite(Reason::BatchTooLarge, message))
     }
 }
 

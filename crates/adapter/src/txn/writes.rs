@@ -14,7 +14,8 @@ pub(super) struct Writes {
     rows: Rows,
     payload_bytes: usize,
     /// For each open savepoint, the entries of `rows` before their first change. Rewriting a row adds nothing.
-    undo: Vec<BTreeMap<Bytes, Option<Option<Row>>>>,
+    /// The savepoints that began without any rows need no entries, and are `None`.
+    undo: Vec<Option<BTreeMap<Bytes, Option<Option<Row>>>>>,
 }
 
 impl Writes {
@@ -28,35 +29,46 @@ impl Writes {
 
     pub fn write(&mut self, key: Bytes, row: Option<Row>) {
         let before = self.replace(&key, Some(row));
-        if let Some(undo) = self.undo.last_mut() {
+        if let Some(Some(undo)) = self.undo.last_mut() {
             undo.entry(key).or_insert(before);
         }
     }
 
     /// Opens a savepoint and returns its depth.
     pub fn begin(&mut self) -> usize {
-        self.undo.push(BTreeMap::new());
+        self.undo.push((!self.rows.is_empty()).then(BTreeMap::new));
         self.undo.len() - 1
     }
 
     /// The keys written since the savepoint at `depth`.
     pub fn since(&self, depth: usize) -> impl Iterator<Item = &Bytes> {
-        self.undo[depth..].iter().flat_map(BTreeMap::keys)
+        let (all, frames) =
+            if self.undo[depth].is_none() { (Some(&self.rows), &[][..]) } else { (None, &self.undo[depth..]) };
+        all.into_iter().flat_map(BTreeMap::keys).chain(frames.iter().flatten().flat_map(BTreeMap::keys))
     }
 
     pub fn release(&mut self, depth: usize) {
         let ended = self.undo.split_off(depth);
-        if let Some(outer) = self.undo.last_mut() {
-            for (key, before) in ended.into_iter().flatten() {
+        if let Some(Some(outer)) = self.undo.last_mut() {
+            for (key, before) in ended.into_iter().flatten().flatten() {
                 outer.entry(key).or_insert(before);
             }
         }
     }
 
     pub fn rollback(&mut self, depth: usize) {
-        for (key, before) in self.undo.split_off(depth).into_iter().rev().flatten() {
+        let ended = self.undo.split_off(depth);
+        if ended[0].is_none() {
+            return drop(self.take());
+        }
+        for (key, before) in ended.into_iter().rev().flatten().flatten() {
             self.replace(&key, before);
         }
+    }
+
+    pub fn take(&mut self) -> Rows {
+        self.payload_bytes = 0;
+        std::mem::take(&mut self.rows)
     }
 
     fn replace(&mut self, key: &Bytes, entry: Option<Option<Row>>) -> Option<Option<Row>> {

@@ -19,6 +19,7 @@ mod reservation;
 use std::sync::Arc;
 
 use drover_kv::{Error, Reason};
+use tokio::sync::Semaphore;
 
 pub use pool::{Charge, Pool, SMALL_BYTES};
 pub use reservation::{Reservation, signature};
@@ -38,6 +39,8 @@ pub struct Budget {
     pub peer_requests: Pool,
     /// Responses to those, until they leave the link's queue.
     pub peer_responses: Pool,
+    /// The turn of the one large transaction, whose memory is outside the pools.
+    pub(crate) large: Arc<Semaphore>,
 }
 
 impl Budget {
@@ -49,6 +52,7 @@ impl Budget {
             responses: Pool::new(bytes / 4),
             peer_requests: Pool::new(bytes / 4),
             peer_responses: Pool::new(bytes / 8),
+            large: Arc::new(Semaphore::new(1)),
         })
     }
 

@@ -105,6 +105,10 @@ impl Attachment {
         Session::new(Caller::anonymous().bound(Binding::background(self.clone())), self.0.memory.clone())
     }
 
+    pub(super) fn front(&self) -> &Front {
+        &self.0.front
+    }
+
     pub(crate) fn sender(&self) -> Sender {
         Sender::Protocol { epoch: self.0.served.epoch }
     }

@@ -13,6 +13,7 @@
 
 mod attachment;
 mod binding;
+mod large;
 mod state;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+pub use large::Large;
 use parking_lot::RwLock;
 pub use state::PerAttachment;
 

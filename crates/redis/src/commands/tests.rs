@@ -28,6 +28,17 @@ fn items(reply: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test]
+async fn keys_with_long_names_hold_long_elements() {
+    let [a, b] = ["a", "b"].map(|last| "k".repeat((64 << 10) - 1) + last);
+    let member = "m".repeat(5000);
+    golden(&format!(
+        "> ZADD {a} 1 {member}\n1\n> EXPIRE {a} 9\n1\n> RENAME {a} {b}\nOK\n> SCAN 0 TYPE zset\n[0, [{b}]]\n\
+         > RANDOMKEY\n{b}\n> TTL {b}\n9\n> BZPOPMIN {a} {b} 0\n[{b}, {member}, 1]\n> KEYS *\n[]"
+    ))
+    .await;
+}
+
+#[tokio::test]
 async fn hashes_reply_as_in_redis() {
     small_and_large(include_str!("testscripts/hash.txt")).await;
 }

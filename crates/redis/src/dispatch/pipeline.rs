@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::work::{self, Work};
 use crate::error::denied;
-use crate::rows::{decode_string, encode_string, head_key};
+use crate::rows::{decode_string, encode_string, head_key, is_long};
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Reply, Result, script};
 
@@ -85,6 +85,7 @@ async fn followers(client: &Client, queue: &VecDeque<Vec<Bytes>>) -> Vec<Single>
 /// Runs a plain `GET` or `SET` as one request. Returns `None` for other commands.
 async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result<Option<Reply>> {
     match (single.spec.name, &single.command[1..]) {
+        (_, [name, ..]) if is_long(name) => Ok(None),
         ("get", [name]) => {
             match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
                 // A transaction finds such a key absent.

@@ -10,7 +10,7 @@ use drover_keys::Interval;
 
 use super::Multi;
 use crate::error::denied;
-use crate::rows::head_key;
+use crate::rows::{head_key, head_keys};
 use crate::{Args, Client, Error, Reply, Result};
 
 #[derive(Default)]
@@ -70,7 +70,7 @@ pub(crate) async fn unwatch(client: &mut Client, _: Args<'_>) -> Result<Reply> {
 }
 
 async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
-    let mut heads: Vec<_> = names.iter().map(|name| head_key(name)).collect();
+    let mut heads: Vec<_> = names.iter().flat_map(|name| head_keys(name)).collect();
     heads.retain(|head| !client.multi.watches.heads.contains_key(head));
     let session = client.session()?.clone();
     client.multi.hold(session.memory(), &heads)?;

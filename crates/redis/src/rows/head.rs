@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 
 use super::codec::{put_bytes, put_extents, put_integer, take_bytes, take_extents, take_integer};
 use super::tree::Tree;
-use super::{Generation, damaged};
+use super::{Generation, damaged, name};
 use crate::{Error, Result};
 
 const LARGE: u8 = 0x10;
@@ -97,6 +97,7 @@ impl Head {
 
     /// Reads only the type. The rest is decoded on demand.
     pub(super) fn decode(value: Bytes, expire_at: Option<u64>) -> Result<Self> {
+        let (_, value) = name::split(value)?;
         let Some(tag @ (0x00..=0x05 | 0x11..=0x15 | 0x31..=0x35)) = value.first() else { return Err(damaged()) };
         Ok(Self { expire_at, kind: Kind::ALL[usize::from(tag & !(LARGE | EXTENDED))], value })
     }
@@ -105,7 +106,7 @@ impl Head {
         self.kind
     }
 
-    /// The value of the row.
+    /// The value of the row, without a long name.
     pub fn encoded(&self) -> &Bytes {
         &self.value
     }

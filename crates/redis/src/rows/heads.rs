@@ -6,7 +6,8 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 
-use super::{Generation, Head, Kind, head_key, tree};
+use super::name::Location;
+use super::{Generation, Head, Kind, tree};
 use crate::{Db, Result};
 
 /// The latest expiry that a row can have, in the year 4199. A later one becomes this.
@@ -33,11 +34,12 @@ pub(super) fn decode(row: Row) -> Result<Head> {
 
 impl Db<'_> {
     pub async fn head(&mut self, name: &[u8]) -> Result<Option<Head>> {
-        self.txn.get(&head_key(name)).await?.map(decode).transpose()
+        let key = self.locate(name).await?.key;
+        self.txn.get(&key).await?.map(decode).transpose()
     }
 
     pub async fn heads(&mut self, names: &[Bytes]) -> Result<Vec<Option<Head>>> {
-        let keys: Vec<_> = names.iter().map(|name| head_key(name)).collect();
+        let keys = self.locate_all(names).await?;
         self.txn.get_many(&keys).await?.into_iter().map(|row| row.map(decode).transpose()).collect()
     }
 
@@ -45,7 +47,7 @@ impl Db<'_> {
     pub async fn outlines(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<Outline>>> {
         let (mut outlines, mut chunk) = (Vec::new(), CHUNK_KEYS);
         while outlines.len() < names.len() {
-            let keys: Vec<_> = names[outlines.len()..].iter().take(chunk).map(|name| head_key(name)).collect();
+            let keys = self.locate_all(&names[outlines.len()..names.len().min(outlines.len() + chunk)]).await?;
             let savepoint = self.txn.savepoint();
             let rows = if validate { self.txn.get_many(&keys).await } else { self.txn.peek_many(&keys).await };
             self.txn.release(savepoint);
@@ -59,26 +61,35 @@ impl Db<'_> {
         Ok(outlines)
     }
 
-    /// Overwrites a key without reading it, so the sweeper gets no hint. An expiry in the past deletes the key.
-    pub fn store(&mut self, name: &[u8], head: &Head) -> Result<()> {
-        self.store_at(head_key(name), head)
+    async fn locate_all(&mut self, names: &[Bytes]) -> Result<Vec<Bytes>> {
+        let mut keys = Vec::with_capacity(names.len());
+        for name in names {
+            keys.push(self.locate(name).await?.key);
+        }
+        Ok(keys)
     }
 
-    pub(super) fn store_at(&mut self, key: Bytes, head: &Head) -> Result<()> {
+    /// Overwrites a key without reading it, so the sweeper gets no hint. An expiry in the past deletes the key.
+    pub async fn store(&mut self, name: &[u8], head: &Head) -> Result<()> {
+        let location = self.locate(name).await?;
+        self.store_at(&location, head)
+    }
+
+    pub(super) fn store_at(&mut self, location: &Location, head: &Head) -> Result<()> {
         let time = |ms: u64| Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(ms.min(LAST_EXPIRY_MS)), 0);
-        Ok(self.txn.put(key, head.encoded().clone(), head.expire_at.map(time))?)
+        Ok(self.txn.put(location.key.clone(), location.value(head)?, head.expire_at.map(time))?)
     }
 
     /// Deletes a key, and returns what it was.
     pub async fn remove(&mut self, name: &[u8]) -> Result<Option<Head>> {
         let Some(head) = self.head(name).await? else { return Ok(None) };
-        self.unlink(name, &Outline { kind: Some(head.kind()), generation: head.generation()? })?;
+        self.unlink(name, &Outline { kind: Some(head.kind()), generation: head.generation()? }).await?;
         Ok(Some(head))
     }
 
     /// Deletes a head, and leaves its elements to the sweeper.
-    pub fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
-        let key = head_key(name);
+    pub async fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
+        let key = self.locate(name).await?.key;
         if let Some(generation) = &outline.generation {
             self.txn.discard(tree::rows_of(&key, generation));
         }
@@ -86,7 +97,8 @@ impl Db<'_> {
     }
 
     /// Returns the names that one request for `rows` rows finds in `range`, and the rest of the range. That starts after
-    /// the last key's elements and tombstones, so any collection takes one page. The names are neither validated nor charged.
+    /// the last key's elements and tombstones, so any collection takes one page. The names are neither validated nor charged,
+    /// and long ones have their short form.
     pub async fn names(
         &mut self,
         range: Interval,

@@ -2,7 +2,8 @@
 //!
 //! # Layout
 //!
-//! `N` is the memcomparable encoding of a key's name, so a key's rows are adjacent and a prefix grant covers them.
+//! `N` is the memcomparable encoding of a key's name, so a key's rows are adjacent and a prefix grant covers them. A long
+//! name has a short form; see `name`.
 //!
 //! | row | value |
 //! |---|---|
@@ -28,6 +29,7 @@ pub mod fuzzing;
 mod head;
 mod heads;
 mod map;
+mod name;
 mod span;
 mod sweep;
 #[cfg(test)]
@@ -37,25 +39,23 @@ mod tree;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use head::{Head, Kind, decode_string, encode_string};
 pub(crate) use map::Map;
+pub(crate) use name::{KEPT_BYTES, head_key, head_keys, is_long, plain_key};
 pub(crate) use span::Span;
 pub(crate) use sweep::sweep;
 
 use crate::Error;
 
+/// The release that added long names and elements, the count of deletions, and trims that leave their rows.
+const SINCE_0_5: Version = Version::new(0, 5);
+
 type Generation = [u8; 8];
 
 /// Sees an element and its value, and continues with the number of bytes that it kept.
 type Visitor<'a> = dyn FnMut(Bytes, &Bytes) -> ControlFlow<(), usize> + Send + 'a;
-
-/// The key of a name's first row.
-pub(crate) fn head_key(name: &[u8]) -> Bytes {
-    let mut key = Vec::new();
-    memcomparable::encode_into(name, &mut key);
-    key.into()
-}
 
 /// The rows of the keys whose names start with `prefix`.
 pub(crate) fn with_prefix(prefix: &[u8]) -> Interval {

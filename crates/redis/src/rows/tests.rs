@@ -4,6 +4,7 @@ use drover_adapter::Txn;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::head::Elements;
 use super::sweep::{delete_trimmed, generation, is_live};
 use super::*;
 use crate::testing::run;
@@ -134,6 +135,19 @@ async fn a_list_that_has_lost_a_row_reports_damage_instead_of_another_value() {
         assert!(run(db, command).await.contains("damaged"), "{command}");
     }
     assert_eq!(run(db, "RPOP l").await, "value");
+}
+
+#[tokio::test]
+async fn a_row_that_is_longer_than_the_width_is_never_popped() {
+    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
+    let db = &mut Db::new(&mut txn, &context);
+    run(db, &format!("ZADD z 1 {}", "a".repeat(3000))).await;
+    let (meta, Elements::Rows(mut tree)) = db.head(b"z").await.unwrap().unwrap().collection().unwrap() else {
+        panic!()
+    };
+    tree.width = Some(2000);
+    db.store(b"z", &Head::of_collection(Kind::SortedSet, &meta, &Elements::Rows(tree), None)).await.unwrap();
+    assert!(run(db, "ZPOPMIN z").await.contains("limits.key_bytes was lowered"));
 }
 
 #[tokio::test]

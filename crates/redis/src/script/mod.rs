@@ -17,6 +17,7 @@ mod pool;
 mod run;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use cache::Scripts;
@@ -24,7 +25,6 @@ use drover_adapter::{Job, Store};
 use drover_front::{Operation, Privilege};
 use drover_keys::Interval;
 use drover_lua::{Writes, sha1_hex};
-use pool::Worker;
 pub(crate) use run::{eval, eval_ro, evalsha, evalsha as evalsha_ro};
 use tokio::time::Instant;
 
@@ -32,6 +32,7 @@ use crate::{Args, Client, Error, Reply, Result};
 
 const PREFIX: &[u8] = b"\0\0s";
 const NAME_BYTES: usize = 40;
+const KILL_WAIT: Duration = Duration::from_secs(5);
 
 /// Checks that the user may run scripts, and turns `EVALSHA` of a known script into `EVAL`. The command itself reports an
 /// unknown or invalid script, because that must not abort a `MULTI`.
@@ -63,13 +64,24 @@ pub(crate) async fn script(client: &mut Client, mut args: Args<'_>) -> Result<Re
         }
         ("flush", _) if is_flush_mode(args) => flush(client).await,
         ("flush", _) => Err(Error::new("SCRIPT FLUSH only support SYNC|ASYNC option")),
-        // In Redis, this stops only a script that keeps the server from answering.
-        ("kill", []) => Err(Error::fixed("NOTBUSY No scripts in execution right now.")),
+        ("kill", []) => kill().await,
         (known @ ("load" | "exists" | "kill"), _) => Err(Error::arity(&format!("script|{known}"))),
-        (other, _) => {
-            Err(Error::new(format!("unknown subcommand '{other}'. Drover supports SCRIPT LOAD, EXISTS and FLUSH.")))
-        }
+        (other, _) => Err(Error::new(format!(
+            "unknown subcommand '{other}'. Drover supports SCRIPT LOAD, EXISTS, FLUSH and KILL."
+        ))),
     }
+}
+
+/// As in Redis, this stops only a slow script, and waits for one that has just begun.
+async fn kill() -> Result<Reply> {
+    let deadline = Instant::now() + if pool::is_busy() { KILL_WAIT } else { Duration::ZERO };
+    while !pool::kill() {
+        if Instant::now() >= deadline {
+            return Err(Error::fixed("NOTBUSY No scripts in execution right now."));
+        }
+        tokio::time::sleep(KILL_WAIT / 100).await;
+    }
+    Ok(Reply::OK)
 }
 
 /// There are never any functions, so `FUNCTION FLUSH` succeeds.
@@ -89,7 +101,7 @@ async fn authorize(client: &Client, command: &'static str) -> Result<()> {
 }
 
 async fn validate(source: Bytes) -> Result<()> {
-    let outcome = Worker::acquire().await?.run(move |sandbox| sandbox.validate(&source)).await;
+    let outcome = pool::ORDINARY.acquire().await?.run(move |sandbox| sandbox.validate(&source)).await;
     outcome.map_err(run::aborted)?.map_err(Error::new)
 }
 

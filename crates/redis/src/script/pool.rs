@@ -1,9 +1,14 @@
 //! The threads that run Lua, which must never occupy a thread of the runtime.
+//!
+//! A script first runs with little memory and time. If it needs more, it runs again in the node's one large transaction,
+//! and on one more thread. All heaps together are thus bounded, and only that thread has a script worth killing.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
-use drover_lua::{STACK_BYTES, Sandbox};
+use drover_lua::{Abort, STACK_BYTES, Sandbox};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -11,32 +16,50 @@ use crate::{Error, Result};
 
 /// A thread also waits for its script's reads, so there are more than a node usually has cores.
 const MAX_THREADS: usize = 16;
-const CPU_LIMIT: Duration = Duration::from_secs(2);
+const CPU_LIMIT: Duration = Duration::from_secs(1);
+const HEAP_BYTES: usize = 16 << 20;
+/// Twice the writes of a large transaction, because the collector lets the heap double, and as much again for the rest.
+pub(super) const LARGE_HEAP_BYTES: usize = 384 << 20;
 
-static PERMITS: Semaphore = Semaphore::const_new(MAX_THREADS);
-/// A stack, so that few threads compile the scripts of a light load.
-static IDLE: Mutex<Vec<Sender<Task>>> = Mutex::new(Vec::new());
+pub(super) static ORDINARY: Pool = Pool::new(MAX_THREADS);
+/// With a single thread, each large heap reuses the allocator's pages of the last one.
+pub(super) static LARGE: Pool = Pool::new(1);
+/// The flag that stops the running large script.
+static KILL: Mutex<Option<Arc<AtomicBool>>> = Mutex::new(None);
 
 type Task = Box<dyn FnOnce(&mut Sandbox) + Send>;
 
+pub(super) struct Pool {
+    permits: Semaphore,
+    /// A stack, so that few threads compile the scripts of a light load.
+    idle: Mutex<Vec<Sender<Task>>>,
+}
+
 /// The exclusive use of one thread.
 pub(super) struct Worker {
+    pool: &'static Pool,
     tasks: Sender<Task>,
     permit: SemaphorePermit<'static>,
 }
 
-impl Worker {
-    pub async fn acquire() -> Result<Self> {
-        let permit = PERMITS.acquire().await.expect("the semaphore is never closed");
-        let idle = IDLE.lock().pop();
-        Ok(Self { tasks: idle.map_or_else(spawn, Ok)?, permit })
+impl Pool {
+    const fn new(threads: usize) -> Self {
+        Self { permits: Semaphore::const_new(threads), idle: Mutex::new(Vec::new()) }
     }
 
+    pub async fn acquire(&'static self) -> Result<Worker> {
+        let permit = self.permits.acquire().await.expect("the semaphore is never closed");
+        let idle = self.idle.lock().pop();
+        Ok(Worker { pool: self, tasks: idle.map_or_else(spawn, Ok)?, permit })
+    }
+}
+
+impl Worker {
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce(&mut Sandbox) -> T + Send + 'static) -> T {
         let (tasks, (done, output)) = (self.tasks.clone(), tokio::sync::oneshot::channel());
         let task = move |sandbox: &mut Sandbox| {
             let output = work(sandbox);
-            IDLE.lock().push(self.tasks);
+            self.pool.idle.lock().push(self.tasks);
             drop(self.permit);
             let _ = done.send(output);
         };
@@ -45,10 +68,31 @@ impl Worker {
     }
 }
 
+/// Gives `work` a large sandbox, which [`kill`] can stop. Call it on the thread of [`LARGE`].
+pub(super) fn with_large_sandbox<T>(
+    cpu_limit: Duration,
+    work: impl FnOnce(&mut Sandbox) -> Result<T, Abort>,
+) -> Result<T, Abort> {
+    let is_killed = Arc::clone(KILL.lock().insert(Arc::default()));
+    let output = work(&mut Sandbox::with_limits(cpu_limit, LARGE_HEAP_BYTES, is_killed));
+    // A script that ended just as it was killed must not commit.
+    if KILL.lock().take().is_some() { output } else { Err(Abort::Killed) }
+}
+
+/// Stops the large script, and returns whether there was one.
+pub(super) fn kill() -> bool {
+    KILL.lock().take().inspect(|is_killed| is_killed.store(true, Ordering::Relaxed)).is_some()
+}
+
+/// Whether a script runs that may yet become large.
+pub(super) fn is_busy() -> bool {
+    ORDINARY.permits.available_permits() < MAX_THREADS
+}
+
 fn spawn() -> Result<Sender<Task>> {
     let (sender, tasks) = mpsc::channel::<Task>();
     let thread = std::thread::Builder::new().name("lua".to_owned()).stack_size(STACK_BYTES).spawn(move || {
-        let mut sandbox = Sandbox::new(CPU_LIMIT);
+        let mut sandbox = Sandbox::with_limits(CPU_LIMIT, HEAP_BYTES, Arc::default());
         tasks.into_iter().for_each(|task| task(&mut sandbox));
     });
     let failed = |error| format!("cannot start a thread for the script: {error}; nothing was changed; try again");

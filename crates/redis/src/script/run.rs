@@ -5,17 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_kv::Reason;
-use drover_lua::{Abort, Writes};
+use drover_lua::{Abort, Sandbox, Writes};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::pool::Worker;
+use super::pool::{self, LARGE_HEAP_BYTES};
 use crate::{Args, Db, Error, Reply, Result, dispatch, table};
 
 /// Ends a script that mostly waits for reads, or is in a long step that the sandbox cannot interrupt.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+/// The same for a large script, as a multiple of its CPU time.
+const LARGE_TIME_FACTOR: u32 = 4;
+/// A script becomes large once it has run this long, and this many commands. With fewer, it has only waited.
+const LONG_RUN: Duration = Duration::from_secs(2);
+const MANY_COMMANDS: usize = 100;
 
 pub(crate) async fn eval(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     run(db, args, false).await
@@ -47,8 +52,11 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
         }
         writes => read_only || writes == Writes::Forbidden,
     };
-    let deadline = Instant::now() + TIME_LIMIT;
-    let worker = timeout_at(deadline, Worker::acquire()).await.map_err(|_| timed_out())??;
+    let node = db.context.node.as_ref().filter(|_| db.txn.is_large());
+    let large_cpu = node.map(|node| node.config.lua.time_limit);
+    let (pool, limit) = large_cpu.map_or((&pool::ORDINARY, TIME_LIMIT), |cpu| (&pool::LARGE, cpu * LARGE_TIME_FACTOR));
+    let deadline = Instant::now() + limit;
+    let worker = timeout_at(deadline, pool.acquire()).await.map_err(|_| timed_out(limit))??;
     // The script's thread borrows the transaction, which saves two thread switches for each command. This
     // future is only ever dropped together with its transaction, as when the runtime stops.
     let lent = Arc::new(Mutex::new(std::mem::take(db.txn)));
@@ -56,26 +64,38 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     let dropped = CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let work = worker.run(move |sandbox| {
-        let mut failure = None;
-        let reply = sandbox.run(&source, &keys, &args, &mut |command, resp3| {
-            let mut txn = txn.blocking_lock();
+        let (started, mut commands, mut failure) = (Instant::now(), 0, None);
+        let mut host = |command: &[Bytes], resp3| {
+            let (mut txn, now) = (txn.blocking_lock(), Instant::now());
             let mut db = Db::new(&mut txn, &context);
-            db.resp3 = resp3;
-            let result = runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only, deadline)))?;
+            (db.resp3, commands) = (resp3, commands + 1);
+            let result = if now >= deadline {
+                Err(timed_out(limit))
+            } else if large_cpu.is_none() && commands > MANY_COMMANDS && now - started > LONG_RUN {
+                Err(outgrown())
+            } else {
+                runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only)))?
+            };
             result.or_else(Error::into_reply).map_err(|error| failure = Some(error)).ok()
-        });
-        reply.map_err(|abort| failure.map_or_else(|| aborted(abort), Error::from))
+        };
+        let mut run = |sandbox: &mut Sandbox| sandbox.run(&source, &keys, &args, &mut host);
+        let reply = match large_cpu {
+            Some(cpu_limit) => pool::with_large_sandbox(cpu_limit, run),
+            None => run(sandbox),
+        };
+        reply.map_err(|abort| match (abort, failure) {
+            (Abort::Time(_) | Abort::Memory, None) if large_cpu.is_none() => outgrown(),
+            (abort @ Abort::Killed, _) | (abort, None) => aborted(abort),
+            (_, Some(failure)) => failure.into(),
+        })
     });
-    let reply = timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()));
+    let reply = timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out(limit)));
     // This waits for a command in progress. After the deadline, no other starts.
     *db.txn = std::mem::take(&mut *lent.lock().await);
     reply
 }
 
-async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool, deadline: Instant) -> Result<Reply> {
-    if Instant::now() >= deadline {
-        return Err(timed_out());
-    }
+async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool) -> Result<Reply> {
     check(command, read_only)?;
     // The savepoint frees the reply's memory, which the sandbox counts from here on.
     let savepoint = db.txn.savepoint();
@@ -115,11 +135,25 @@ fn unsupported(feature: &str) -> Error {
 }
 
 pub(super) fn aborted(abort: Abort) -> Error {
-    Error::fatal(format!("{abort}; nothing was changed; do less in one call"))
+    Error::fatal(match abort {
+        Abort::Killed => format!("{abort}; nothing was changed"),
+        Abort::Time(_) => format!("{abort}; nothing was changed; do less in one call, or raise lua.time_limit_ms"),
+        Abort::Memory => format!(
+            "the script needs more than {} MiB of memory, or half as much for one result; nothing was changed; do less in \
+             one call",
+            LARGE_HEAP_BYTES >> 20
+        ),
+        _ => format!("{abort}; nothing was changed; do less in one call"),
+    })
 }
 
-fn timed_out() -> Error {
-    let message =
-        format!("the script did not finish in {TIME_LIMIT:?}; nothing was changed; retry, or do less in one call");
+/// The adapter runs a job with this error again, in the large transaction.
+fn outgrown() -> Error {
+    drover_kv::Error::definite(Reason::BatchTooLarge, "the script needs a large transaction; nothing was changed")
+        .into()
+}
+
+fn timed_out(limit: Duration) -> Error {
+    let message = format!("the script did not finish in {limit:?}; nothing was changed; retry, or do less in one call");
     drover_kv::Error::definite(Reason::Timeout, message).into()
 }

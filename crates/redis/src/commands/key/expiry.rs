@@ -42,7 +42,7 @@ pub(crate) async fn persist(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     let name = args.next()?;
     let Some(mut head) = db.head(name).await?.filter(|head| head.expire_at.is_some()) else { return Ok(false.into()) };
     head.expire_at = None;
-    db.store(name, &head)?;
+    db.store(name, &head).await?;
     Ok(true.into())
 }
 
@@ -63,7 +63,7 @@ async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, o
         db.remove(name).await?;
     } else {
         head.expire_at = Some(at.cast_unsigned());
-        db.store(name, &head)?;
+        db.store(name, &head).await?;
     }
     Ok(true.into())
 }

@@ -10,7 +10,7 @@ use drover_front::Session;
 use drover_keys::{End, Interval};
 
 use crate::error::denied;
-use crate::rows::{self, head_key};
+use crate::rows::{self, plain_key};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, databases};
 
 const PAGE_ROWS: usize = 1024;
@@ -59,7 +59,7 @@ async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::Result<
 async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::Result<Option<Interval>> {
     let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
     let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;
-    names.iter().try_for_each(|name| txn.delete(head_key(name)))?;
+    names.iter().try_for_each(|name| txn.delete(plain_key(name)))?;
     if !names.is_empty() {
         let end = rest.as_ref().map_or(End::Unbounded, |rest| End::Key(rest.start().clone()));
         txn.discard(Interval::new(range.start().clone(), end).expect("the page has a row"));

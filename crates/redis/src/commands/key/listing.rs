@@ -41,9 +41,9 @@ pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
     let mut draws = Draws::spare(db, source);
     loop {
         if let Some(name) = draws.take(1).pop() {
-            if db.txn.peek(&rows::head_key(&name)).await?.is_some() {
+            if db.txn.peek(&rows::plain_key(&name)).await?.is_some() {
                 draws.keep(db, source);
-                return Ok(name.into());
+                return Ok(db.whole_name(name).await?.into());
             }
         } else {
             let is_whole = draws.resume.is_empty();
@@ -83,7 +83,7 @@ pub(crate) async fn scan(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 async fn readable(db: &mut Db<'_>, pattern: Pattern<'_>) -> Result<Interval> {
     let mut prefix = pattern.prefix();
     // The encoding can double a prefix, which must still be a valid bound.
-    prefix.truncate(db.txn.limits().key_bytes / 2);
+    prefix.truncate((db.txn.limits().key_bytes / 2).min(rows::KEPT_BYTES));
     let range = rows::with_prefix(&prefix);
     db.txn.check(slice::from_ref(&range), &[]).await.map_err(denied("read", "the prefix", &prefix))?;
     Ok(range)
@@ -102,6 +102,7 @@ async fn next_names(
         let (names, next) = db.names(range, count).await?;
         (*rest, count) = (next, count - names.len());
         for name in names {
+            let name = db.whole_name(name).await?;
             if pattern.matches(&name).await {
                 db.txn.hold(size_of::<Reply>() + name.len())?;
                 found.push(name);

@@ -23,7 +23,9 @@ pub(crate) async fn del(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     names.dedup();
     let outlines = db.outlines(&names, true).await?;
     for (name, outline) in names.iter().zip(&outlines) {
-        outline.iter().try_for_each(|outline| db.unlink(name, outline))?;
+        if let Some(outline) = outline {
+            db.unlink(name, outline).await?;
+        }
     }
     Ok(outlines.iter().flatten().count().into())
 }
@@ -72,7 +74,7 @@ async fn copy_key(db: &mut Db<'_>, head: &Head, from: &Bytes, to: &Bytes, replac
     }
     if head.kind() == Kind::String {
         db.remove(to).await?;
-        db.store(to, head)?;
+        db.store(to, head).await?;
     } else {
         Map::open(db, from, head.kind()).await?.copy(db, to).await?;
     }

@@ -43,7 +43,7 @@ pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
         Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
     };
     if expire_at != before {
-        db.store(name, &Head::of_string(&value, expire_at))?;
+        db.store(name, &Head::of_string(&value, expire_at)).await?;
     }
     Ok(value.into())
 }
@@ -62,7 +62,7 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     };
     if applies {
         let expire_at = if keeps_expiry { old.and_then(|old| old.expire_at) } else { expire_at };
-        db.store(name, &Head::of_string(value, expire_at))?;
+        db.store(name, &Head::of_string(value, expire_at)).await?;
     }
     Ok(reply)
 }
@@ -72,28 +72,30 @@ pub(crate) async fn setnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn setex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set_expiring(db, args, Unit::Ex, "setex")
+    set_expiring(db, args, Unit::Ex, "setex").await
 }
 
 pub(crate) async fn psetex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set_expiring(db, args, Unit::Px, "psetex")
+    set_expiring(db, args, Unit::Px, "psetex").await
 }
 
-fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
+async fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
     let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), command)?;
-    db.store(&args[0], &Head::of_string(&args[2], expire_at))?;
+    db.store(&args[0], &Head::of_string(&args[2], expire_at)).await?;
     Ok(Reply::OK)
 }
 
 pub(crate) async fn getset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (old, _) = load(db, &args[0]).await?;
-    db.store(&args[0], &Head::of_string(&args[1], None))?;
+    db.store(&args[0], &Head::of_string(&args[1], None)).await?;
     Ok(old.into())
 }
 
 pub(crate) async fn mset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (pairs, []) = args.as_chunks() else { return Err(Error::arity("mset")) };
-    pairs.iter().try_for_each(|[name, value]| db.store(name, &Head::of_string(value, None)))?;
+    for [name, value] in pairs {
+        db.store(name, &Head::of_string(value, None)).await?;
+    }
     Ok(Reply::OK)
 }
 
@@ -125,7 +127,7 @@ pub(crate) async fn getrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
 pub(crate) async fn append(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (old, expire_at) = load(db, &args[0]).await?;
     let value = [&old.unwrap_or_default()[..], &args[1]].concat();
-    db.store(&args[0], &Head::of_string(&value, expire_at))?;
+    db.store(&args[0], &Head::of_string(&value, expire_at)).await?;
     Ok(value.len().into())
 }
 
@@ -142,7 +144,7 @@ pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
     let mut value = old.to_vec();
     value.resize(end.max(old.len()), 0);
     value[offset..end].copy_from_slice(part);
-    db.store(name, &Head::of_string(&value, expire_at))?;
+    db.store(name, &Head::of_string(&value, expire_at)).await?;
     Ok(value.len().into())
 }
 

@@ -3,17 +3,14 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_adapter::Version;
 
 use super::{ELEMENT_BYTES, INLINE_BYTES, Map, find};
 use crate::rows::extents::Extents;
 use crate::rows::head::Elements;
 use crate::rows::tree::{self, MIN_WIDTH, Tree};
-use crate::rows::{Head, Kind, Span, damaged};
+use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
 
-/// The release that added long elements, the count of deletions, and trims that leave their rows.
-const EXTENDED_SINCE: Version = Version::new(0, 5);
 /// A map moves to a new generation after this many deletions in all, and this many for each element that remains.
 const COMPACTION_DELETIONS: u64 = 1024;
 const COMPACTION_RATIO: u64 = 8;
@@ -50,7 +47,7 @@ impl Map {
             Elements::Rows(tree) => {
                 // A list has no gaps.
                 tree.deletions = tree.deletions.saturating_add((self.kind != Kind::List).into());
-                tree.delete(db.txn, &self.key, element).await
+                tree.delete(db.txn, &self.location.key, element).await
             }
         }
     }
@@ -59,7 +56,7 @@ impl Map {
     pub async fn should_narrow(&self, db: &Db<'_>, removed: u64) -> Result<bool> {
         let bytes = (removed as usize).saturating_mul(self.prefix_bytes() + ELEMENT_BYTES);
         let is_large = self.generation().is_some() && !db.txn.can_spare(removed as usize, bytes);
-        Ok(is_large && removed < self.len() && db.txn.has_version(EXTENDED_SINCE).await?)
+        Ok(is_large && removed < self.len() && db.txn.has_version(SINCE_0_5).await?)
     }
 
     /// Keeps the `kept` elements from `first` to `last`, and leaves the others to the sweeper. A later element must
@@ -67,13 +64,13 @@ impl Map {
     pub fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) {
         let Elements::Rows(tree) = &mut self.elements else { unreachable!("only a large map should be narrowed") };
         (tree.extents, tree.is_trimmed, self.is_changed) = (Extents::between(first, last, kept), true, true);
-        db.txn.discard(tree::rows_of(&self.key, &tree.generation));
+        db.txn.discard(tree::rows_of(&self.location.key, &tree.generation));
     }
 
     /// Removes all elements in constant time. The expiry and `meta` stay.
     pub fn clear(&mut self, db: &mut Db<'_>) {
         if let Some(generation) = self.generation() {
-            db.txn.discard(tree::rows_of(&self.key, &generation));
+            db.txn.discard(tree::rows_of(&self.location.key, &generation));
         }
         self.is_changed |= !self.is_empty();
         self.elements = Elements::Inline(Vec::new());
@@ -86,25 +83,25 @@ impl Map {
         }
         if self.is_empty() {
             if self.kind != Kind::Stream {
-                return if self.exists() { Ok(db.txn.delete(self.key)?) } else { Ok(()) };
+                return if self.exists() { Ok(db.txn.delete(self.location.key)?) } else { Ok(()) };
             }
             self.elements = Elements::Inline(Vec::new());
         }
         if let Elements::Rows(tree) = &mut self.elements {
-            tree.shrink(db.txn, &self.key).await?;
-            if tree.deletions > 0 && !db.txn.has_version(EXTENDED_SINCE).await? {
+            tree.shrink(db.txn, &self.location.key).await?;
+            if tree.deletions > 0 && !db.txn.has_version(SINCE_0_5).await? {
                 tree.deletions = 0;
             }
             let rows = tree.extents.len();
             if rows <= COMPACTION_ROWS && tree.deletions >= COMPACTION_DELETIONS.max(COMPACTION_RATIO * rows) {
                 tree.deletions = 0;
                 // A copy that timed out would do so in every later command.
-                if Box::pin(tree.is_scanned_in(db.txn, &self.key, COMPACTION_REQUESTS)).await? {
+                if Box::pin(tree.is_scanned_in(db.txn, &self.location.key, COMPACTION_REQUESTS)).await? {
                     Box::pin(self.compact(db)).await?;
                 }
             }
         }
-        db.store_at(self.key, &Head::of_collection(self.kind, &self.meta, &self.elements, self.expire_at))
+        db.store_at(&self.location, &Head::of_collection(self.kind, &self.meta, &self.elements, self.expire_at))
     }
 
     /// Leaves the tombstones behind in the old generation, unless the elements are too large to copy.
@@ -127,13 +124,7 @@ impl Map {
 
     /// Replaces another key with a copy, which has the same expiry.
     pub async fn copy(&self, db: &mut Db<'_>, name: &[u8]) -> Result<()> {
-        let (rows, limit) = (self.len(), db.txn.limits().txn_mutations);
-        if rows >= limit as u64 {
-            return Err(Error::fatal(format!(
-                "the key has {rows} rows, and a command writes at most {limit} (txn.max_mutations); nothing was changed; \
-                 copy its elements in smaller steps"
-            )));
-        }
+        db.txn.expect_writes(self.len() as usize)?;
         let mut copy = Self::replace(db, name, self.kind).await?;
         (copy.meta, copy.expire_at, copy.is_changed) = (self.meta, self.expire_at, true);
         for (element, value) in self.range(db, &Span::all(), false, usize::MAX).await? {
@@ -148,7 +139,9 @@ impl Map {
         self.is_changed = true;
         let pairs = match &mut self.elements {
             Elements::Inline(pairs) => pairs,
-            Elements::Rows(tree) => return tree.put(db.txn, &self.key, self.kind, (element, value), is_new).await,
+            Elements::Rows(tree) => {
+                return tree.put(db.txn, &self.location.key, self.kind, (element, value), is_new).await;
+            }
         };
         match find(pairs, &element) {
             Ok(index) if !is_new => pairs[index].1 = value,
@@ -158,9 +151,9 @@ impl Map {
         if pairs.iter().map(|(element, value)| element.len() + value.len() + 2).sum::<usize>() <= INLINE_BYTES {
             return Ok(());
         }
-        let mut tree = Tree::create(db.txn, &self.key);
+        let mut tree = Tree::create(db.txn, &self.location.key);
         for pair in std::mem::take(pairs) {
-            tree.put(db.txn, &self.key, self.kind, pair, true).await?;
+            tree.put(db.txn, &self.location.key, self.kind, pair, true).await?;
         }
         self.elements = Elements::Rows(tree);
         Ok(())
@@ -172,10 +165,10 @@ impl Map {
             return Ok(());
         } else if self.prefix_bytes() + MIN_WIDTH > limit {
             "shorten the key, or raise limits.key_bytes".to_owned()
-        } else if db.txn.has_version(EXTENDED_SINCE).await? {
+        } else if db.txn.has_version(SINCE_0_5).await? {
             return Ok(());
         } else {
-            format!("shorten them, or finish the upgrade to cluster version {EXTENDED_SINCE}")
+            format!("shorten them, or finish the upgrade to cluster version {SINCE_0_5}")
         };
         Err(Error::fatal(format!(
             "the key and its field or member take {bytes} bytes, the limit is {limit}; nothing was changed; {advice}"

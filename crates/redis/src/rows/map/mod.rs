@@ -8,9 +8,11 @@ mod changes;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_adapter::Row;
 
 use super::head::{Elements, Meta};
-use super::{Generation, Head, Kind, Span, Visitor, directed, head_key, heads};
+use super::name::Location;
+use super::{Generation, Kind, Span, Visitor, directed, heads};
 use crate::{Db, Error, Result};
 
 const INLINE_BYTES: usize = 2048;
@@ -20,7 +22,7 @@ const ELEMENT_BYTES: usize = 64;
 /// Maps elements to values. The first byte of a sorted set's element names its order.
 pub(crate) struct Map {
     pub meta: Meta,
-    key: Bytes,
+    location: Location,
     kind: Kind,
     expire_at: Option<u64>,
     elements: Elements,
@@ -32,28 +34,33 @@ pub(crate) struct Map {
 impl Map {
     /// The map is empty if the key does not exist. Another type is `WRONGTYPE`.
     pub async fn open(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
-        Self::new(name, kind, db.head(name).await?)
+        let location = db.locate(name).await?;
+        let row = db.txn.get(&location.key).await?;
+        Self::new(location, kind, row)
     }
 
     /// Opens a map for reads that may be stale by the time of the commit.
     pub async fn peek(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
-        Self::new(name, kind, db.txn.peek(&head_key(name)).await?.map(heads::decode).transpose()?)
+        let location = db.locate(name).await?;
+        let row = db.txn.peek(&location.key).await?;
+        Self::new(location, kind, row)
     }
 
     /// Deletes a key of any type, and returns an empty map in its place.
     pub async fn replace(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
         db.remove(name).await?;
-        Self::new(name, kind, None)
+        Self::new(db.locate(name).await?, kind, None)
     }
 
-    fn new(name: &[u8], kind: Kind, head: Option<Head>) -> Result<Self> {
+    fn new(location: Location, kind: Kind, row: Option<Row>) -> Result<Self> {
+        let head = row.map(heads::decode).transpose()?;
         let (meta, elements) = match &head {
             Some(head) if head.kind() == kind => head.collection()?,
             Some(_) => return Err(Error::WRONG_TYPE),
             None => (Meta::default(), Elements::Inline(Vec::new())),
         };
         let (stored_meta, expire_at) = (head.is_some().then_some(meta), head.and_then(|head| head.expire_at));
-        Ok(Self { meta, key: head_key(name), kind, expire_at, elements, stored_meta, is_changed: false })
+        Ok(Self { meta, location, kind, expire_at, elements, stored_meta, is_changed: false })
     }
 
     /// Whether the key existed when it was opened.
@@ -86,7 +93,7 @@ impl Map {
             Elements::Inline(pairs) => {
                 Ok(elements.iter().map(|element| Some(pairs[find(pairs, element).ok()?].1.clone())).collect())
             }
-            Elements::Rows(tree) => tree.get_many(db.txn, &self.key, elements).await,
+            Elements::Rows(tree) => tree.get_many(db.txn, &self.location.key, elements).await,
         }
     }
 
@@ -148,7 +155,9 @@ impl Map {
     ) -> Result<()> {
         let pairs = match &self.elements {
             Elements::Inline(pairs) => directed(pairs.iter().filter(|(element, _)| span.contains(element)), reverse),
-            Elements::Rows(tree) => return Box::pin(tree.walk(db.txn, &self.key, (span, reverse), limit, visit)).await,
+            Elements::Rows(tree) => {
+                return Box::pin(tree.walk(db.txn, &self.location.key, (span, reverse), limit, visit)).await;
+            }
         };
         let kept = pairs.take(limit).map_while(|(element, value)| visit(element.clone(), value).continue_value());
         Ok(db.txn.hold(kept.sum())?)
@@ -157,7 +166,7 @@ impl Map {
     pub async fn count(&self, db: &mut Db<'_>, span: &Span) -> Result<u64> {
         match &self.elements {
             Elements::Inline(pairs) => Ok(pairs.iter().filter(|(element, _)| span.contains(element)).count() as u64),
-            Elements::Rows(tree) => Box::pin(tree.count(db.txn, &self.key, span)).await,
+            Elements::Rows(tree) => Box::pin(tree.count(db.txn, &self.location.key, span)).await,
         }
     }
 
@@ -165,12 +174,12 @@ impl Map {
     pub async fn nth(&self, db: &mut Db<'_>, index: u64) -> Result<Bytes> {
         match &self.elements {
             Elements::Inline(pairs) => Ok(pairs[index as usize].0.clone()),
-            Elements::Rows(tree) => Box::pin(tree.nth(db.txn, &self.key, index)).await,
+            Elements::Rows(tree) => Box::pin(tree.nth(db.txn, &self.location.key, index)).await,
         }
     }
 
     fn prefix_bytes(&self) -> usize {
-        self.key.len() + size_of::<Generation>()
+        self.location.key.len() + size_of::<Generation>()
     }
 }
 

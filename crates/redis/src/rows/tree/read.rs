@@ -7,9 +7,9 @@ use drover_adapter::{Row, Txn};
 use drover_keys::{End, Interval};
 
 use super::{Content, Node, Part, Place, Tree};
-use crate::Result;
 use crate::rows::span::successor;
 use crate::rows::{Span, Visitor, damaged, directed};
+use crate::{Error, Result};
 
 const PAGE_KEYS: usize = 4096;
 
@@ -76,7 +76,9 @@ impl Tree {
             let (wanted, mut last_bytes, mut stopped_at) = (limit, 0, None);
             let step = |key: &Bytes, row: &Row| {
                 let chunk = key.slice(level.prefix.len()..);
-                let kept = match (chunk.len() == level.width).then(|| self.decode(row.value.clone())) {
+                // A row is longer than the width only if `limits.key_bytes` was lowered. No change would find it.
+                let node = || if chunk.len() == level.width { self.decode(row.value.clone()) } else { Err(too_wide()) };
+                let kept = match (chunk.len() >= level.width).then(node) {
                     None if path.is_empty() => visit(chunk, &row.value),
                     None => visit([&path[..], &chunk].concat().into(), &row.value),
                     Some(Ok(Node { label, content: Content::Leaf(value) })) => {
@@ -154,6 +156,13 @@ impl Tree {
         }
         Ok(unread.is_empty())
     }
+}
+
+fn too_wide() -> Error {
+    Error::fatal(
+        "this key has an element from before limits.key_bytes was lowered, which cannot be read; nothing was changed; \
+         delete the key, or restore a backup with the earlier limit",
+    )
 }
 
 /// The rows that a scan reaches after `key`.

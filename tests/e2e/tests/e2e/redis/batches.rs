@@ -124,12 +124,12 @@ async fn an_outcome_that_cannot_be_settled_closes_the_connection() {
 async fn an_oversized_command_fails_alone() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100)).await;
     let mset = |prefix, count| (0..count).fold("MSET hot 0".to_owned(), |line, n| format!("{line} {prefix}{n} v"));
-    // The commands with 60 keys fit a transaction, but not the same one.
+    // The commands with 60 keys fit a transaction, but not the same one. A large one may write ten times as much.
     let commands = [
         (mset("a", 60), "OK"),
-        (mset("b", 100), "txn.max_mutations"),
+        (mset("b", 1_000), "txn.max_mutations"),
         ("SETRANGE hot 100000000 v".to_owned(), "limits.value_bytes"),
-        (format!("MSET hot 0 b0 v {} v", "k".repeat(5000)), "ERR"),
+        (format!("MSET hot 0 b0 v {} v", "k".repeat(70_000)), "ERR"),
         (mset("c", 60), "OK"),
     ];
     let (mut first, mut clients) = (hold(&redis, UNSENT, "INCR hot").await, Vec::new());
@@ -146,9 +146,9 @@ async fn an_oversized_command_fails_alone() {
     }
     assert_eq!(text(&mut first, "MGET a59 b0 c59").await, "[v, nil, v]");
 
-    let replies = pipeline(&mut first, &format!("INCR hot; {}; INCR hot", mset("b", 100))).await;
+    let replies = pipeline(&mut first, &format!("INCR hot; {}; INCR hot", mset("b", 1_000))).await;
     assert!(replies.starts_with("1; ERR") && replies.ends_with("; 2"), "{replies}");
-    let replies = pipeline(&mut first, &format!("MULTI; INCR hot; {}; EXEC; GET hot", mset("b", 100))).await;
+    let replies = pipeline(&mut first, &format!("MULTI; INCR hot; {}; EXEC; GET hot", mset("b", 1_000))).await;
     assert!(replies.contains("EXECABORT") && replies.ends_with("; 2"), "{replies}");
 }
 

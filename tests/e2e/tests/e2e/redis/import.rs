@@ -84,10 +84,10 @@ async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_lists_what_it_cannot_copy() {
     let setup = Setup::start(&["--databases", "17"]).await;
-    setup.fill("c('set', 'k', 1) c('set', ('k'):rep(5000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
+    setup.fill("c('set', 'k', 1) c('set', ('k'):rep(70000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
     setup.fill("for i = 1, 99 do c('zadd', 'wide', i, i) end c('zadd', 'wide', 100, ('a'):rep(5000))").await;
     setup.fill("c('hset', 'both', 'a', 1, ('f'):rep(5e6), ('v'):rep(5e6))").await;
-    setup.assert_import("", 1, &["key big: an element", "key both: ", "(5000 bytes)", "verified 2 keys"]).await;
+    setup.assert_import("", 1, &["key big: an element", "key both: ", "(70000 bytes)", "verified 2 keys"]).await;
 
     let script = "c('flushall') c('xgroup', 'create', 's', 'g', '$', 'mkstream') c('hset', 'h', 'f', 1)
                   c('hexpire', 'h', 3600, 'fields', 1, 'f') c('select', 16) c('set', 'k', 1)";

@@ -48,14 +48,14 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_keeps_its_writes_after_its_own_error_but_not_after_a_limit() {
-    let redis = Redis::single().await;
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("lua.time_limit_ms", "1s")).await;
     let (mut client, mut other) = (redis.client(1).await, redis.client(1).await);
     assert!(eval(&mut client, "redis.call('set', 'k', 1) redis.call('lpop', 'k')").await.starts_with("WRONGTYPE"));
     for (body, why) in [
         // On a busy machine, the limit on elapsed time comes before that on CPU time.
         ("while true do end", "do less in one call"),
-        ("string.rep('a', 1e8)", "memory"),
-        ("redis.pcall('set', string.rep('a', 1e4), 1)", "key"),
+        ("string.rep('a', 5e8)", "memory"),
+        ("redis.pcall('set', string.rep('a', 1e5), 1)", "key"),
         ("redis.pcall('setbit', 'b', 1, 1)", "bitmaps"),
         ("redis.pcall('select', 1)", "not allowed"),
     ] {

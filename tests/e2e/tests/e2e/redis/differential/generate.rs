@@ -33,6 +33,8 @@ impl Command {
 pub struct Generator {
     rules: BTreeMap<&'static str, Vec<&'static str>>,
     pub rng: StdRng,
+    /// Whether some commands have thousands of elements.
+    pub has_bulk: bool,
     drawn: u64,
 }
 
@@ -45,7 +47,7 @@ impl Generator {
                 None => name = line.strip_suffix(':').unwrap(),
             }
         }
-        Self { rules, rng: StdRng::seed_from_u64(seed), drawn: 0 }
+        Self { rules, rng: StdRng::seed_from_u64(seed), has_bulk: false, drawn: 0 }
     }
 
     /// Commands to send together.
@@ -73,7 +75,8 @@ impl Generator {
 
     fn command(&mut self) -> Command {
         self.drawn += 1;
-        let mut words = self.expand("$command").words;
+        let is_bulk = self.has_bulk && self.rng.random_ratio(1, 4);
+        let mut words = self.expand(if is_bulk { "$bulk" } else { "$command" }).words;
         if words[0] == "!" {
             words.remove(0);
         } else if self.rng.random_ratio(1, 8) {
@@ -109,6 +112,8 @@ impl Generator {
     fn literal(&mut self, text: &str) -> Bytes {
         let parts = text.chars().map(|symbol| match symbol {
             '#' => self.rng.random_range(0..60).to_string(),
+            ';' => self.rng.random_range(0..5_000).to_string(),
+            '<' => "k".repeat([3950, 3951, 4095, 65_536][self.rng.random_range(0..4)]),
             '@' => self.drawn.to_string(),
             '%' => self.drawn.saturating_sub(self.rng.random_range(0..300)).to_string(),
             '~' => padding(),

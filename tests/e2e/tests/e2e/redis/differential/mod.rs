@@ -34,6 +34,16 @@ async fn random_commands_get_the_same_replies_as_from_valkey() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
+async fn bulk_commands_get_the_same_replies_as_from_valkey() {
+    let drover = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 3_000)).await;
+    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+    generator.has_bulk = true;
+    servers.run(&mut generator, 400).await;
+    servers.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn random_commands_get_the_same_replies_as_from_valkey_while_ranges_move() {
     let drover = Redis::start(Cluster::builder().nodes(3).data_groups(3)).await;
     let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(!seed()));

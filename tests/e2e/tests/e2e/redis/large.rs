@@ -1,0 +1,169 @@
+//! Commands and scripts that need the large transaction.
+
+use std::time::Duration;
+
+use drover_guards::{CrashPoint, Moment, TxnEntry};
+use drover_keys::NodeId;
+use drover_resp::Client;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+use futures::future::join_all;
+
+use super::batches::{reply, send};
+use super::collections::fill;
+use super::{Redis, head_key, pipeline, show, text};
+
+/// Moves all due jobs as Laravel does.
+const MIGRATE: &str = "local jobs = redis.call('zrangebyscore', KEYS[1], '-inf', 9)
+    redis.call('zremrangebyrank', KEYS[1], 0, #jobs - 1)
+    for i = 1, #jobs, 100 do
+        redis.call('rpush', KEYS[2], unpack(jobs, i, math.min(i + 99, #jobs)))
+        for j = i, math.min(i + 99, #jobs) do redis.call('rpush', KEYS[3], 1) end
+    end
+    return #jobs";
+
+/// Has no timeout.
+async fn run(client: &mut Client, line: &str) -> String {
+    send(client, line).await;
+    reply(client).await
+}
+
+async fn eval(client: &mut Client, script: &str, keys: &[&str]) -> String {
+    let count = keys.len().to_string();
+    show(&client.call([&["EVAL", script, &count], keys].concat()).await.unwrap())
+}
+
+/// Runs `command` for each of `count` distinct values `job` of `bytes`.
+async fn add_jobs(client: &mut Client, command: &str, count: usize, bytes: usize) {
+    for first in (0..count).step_by(100) {
+        let body = format!("local job = string.format('%07d', n) .. ('j'):rep({bytes} - 7) redis.call({command})");
+        assert_eq!(eval(client, &format!("for n = {first}, {first} + 99 do {body} end"), &[]).await, "nil");
+    }
+}
+
+async fn terms(redis: &Redis) -> Vec<u64> {
+    redis.cluster.node_status(NodeId(1)).await.unwrap().replicas.iter().map(|replica| replica.term).collect()
+}
+
+/// A producer on another node keeps writing the list meanwhile.
+async fn migrate(redis: &Redis, jobs: usize, bytes: usize) {
+    let (client, producer) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    add_jobs(client, "'zadd', 'delayed', 7, job", jobs, bytes).await;
+    let mut pushed = 0;
+    let push = async {
+        while text(producer, "EXISTS delayed").await == "1" {
+            run(producer, "LPUSH ready new").await.parse::<u64>().unwrap();
+            pushed += 1;
+        }
+    };
+    let (moved, ()) = tokio::join!(eval(client, MIGRATE, &["delayed", "ready", "notify"]), push);
+    assert_eq!(moved, jobs.to_string());
+    assert_eq!(pipeline(client, "LLEN ready; LLEN notify").await, format!("{}; {jobs}", jobs + pushed));
+    assert!(text(client, "LINDEX ready -1").await.starts_with(&format!("{:07}j", jobs - 1)));
+    text(client, "DEL ready notify").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_may_write_more_than_a_request_while_its_keys_are_contended() {
+    let redis = Redis::start(Cluster::builder().nodes(2).data_groups(2).set("txn.max_mutations", 1_000)).await;
+    let churn = redis.churn().await;
+    churn.place(&head_key("notify"), churn.groups[0]).await.unwrap();
+    churn.place(&head_key("ready"), churn.groups[1]).await.unwrap();
+    migrate(&redis, 2_500, 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn backlogs_move_in_one_command_without_an_election() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).set("limits.default_deadline_ms", "10s")).await;
+    let (client, before) = (&mut redis.client(1).await, terms(&redis).await);
+    for (jobs, bytes) in [(9_000, 2_000), (40_000, 500), (100_000, 1_000)] {
+        migrate(&redis, jobs, bytes).await;
+    }
+    fill(client, "RPUSH long", "", 120_000).await;
+    assert_eq!(pipeline(client, "RENAME long renamed; LLEN renamed; EXISTS long").await, "OK; 120000; 0");
+    add_jobs(client, "'rpush', 'wide', job", 40_000, 1_000).await;
+    let middle = text(client, "LINDEX wide 20000").await;
+    assert_eq!(pipeline(client, &format!("LREM wide 1 {middle}; LLEN wide")).await, "1; 39999");
+    add_jobs(client, "'zadd', 'scores', n, job", 200_000, 20).await;
+    assert_eq!(pipeline(client, "ZREMRANGEBYSCORE scores 50000 149999; ZCARD scores").await, "100000; 100000");
+    assert_eq!(terms(&redis).await, before);
+    assert_memory(&redis);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_transaction_writes_a_million_rows_and_no_more() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (client, before) = (&mut redis.client(1).await, terms(&redis).await);
+    let push = |count| format!("local v = ('v'):rep(110) for n = 1, {count} do redis.call('rpush', 'l', v) end");
+    assert!(eval(client, &push(1_000_000), &["l"]).await.contains("more than 1000000 rows"));
+    assert_eq!(eval(client, &push(999_999), &["l"]).await, "nil");
+    assert_eq!(text(client, "LLEN l").await, "999999");
+    assert_eq!(terms(&redis).await, before);
+    assert_memory(&redis);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn scripts_that_fill_their_heaps_share_one_budget() {
+    let redis = Redis::single().await;
+    let script = "local t, s = {}, ('a'):rep(1e5) for n = 1, 1e9 do t[n] = s .. n end";
+    for error in join_all((0..16).map(async |_| eval(&mut redis.client(1).await, script, &[]).await)).await {
+        assert!(error.contains("384 MiB of memory"), "{error}");
+    }
+    assert_memory(&redis);
+}
+
+/// The manual advises 1 GiB.
+fn assert_memory(redis: &Redis) {
+    for node in redis.cluster.nodes() {
+        let peak_mib = node.peak_resident_bytes().unwrap() >> 20;
+        eprintln!("node {} took {peak_mib} MiB", node.id());
+        assert!(peak_mib < 1024);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_outwait_a_slow_script_until_it_is_killed() {
+    let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", "3s")).await;
+    let (slow, killer) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    assert!(text(killer, "SCRIPT KILL").await.starts_with("NOTBUSY"));
+    slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "2", "n", "s"]).await.unwrap();
+    let native = redis.native().await;
+    let is_large = async || native.get(&b"\0\0l"[..]).await.unwrap().ok_or("no notice");
+    wait_until("the script to become large", TIMEOUT, is_large).await.unwrap();
+    let delayed = [(1, "INCR n"), (2, "INCR n"), (2, "SET s 1")];
+    let delayed = delayed.map(async |(node, line)| run(&mut redis.client(node).await, line).await);
+    let kill = async {
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        text(killer, "SCRIPT KILL").await
+    };
+    let (mut replies, killed) = tokio::join!(join_all(delayed), kill);
+    replies.sort();
+    assert_eq!((replies.join(" "), killed), ("1 2 OK".to_owned(), "OK".to_owned()));
+    assert_eq!(reply(slow).await, "ERR Script killed by user with SCRIPT KILL; nothing was changed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_large_commit_is_atomic_if_its_coordinator_dies() {
+    let builder = Cluster::builder().data_groups(1).set("txn.max_mutations", 1_000).set("txn.lock_ttl_ms", "2s");
+    let redis = Redis::start(builder).await;
+    let (node, other) = (redis.cluster.node(NodeId(1)), &mut redis.client(2).await);
+    add_jobs(other, "'rpush', 'old', job", 6_000, 20).await;
+    for (entry, survivor) in [(TxnEntry::PrepareSecondary, "old"), (TxnEntry::Decide, "new")] {
+        let (point, mut client) = (CrashPoint::Txn(entry, Moment::Answered), redis.client(1).await);
+        node.arm(Some(point), None).unwrap();
+        client.call(["RENAME", "old", "new"]).await.unwrap_err();
+        node.wait_crash(point, TIMEOUT).await.unwrap();
+        node.arm(None, None).unwrap();
+        node.start().unwrap();
+        redis.wait_serving().await;
+        // No reader helps the sweep.
+        redis.cluster.wait_unlocked(TIMEOUT).await.unwrap();
+        assert_eq!(text(other, "KEYS *").await, format!("[{survivor}]"));
+        assert_eq!(text(other, &format!("LRANGE {survivor} 0 -1")).await.matches(", ").count(), 5_999);
+    }
+}
