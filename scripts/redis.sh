@@ -45,8 +45,46 @@ install_tcl_tests() (
     touch "$directory/.complete"
 )
 
-# Installs RQ and Celery, and the foreign test suites.
+# Installs Ruby, and unpacks Debian 12's Sidekiq with its gems.
+install_sidekiq() (
+    have ruby || install_packages ruby || die "the tests need Ruby; run: sudo apt-get install -y ruby"
+    release=6.4.1 directory="$REDIS_CLIENTS/sidekiq"
+    [[ ! -e "$directory/.complete-$release" ]] || return 0
+    say "installing Sidekiq into $directory"
+    enter_temporary_directory
+    debian_get deb bookworm download "ruby-sidekiq=$release+*" ruby-{connection-pool,rack,redis} ||
+        die "cannot download Sidekiq $release from Debian 12"
+    unpack_afresh "$directory" ./*.deb
+    touch "$directory/.complete-$release"
+)
+
+# Installs PHP, and unpacks Debian 12's Laravel queue with the PHP libraries that it depends on.
+install_laravel() (
+    php --ri redis &>/dev/null && php --ri mbstring &>/dev/null || install_packages php-{cli,mbstring,redis} ||
+        die "the deep tier needs PHP; run: sudo apt-get install -y php-cli php-mbstring php-redis"
+    release=8.83.26 directory="$REDIS_CLIENTS/laravel"
+    [[ ! -e "$directory/.complete-$release" ]] || return 0
+    say "installing Laravel into $directory"
+    enter_temporary_directory
+    debian_get deb bookworm install --download-only --no-install-recommends php-cli \
+        php-illuminate-{events,queue,redis}="$release+*" || die "cannot download Laravel $release from Debian 12"
+    unpack_afresh "$directory" archives/php-*_all.deb
+    touch "$directory/.complete-$release"
+)
+
+#   unpack_afresh DIRECTORY PACKAGE_FILE...
+unpack_afresh() {
+    local package
+    rm -rf "$1"
+    mkdir -p "$1"
+    for package in "${@:2}"; do
+        dpkg-deb -x "$package" "$1"
+    done
+}
+
+# Installs RQ, Celery and Laravel, and the foreign test suites.
 install_redis_clients() {
+    install_laravel
     python_environment "$REDIS_CLIENTS/python" tests/e2e/programs/redis/requirements.txt
     python_sources "$REDIS_CLIENTS" tests/e2e/programs/redis/sources.txt
     install_tcl_tests

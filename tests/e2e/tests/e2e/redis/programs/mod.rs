@@ -1,6 +1,7 @@
 //! Unmodified programs on the Redis port. `scripts/setup --tests` installs them, and `tests/e2e/programs` has their
 //! scripts and expected results.
 
+mod backlog;
 mod suites;
 mod tools;
 mod workers;

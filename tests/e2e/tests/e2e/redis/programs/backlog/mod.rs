@@ -1,0 +1,127 @@
+//! Sidekiq, Laravel, BullMQ and RQ work through a large backlog, with retries, delays and their own clean-up calls.
+
+mod run;
+
+use std::process::Command;
+use std::time::Instant;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+
+use self::run::{Backlog, Library};
+use super::installed;
+use crate::programs::jobs::VICTIM;
+use crate::programs::{command, confined, script};
+use crate::redis::{Redis, head_key};
+
+const SIDEKIQ: Library = Library { script: sidekiq, workers: &[("work", 1)], delay_every: 49 };
+/// The first pop migrates a third of the jobs.
+const LARAVEL: Library = Library { script: laravel, workers: &[("work", 32)], delay_every: 3 };
+const BULLMQ: Library = Library { script: bullmq, workers: &[("work", 1)], delay_every: 49 };
+const RQ: Library = Library { script: rq, workers: &[("work", 16), ("schedule", 1)], delay_every: 49 };
+
+fn sidekiq() -> Command {
+    let mut ruby = command("ruby");
+    ruby.arg(script("redis/backlog/with_sidekiq.rb"));
+    ruby.env("GEM_PATH", installed("sidekiq/usr/share/rubygems-integration/all"));
+    ruby
+}
+
+fn laravel() -> Command {
+    let mut php = command("php");
+    php.arg("-d").arg(format!("include_path={}", installed("laravel/usr/share/php").display()));
+    php.arg(script("redis/backlog/with_laravel.php"));
+    php
+}
+
+fn bullmq() -> Command {
+    let mut node = command("node");
+    node.arg(script("redis/backlog/with_bullmq.cjs")).env("NODE_PATH", installed("bullmq/node_modules"));
+    node
+}
+
+fn rq() -> Command {
+    let mut python = command(installed("python/bin/python"));
+    python.arg(script("redis/backlog/with_rq.py"));
+    python
+}
+
+async fn lead_all(cluster: &Cluster, node: NodeId) {
+    for group in cluster.groups() {
+        cluster.lead(group, node, TIMEOUT).await.unwrap();
+    }
+}
+
+/// Runs the backlog while its range moves and the leader of every group is killed. Returns the number of repeated runs.
+///
+/// The first of `splits` precedes the queue's keys, and the second divides them.
+async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> usize {
+    let jobs = std::env::var("BACKLOG_JOBS").map_or(100_000, |jobs| jobs.parse().unwrap());
+    let redis = Redis::start(Cluster::builder().data_groups(2)).await;
+    let (cluster, splits) = (&redis.cluster, splits.map(head_key));
+    let mut backlog = Backlog::start(&redis, nodes, library, jobs).await;
+    let began = Instant::now();
+
+    backlog.allow(jobs / 3).await;
+    let churning = redis.churn().await.start(&splits);
+    churning.wait_moves(1).await;
+    lead_all(cluster, VICTIM).await;
+    backlog.allow(2 * jobs / 3).await;
+    cluster.node(VICTIM).kill().unwrap();
+    churning.wait_moves(1).await;
+    churning.finish().await;
+    cluster.start_all(TIMEOUT).await.unwrap();
+    // The rest is cheapest if no request is forwarded.
+    lead_all(cluster, NodeId(1)).await;
+    eprintln!("the faults took {:.1?}", began.elapsed());
+    let repeated = backlog.finish().await;
+    eprintln!("{jobs} jobs took {:.1?}, and {repeated} ran again", began.elapsed());
+
+    // The clean-up's transactions span two groups.
+    let churn = redis.churn().await;
+    let source = churn.split(&splits[1]).await.unwrap();
+    churn.place(&splits[1], *churn.groups.iter().find(|group| **group != source).unwrap()).await.unwrap();
+    backlog.clean().await;
+    repeated
+}
+
+#[test]
+fn sidekiq_retries_jobs_of_5_and_200_kb_as_root() {
+    confined(async {
+        let redis = Redis::single().await;
+        let mut backlog = Backlog::start(&redis, &[1], SIDEKIQ, 10).await;
+        assert_eq!(backlog.finish().await, 0);
+        backlog.clean().await;
+    });
+}
+
+/// Sidekiq and RQ do not run a job whose delivery a broken connection interrupts, so they use a node that survives.
+#[test]
+#[ignore = "deep tier"]
+fn sidekiq_runs_every_job_once_as_root() {
+    confined(async { assert_eq!(run_with_faults(SIDEKIQ, &[1], ["queue:", "retry"]).await, 0) });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn rq_runs_every_job_once_as_root() {
+    confined(async { assert_eq!(run_with_faults(RQ, &[1], ["rq:", "rq:job:8"]).await, 0) });
+}
+
+/// Laravel and BullMQ run an interrupted job again once its reservation expires, so they use the node that is killed.
+#[test]
+#[ignore = "deep tier"]
+fn laravel_loses_no_job_as_root() {
+    confined(async {
+        run_with_faults(LARAVEL, &[VICTIM.0, 1], ["queues:", "queues:default:notify"]).await;
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn bullmq_loses_no_job_as_root() {
+    confined(async {
+        run_with_faults(BULLMQ, &[VICTIM.0, 1], ["bull:", "bull:jobs:5"]).await;
+    });
+}
