@@ -5,11 +5,13 @@
 //! client's, and an attempt is safe to repeat, in any process and however late. An undo writes only the second,
 //! and only after a first that the job's [`Receipts`] show to be its own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Error, Reason, Timestamp};
+use drover_client::{Error, Interval, Reason, Timestamp};
 use futures::TryStreamExt;
 
 use crate::cluster::{BACKOFF_MS, is_temporary};
@@ -95,28 +97,33 @@ impl Patcher {
 
     async fn attempt(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
         let Some((first, last)) = writes.first().zip(writes.last()) else { return Ok(Tally::default()) };
-        let (interval, snapshot) = (between(&first.wanted.key, &last.wanted.key), self.cluster.now().await?);
+        let receipts = self.receipts.iter().flat_map(|job| writes.iter().map(|edit| job.of(&edit.wanted.key)));
+        let mut missing: BTreeMap<Bytes, usize> = receipts.zip(0..).collect();
+        let keys = between(&first.wanted.key, &last.wanted.key);
+        let interval = missing.keys().fold(keys, |all, receipt| all.hull(&Interval::point(receipt.clone())));
+        let snapshot = self.cluster.now().await?;
         let mut pages = self.cluster.read(Read { interval, at: snapshot, since: Some(self.rules.cutoff), after: None });
         let mut later = vec![Later::default(); writes.len()];
         while let Some(page) = pages.try_next().await? {
             for version in page {
                 if let Ok(index) = writes.binary_search_by(|edit| edit.wanted.key.cmp(&version.key)) {
-                    let is_own = match &self.receipts {
-                        Some(receipts) => Some(receipts.wrote(&*self.cluster, &version, snapshot).await?),
-                        None => None,
-                    };
-                    self.rules.observe(&writes[index], &mut later[index], &version, is_own);
+                    self.rules.observe(&writes[index], &mut later[index], &version);
+                } else if let Some((index, receipts)) = missing.remove(&version.key).zip(self.receipts.as_ref()) {
+                    later[index].receipt = Some(version.commit_ts);
+                    receipts.any_found.store(true, Relaxed);
                 }
             }
         }
         let (mut tally, mut rows) = (Tally::default(), Vec::new());
         for (edit, later) in writes.iter().zip(later) {
-            let (outcome, is_due) = self.rules.decide(edit, later);
+            let (outcome, is_due) = self.rules.decide(edit, later, self.receipts.is_some());
             tally.add(outcome, &edit.wanted.key);
             rows.extend(is_due.then(|| self.rules.row(edit).clone()));
         }
+        if !self.rules.undo {
+            rows.extend(missing.into_keys().map(|key| Row { key, commit_ts: snapshot, value: None, expire_at: None }));
+        }
         if !self.dry_run && !rows.is_empty() {
-            rows.extend(self.receipts.as_ref().filter(|_| !self.rules.undo).map(|receipts| receipts.row(snapshot)));
             self.cluster.replace(snapshot, &rows).await?;
         }
         Ok(tally)

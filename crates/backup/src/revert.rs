@@ -1,6 +1,7 @@
 //! Puts a range back as it was, from the cluster's own history. `docs/internals/design/0029-revert.md` has the reasons.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, Timestamp};
@@ -14,7 +15,7 @@ use crate::plan::patch::Rules;
 use crate::plan::restore::dated;
 use crate::plan::revert::check_existed;
 use crate::receipts::Receipts;
-use crate::{Cluster, Connection, Existing, Progress, Read, Result, Tally};
+use crate::{Cluster, Connection, Existing, Outcome, Progress, Read, Result, Tally};
 
 const BATCH_KEYS: usize = 1_024;
 const PARALLEL: usize = 4;
@@ -31,6 +32,8 @@ pub struct Revert {
     pub(crate) until: Timestamp,
     pub(crate) existing: Existing,
     pub(crate) undo: bool,
+    /// The prefixes that `default` refuses.
+    pub(crate) refused: Vec<Bytes>,
 }
 
 impl Revert {
@@ -51,11 +54,16 @@ impl Revert {
             refuse!("--until, {}, is before --to, {}; nothing was changed", dated(until), dated(to));
         }
         let cluster = Arc::new(Connection::new(client.clone(), String::new()));
-        let revert = Self { cluster, range, to, until, existing, undo: false };
+        let revert = Self { cluster, range, to, until, existing, undo: false, refused: Vec::new() };
         if client.keyspace_id() != 0 {
-            revert.check_keyspace(client).await?;
+            return revert.check_keyspace(client).await.map(|()| revert);
         }
-        Ok(revert)
+        let keyspaces = match revert.cluster.keyspaces().await {
+            // Only a key that equals such a prefix needs this. The cluster then refuses its write.
+            Err(error) if error.is_permission_denied() => Vec::new(),
+            found => found?.named,
+        };
+        Ok(Self { refused: keyspaces.into_iter().filter(|one| one.refuse).map(|one| one.prefix).collect(), ..revert })
     }
 
     /// A keyspace reads as empty, or as its prefix, before its creation. A revert to such a time would delete its keys
@@ -95,7 +103,8 @@ impl Revert {
         Ok(false)
     }
 
-    /// Makes a run take back the writes of this revert, except on keys that have changed again since.
+    /// Makes a run take back the writes of this revert, except on keys that have changed again since. The range may
+    /// differ from that of the earlier runs.
     #[must_use]
     pub fn undo(self, undo: bool) -> Self {
         Self { undo, ..self }
@@ -120,7 +129,9 @@ impl Revert {
         }
         let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
         let read = Read { interval: self.range.clone(), at: self.until, since: Some(self.to), after: None };
-        let (mut pages, mut last, mut patcher) = (self.cluster.read(read), None, None);
+        let receipts = Some(Receipts::new(began, self.refused.clone()));
+        let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, receipts, dry_run });
+        let (mut pages, mut last) = (self.cluster.read(read), None);
         let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
         // A page ends with its route, so most batches commit in one group.
         while let Some(page) = pages.try_next().await? {
@@ -130,15 +141,18 @@ impl Revert {
                 if tasks.len() == PARALLEL {
                     tally.merge(tasks.join_next().await.expect("there are tasks")??);
                 }
-                let patcher = patcher.get_or_insert_with(|| {
-                    let receipts = Some(Receipts::new(&keys[0], began));
-                    Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, receipts, dry_run })
-                });
-                tasks.spawn(revert_keys(Arc::clone(patcher), keys.to_vec(), self.to, progress.clone()));
+                tasks.spawn(revert_keys(Arc::clone(&patcher), keys.to_vec(), self.to, progress.clone()));
             }
         }
         while let Some(done) = tasks.join_next().await {
             tally.merge(done??);
+        }
+        let is_recorded = patcher.receipts.as_ref().is_some_and(|receipts| receipts.any_found.load(Relaxed));
+        if self.undo && !is_recorded && tally.written() == 0 && tally.count(Outcome::Newer) > 0 {
+            refuse!(
+                "keys of this range were written after --until, but none has a record of revert {began}; nothing was \
+                 changed; check the id and the range, or if release 0.4 made the revert, undo it with that release"
+            );
         }
         Ok(tally)
     }

@@ -100,8 +100,12 @@ pub struct Later {
     versions: u64,
     /// Whether the newest has the state that is to be written.
     is_done: bool,
-    /// Whether the oldest is the job's own write.
-    is_own: bool,
+    /// Whether the oldest has the state that the job plans.
+    is_planned: bool,
+    /// When the oldest committed.
+    oldest: Timestamp,
+    /// When the job wrote or skipped the key.
+    pub receipt: Option<Timestamp>,
 }
 
 impl Rules {
@@ -125,20 +129,24 @@ impl Rules {
         if self.undo { edit.found } else { edit.wanted }
     }
 
-    /// Adds the next older version. Without `is_own`, an equal one counts as written, which is good enough for a tally.
-    pub fn observe(&self, edit: &Edit<'_>, later: &mut Later, version: &Row, is_own: Option<bool>) {
+    /// Adds the next older version.
+    pub fn observe(&self, edit: &Edit<'_>, later: &mut Later, version: &Row) {
         later.is_done |= later.versions == 0 && self.state(version) == self.state(self.row(edit));
-        let is_own = is_own.filter(|_| guards::on(Guard::OwnWritesByReceipt));
-        later.is_own = is_own.unwrap_or_else(|| self.state(version) == self.state(edit.wanted));
+        (later.oldest, later.is_planned) = (version.commit_ts, self.state(version) == self.state(edit.wanted));
         later.versions += 1;
     }
 
-    /// The final outcome, and whether the key remains to be written.
-    pub fn decide(&self, edit: &Edit<'_>, later: Later) -> (Outcome, bool) {
+    /// The final outcome, and whether the key remains to be written. For a job without receipts, the planned state
+    /// counts as its own write, which is good enough for a tally.
+    pub fn decide(&self, edit: &Edit<'_>, later: Later, has_receipts: bool) -> (Outcome, bool) {
+        let is_own = match has_receipts && guards::on(Guard::OwnWritesByReceipt) {
+            true => later.receipt == Some(later.oldest),
+            false => later.is_planned,
+        };
         match (self.undo, later) {
             (false, Later { versions: 0, .. }) => (edit.outcome, true),
-            (false, Later { is_own: true, .. }) => (edit.outcome, false),
-            (true, Later { versions: 1, is_own: true, .. }) => match edit.outcome {
+            (false, _) if is_own => (edit.outcome, false),
+            (true, Later { versions: 1, .. }) if is_own => match edit.outcome {
                 Outcome::Created => (Outcome::Deleted, true),
                 Outcome::Deleted => (Outcome::Created, true),
                 replaced => (replaced, true),

@@ -14,7 +14,15 @@ fn mistake() -> (Model, Timestamp, Timestamp) {
 }
 
 fn revert(cluster: Arc<dyn Cluster>, to: Timestamp, until: Timestamp) -> Revert {
-    Revert { cluster, range: Interval::all(), to, until, existing: Existing::Overwrite, undo: false }
+    Revert {
+        cluster,
+        range: Interval::all(),
+        to,
+        until,
+        existing: Existing::Overwrite,
+        undo: false,
+        refused: Vec::new(),
+    }
 }
 
 #[tokio::test]
@@ -70,6 +78,43 @@ async fn an_undo_keeps_a_clients_write_that_equals_the_planned_one() {
         assert_eq!(tally.written(), 2);
     }
     assert_eq!(listed(&cluster), "a=new b=old d=old");
+}
+
+#[tokio::test]
+async fn an_undo_finds_the_writes_of_runs_with_other_ranges() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    for (range, undo, expected) in [
+        (range("a", "c"), false, "a=old b=old d=old e=new"),
+        (range("c", "z"), false, "a=old b=old c=old d=old"),
+        (Interval::point("b"), true, "a=old c=old d=old"),
+        (Interval::all(), true, "a=new d=old e=new"),
+    ] {
+        Revert { range, undo, ..revert(Arc::new(cluster.clone()), to, until) }.run(until, &progress).await.unwrap();
+        assert_eq!(listed(&cluster), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_undo_refuses_a_range_in_which_the_revert_has_neither_written_nor_skipped_a_key() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let revert = |undo| Revert { range: Interval::point("e"), undo, ..revert(Arc::new(cluster.clone()), to, until) };
+    // A client, or release 0.4, makes the planned write.
+    cluster.write("e", None, None);
+    assert_fails(revert(true).run(until, &progress).await, "none has a record");
+    for undo in [false, true] {
+        assert_eq!(revert(undo).run(until, &progress).await.unwrap().written(), 0);
+    }
+}
+
+#[tokio::test]
+async fn keys_that_differ_only_after_a_long_start_have_their_own_receipts() {
+    let (cluster, progress) = (Model::default(), Progress::default());
+    let [to, _, until] =
+        ["a", "b", "c"].map(|end| cluster.write(&format!("{}{end}", "k".repeat(600)), Some("v"), None));
+    for (undo, expected) in [(false, to), (true, until)] {
+        revert(Arc::new(cluster.clone()), to, until).undo(undo).run(until, &progress).await.unwrap();
+        assert_eq!(cluster.rows(), cluster.rows_at(expected));
+    }
 }
 
 #[tokio::test]

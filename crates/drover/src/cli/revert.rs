@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_backup::{Existing, Outcome, Progress, Revert, Tally};
+use drover_backup::{Existing, Progress, Revert, Tally};
 use drover_client::{Client, Error, HoldKeeper, Interval, Reason, Timestamp};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
@@ -194,12 +194,6 @@ impl Job<'_> {
         let progress = Progress::default();
         let preview = with_spinner(&progress, "compared", self.revert.preview(self.began, &progress)).await;
         let preview = preview.map_err(|error| explain(self.to, error))?;
-        if self.args.undo.is_some() && preview.written() == 0 && preview.count(Outcome::Newer) > 0 {
-            notice(
-                "warning: no key's last write is from this revert; an undo finds them only with the range that the revert \
-                 printed, and none that release 0.4 wrote",
-            );
-        }
         if self.args.dry_run || preview.written() == 0 {
             self.report(&preview, None, output)?;
             return Ok(Some(Exit::Done));

@@ -101,14 +101,14 @@ async fn an_undo_knows_the_reverts_own_writes_and_a_watch_sees_only_those() {
     let site = Site::start(one_node().data_groups(2)).await;
     site.run(&["keyspace create a --from-prefix a/", "keyspace adopt a --wait", "keyspace legacy a refuse"]).await;
     let to = site.client.now().await.unwrap();
-    site.run(&["put b bad", "put z bad"]).await;
+    site.run(&["put a/ bad", "put b bad", "put z bad"]).await;
     let mut watch = site.client.watch(drover_client::Interval::prefix("b")).await.unwrap();
     let mut terminal = Terminal::start(site.command(&format!("revert --start a/ --to {to}")).into_std()).unwrap();
     terminal.wait_for("[y/N]", TIMEOUT).unwrap();
     site.client.delete("b").await.unwrap();
     terminal.press("y\n").unwrap();
-    site.expect(&format!("revert {} --yes", suggested(&terminal.end().unwrap().1)), 0, "1 key reverted").await;
-    assert_eq!(site.expect("scan", 0, "").await, "z\tbad\n");
+    site.expect(&format!("revert {} --yes", suggested(&terminal.end().unwrap().1)), 0, "2 keys reverted").await;
+    assert_eq!(site.expect("scan", 0, "").await, "a/\tbad\nz\tbad\n");
     site.run(&["put b/end v"]).await;
     let mut keys = Vec::new();
     while keys.len() < 2 {
@@ -172,6 +172,14 @@ async fn a_prefix_user_reads_history_and_resumes_a_revert_that_was_refused() {
     site.env = login("writer").await;
     site.expect(&format!("revert {}", suggested(&refusal)), 0, "holds need the backup grant").await;
     assert_eq!(site.rows(None).await, site.rows(Some(to)).await);
+
+    // The user undoes a part of a revert that began outside the grant.
+    let writer = std::mem::take(&mut site.env);
+    let to = root.now().await.unwrap();
+    site.run(&["put a bad", "put app/k bad"]).await;
+    let undo = suggested(&site.expect(&format!("revert --all --to {to} --yes"), 0, "2 keys reverted").await);
+    site.env = writer;
+    site.expect(&format!("revert {}", undo.replace("--all", "--prefix app/")), 0, "1 overwritten: app/k").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
