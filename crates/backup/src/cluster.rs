@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, KeyspaceOptions,
-    KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
+    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, Interval,
+    KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
 use drover_keys::Marker;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -111,6 +112,10 @@ pub trait Cluster: Send + Sync {
     async fn change_served(&self, keyspace: &Keyspace, _change: ServedChange) -> Result<(), Error> {
         let message = format!("this cluster cannot restore the served keyspace {}", keyspace.name);
         Err(Error::definite(Reason::FailedPrecondition, message))
+    }
+    /// The cluster version, or `None` if the cluster does not tell it to this caller. That is the default.
+    async fn version(&self) -> Result<Option<Version>, Error> {
+        Ok(None)
     }
     /// One row for each key, without a value if the key is absent. The default refuses.
     async fn get(&self, _keys: &[Bytes], _at: Timestamp) -> Result<Vec<Row>, Error> {
@@ -343,6 +348,15 @@ impl Cluster for Connection {
 
     async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
         retry!(self.try_change_served(keyspace, change))
+    }
+
+    async fn version(&self) -> Result<Option<Version>, Error> {
+        let version = match retry!(self.client.compat(CompatAction::Show, &self.actor)) {
+            // Release 0.4 requires the monitor role, which its backups did not need.
+            Err(error) if error.is_permission_denied() => None,
+            state => state?.cluster_version,
+        };
+        Ok(version.map(|version| Version::new(version.major as u16, version.minor as u16)))
     }
 }
 

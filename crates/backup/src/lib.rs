@@ -27,7 +27,8 @@
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
 //! - A restore never deletes a key. Neither it nor a revert overwrites a write that was made after it began.
 //! - Only a restore needs an identity. Recipients come from the caller, never from the repository.
-//! - A served keyspace is restored whole, and attached only after its rows are counted.
+//! - A served keyspace is restored whole, never below its recorded cluster version, and attached only after its rows
+//!   are counted.
 
 mod catalog;
 mod chain;

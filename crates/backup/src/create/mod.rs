@@ -21,6 +21,7 @@ use crate::chain::part_files;
 use crate::error::refuse;
 use crate::format::fact::{Fact, series};
 use crate::format::manifest::Manifest;
+use crate::format::served::VERSION_RECORDED_SINCE;
 use crate::plan::create as plan;
 use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Summary};
 
@@ -120,14 +121,19 @@ impl Runner {
             job.splits = self.readable_splits(&job.range).await?;
             job.legacy_changes = found.legacy_changes;
         }
+        let is_served = keyspaces.iter().any(|one| one.served.is_some());
+        let version = if is_served { self.cluster.version().await? } else { None };
         for mut keyspace in keyspaces {
             if !job.stores_in_default(&keyspace) {
                 let cluster = self.cluster.keyspace(&keyspace.name).await?;
                 cluster.probe(&job.range).await?;
                 keyspace.splits = plan::splits(&job.range, cluster.route_starts().await?);
             }
-            if let Some(served) = keyspace.served.as_mut().filter(|served| served.revisions.is_none()) {
-                served.restored_at = self.restore_mark(&keyspace.name).await?.map(|mark| mark.commit_ts);
+            if let Some(served) = &mut keyspace.served {
+                served.cluster_version = version.filter(|version| *version >= VERSION_RECORDED_SINCE);
+                if served.revisions.is_none() {
+                    served.restored_at = self.restore_mark(&keyspace.name).await?.map(|mark| mark.commit_ts);
+                }
             }
             job.keyspaces.push(keyspace);
         }

@@ -2,10 +2,14 @@
 
 use std::num::NonZeroU64;
 
+use drover_catalog::Version;
 use drover_client::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::text;
+
+/// Earlier releases refuse a repository that records a cluster version.
+pub const VERSION_RECORDED_SINCE: Version = Version::new(0, 5);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -19,6 +23,9 @@ pub struct Served {
     /// When the last restore ended, if there are no revisions to show that.
     #[serde(default, with = "text", skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Timestamp>,
+    /// The source's cluster version after the snapshot, which bounds the formats of the rows.
+    #[serde(default, with = "text", skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<Version>,
 }
 
 /// Maps the commit timestamps from `origin` on to revisions. An import or a restore starts a new mapping.
@@ -43,6 +50,6 @@ impl From<drover_client::Served> for Served {
         let revisions = revisions.and_then(|drover_client::Revisions { base, origin, step, .. }| {
             Some(Revisions { base, origin: Timestamp::from_raw(origin), step: NonZeroU64::new(step)? })
         });
-        Self { protocol, attached, importing, history_ms, revisions, restored_at: None }
+        Self { protocol, attached, importing, history_ms, revisions, restored_at: None, cluster_version: None }
     }
 }

@@ -108,6 +108,10 @@ fn a_served_keyspace_has_its_golden_bytes() {
     assert_eq!(serde_json::to_string(&keyspace).unwrap(), text);
     assert_eq!(keyspace.revisions().unwrap().revision("1001.0".parse().unwrap()), 137);
     assert!(serde_json::from_str::<crate::Keyspace>(&text.replace(":512", ":0")).is_err());
+
+    let text = include_str!("golden/served-version-1");
+    let served: super::served::Served = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::to_string(&served).unwrap(), text);
 }
 
 #[test]

@@ -1,6 +1,7 @@
-//! Keys, ranges and timestamps in JSON, as the command line writes them. For `#[serde(with = "text")]`.
+//! Keys, ranges, timestamps and versions in JSON, as the command line writes them. For `#[serde(with = "text")]`.
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_client::{End, Interval, Timestamp};
 use drover_keys::{escape, unescape};
 use serde::de::{DeserializeOwned, Error};
@@ -54,6 +55,18 @@ impl Text for Timestamp {
 
     fn from_json(json: String) -> Result<Self, String> {
         json.parse::<Self>().map_err(|error| error.to_string())
+    }
+}
+
+impl Text for Version {
+    type Json = String;
+
+    fn to_json(&self) -> String {
+        self.to_string()
+    }
+
+    fn from_json(json: String) -> Result<Self, String> {
+        json.parse()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Whether a served keyspace can be restored, what its rows become, and where its revisions continue.
 
+use drover_catalog::Version;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_etcdtypes::row::{CLOCK_KEY, Envelope, IMPORT_KEY, user_key};
 use drover_protocols::Protocol;
@@ -75,6 +76,19 @@ impl ServedPiece {
             known: known.collect(),
             rules,
         }))
+    }
+
+    /// Refuses a cluster whose nodes, or those that it may roll back to, would misread the rows.
+    pub fn check_version(&self, cluster: Option<Version>) -> Result<()> {
+        let recorded = self.target.served.as_ref().and_then(|served| served.cluster_version);
+        let Some(needed) = recorded.filter(|needed| Some(*needed) > cluster) else { return Ok(()) };
+        refuse!(
+            "the rows for keyspace {} need cluster version {needed}, but this cluster's is {}; nothing was changed; \
+             upgrade its nodes and run `drover compat unfreeze`, or restore a backup from before the source's upgrade, \
+             or only other keyspaces with --keyspace",
+            self.target.name,
+            cluster.map_or("not known to this user".to_owned(), |version| version.to_string())
+        )
     }
 
     /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.

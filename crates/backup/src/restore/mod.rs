@@ -200,6 +200,9 @@ impl Runner {
         }
         let pieces = Pieces::of(&catalog, &job, &found)?;
         pieces.check(&found)?;
+        let served: Vec<_> = pieces.pieces.iter().filter_map(|piece| piece.served.as_ref()).collect();
+        let version = if served.is_empty() { None } else { self.cluster.version().await? };
+        served.iter().try_for_each(|piece| piece.check_version(version))?;
         if !options.resume {
             for keyspace in pieces.claiming(&found) {
                 self.check_unclaimed(keyspace).await?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_client::{Error, Interval, Reason, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -36,6 +37,7 @@ pub struct Data {
     pub safe_point: Timestamp,
     pub settings: Settings,
     pub keyspaces: Keyspaces,
+    pub version: Option<Version>,
     /// How many commits apply but lose their response.
     pub lost_responses: usize,
     versions: BTreeMap<(Bytes, Reverse<Timestamp>), Row>,
@@ -254,6 +256,10 @@ impl Cluster for Model {
 
     async fn keyspaces(&self) -> Result<Keyspaces, Error> {
         self.call(|data| data.keyspaces.clone()).await
+    }
+
+    async fn version(&self) -> Result<Option<Version>, Error> {
+        Ok(self.data().version)
     }
 
     async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error> {

@@ -6,8 +6,15 @@ use crate::format::served::Served;
 
 pub(super) fn keyspace_of(protocol: &str) -> Keyspace {
     let (name, protocol) = (protocol.to_owned(), protocol.to_owned());
-    let served =
-        Served { protocol, attached: true, importing: false, history_ms: 7, revisions: None, restored_at: None };
+    let served = Served {
+        protocol,
+        attached: true,
+        importing: false,
+        history_ms: 7,
+        revisions: None,
+        restored_at: None,
+        cluster_version: None,
+    };
     Keyspace { name, served: Some(served), ..Keyspace::default() }
 }
 
