@@ -105,6 +105,19 @@ async fn a_snapshot_arrives_whole_and_leaves_nothing_behind() {
     assert_eq!((sent.snapshots_sent, received.snapshots_received), (1, 1));
 }
 
+#[tokio::test]
+async fn a_peer_below_the_version_floor_gets_no_snapshot() {
+    let old = drover_transport::PeerOptions { version: "0.4.7".to_owned(), ..options(2, 1, 2, tuning()) };
+    let (a, b) = (TestNode::start(1).await, TestNode::start_with(old).await);
+    b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
+    for (floor, is_sent) in [("0.5", false), ("0.4", true)] {
+        let mut factory = a.pool.raft_network(GROUP).with_version_floor(|| floor.parse().unwrap());
+        let mut network = factory.new_snapshot_client(2, &drover_rafttypes::Node::new(&b.address, REPLICA)).await;
+        assert_eq!(send(&mut network, snapshot(a.dir.path(), floor, &files(1))).await.is_ok(), is_sent);
+        assert_eq!(b.stats_of(a.id).snapshot_bytes_received > 0, is_sent);
+    }
+}
+
 /// Bytes of [`files`] that have to be sent.
 const TOTAL: u64 = (6 << 20) + 100;
 

@@ -2,6 +2,7 @@
 
 mod groups;
 mod lifecycle;
+mod outages;
 mod planner;
 
 use drover_client::{Client, GroupInfo, ReplicaState};

@@ -1,5 +1,6 @@
 //! A new version is rolled out, rolled back and rolled out again, under traffic.
 
+mod late_node;
 mod ports;
 
 use std::path::PathBuf;
