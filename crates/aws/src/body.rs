@@ -10,7 +10,7 @@ use crate::tree::Paths;
 use crate::{Error, Result};
 
 /// DynamoDB's limit for a batch.
-const MAX_BODY_BYTES: usize = 16 << 20;
+pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 /// Parsing a larger body would delay the other tasks of its thread.
 const INLINE_BYTES: usize = 64 << 10;
 

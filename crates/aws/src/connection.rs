@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_front::{Connection as Slot, Session};
 use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
@@ -17,6 +18,9 @@ use tokio_util::sync::CancellationToken;
 use crate::head::Head;
 use crate::hosted::{Attached, Hosted};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
+
+/// A request that takes longer to arrive gives up its turn, so that a stalled client does not hold up the others.
+const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
 
 struct Connection {
     server: Arc<Server>,
@@ -77,7 +81,18 @@ impl Connection {
         head.refuse_browser()?;
         let session = self.authenticate(head).await?;
         let (operation, endpoint) = (operation?, head.endpoint(self.info.is_tls)?);
-        let (body, _charge) = body::read(body, api.bulky, session.memory()).await?;
+        let declared = head.content_length().filter(|bytes| *bytes <= body::MAX_BODY_BYTES).unwrap_or(0);
+        let mut turn = self.server.turns.wait(declared, session.memory()).await?;
+        let (body, _charge) = {
+            let mut reading = pin!(body::read(body, api.bulky, session.memory()));
+            match timeout(MAX_UPLOAD_TURN, &mut reading).await {
+                Ok(read) => read?,
+                Err(_) => {
+                    drop(turn.take());
+                    reading.await?
+                }
+            }
+        };
         let Attached { attachment, service } = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region().to_owned());
         service.call(Call { operation, body, session, endpoint, region, stopping: self.stopping.clone() }).await

@@ -1,7 +1,7 @@
 //! Reads the head of a request. Does no I/O.
 
 use hyper::Method;
-use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HOST, ORIGIN};
+use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 
@@ -18,6 +18,10 @@ pub(crate) struct Head(pub Parts);
 impl Head {
     fn text(&self, name: impl AsHeaderName) -> Option<&str> {
         self.0.headers.get(name)?.to_str().ok()
+    }
+
+    pub fn content_length(&self) -> Option<usize> {
+        self.text(CONTENT_LENGTH)?.parse().ok()
     }
 
     /// Whether the client speaks the query protocol, and understands only XML.

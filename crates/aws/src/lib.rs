@@ -33,6 +33,7 @@ mod response;
 mod server;
 mod service;
 mod tree;
+mod turns;
 
 pub use error::{Error, Result};
 pub use params::Params;

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::hosted::Hosted;
+use crate::turns::Turns;
 use crate::{Api, connection};
 
 /// The port's name in metrics.
@@ -27,6 +28,7 @@ pub struct Server {
     pub(crate) acceptor: Arc<Acceptor>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) http: HttpSettings,
+    pub(crate) turns: Turns,
     pub(crate) listener: Listener,
 }
 
@@ -46,6 +48,7 @@ impl Server {
             acceptor,
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
+            turns: Turns::new(config.limits.default_deadline),
             listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
         let shared = Arc::clone(&server);

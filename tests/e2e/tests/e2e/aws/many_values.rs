@@ -97,16 +97,10 @@ async fn the_largest_requests_are_accepted_in_bounded_memory() {
     for (element, length) in [(NUMBER, 67_000), (point, 30_000)] {
         let request = batch(&list(element, length));
         assert!((16_400_000..16 << 20).contains(&request.len()), "{}", request.len());
-        // As an SDK does, each client repeats a request that was throttled.
-        let send = async |_| loop {
-            match call(client, "BatchWriteItem", request.clone()).await {
-                Err(error) if error.contains("Throttling") => {
-                    tokio::time::sleep(std::time::Duration::from_secs(1)).await
-                }
-                result => return assert_eq!(result, Ok(json!({"UnprocessedItems": {}}))),
-            }
-        };
-        join_all((0..4).map(send)).await;
+        // Their bodies together would leave no memory for a transaction.
+        for result in join_all((0..4).map(|_| call(client, "BatchWriteItem", request.clone()))).await {
+            assert_eq!(result, Ok(json!({"UnprocessedItems": {}})));
+        }
         assert_eq!(count(client, length).await, 25);
     }
     for (actions, length) in [(10, 136_000), (100, 13_000)] {
