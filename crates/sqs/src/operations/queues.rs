@@ -79,6 +79,9 @@ pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Prog
     if names.iter().any(|name| needs_count(name)) {
         let mut census = match progress {
             Progress::Counting(census) => census.clone(),
+            _ if names.iter().all(|name| *name == COUNTS[0] || !needs_count(name)) => {
+                Census::new(txn, &queue).only_visible()
+            }
             _ => Census::new(txn, &queue),
         };
         let Some(counts) = census.step(txn).await? else { return Ok(Step::Continue(Progress::Counting(census))) };

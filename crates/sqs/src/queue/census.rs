@@ -48,6 +48,12 @@ impl Census {
         Self { keys: queue.keys.clone(), at_ms, ranges, next, newest: None, total: 0, in_flight: 0, delayed: 0 }
     }
 
+    /// Skips what the number of visible messages does not need. A busy queue has many tombstones there.
+    pub fn only_visible(mut self) -> Self {
+        self.ranges.retain(|(kind, _)| *kind != Kind::Hidden);
+        self
+    }
+
     /// Reads some pages. At the end, returns how many messages are visible, in flight and delayed.
     pub async fn step(&mut self, txn: &mut Txn) -> Result<Option<[u64; 3]>> {
         for _ in 0..PAGES_PER_STEP {

@@ -200,13 +200,10 @@ fn a_jump_of_cluster_time_ends_no_timeout_early_and_delays_no_released_message()
 #[test]
 fn a_count_that_takes_long_misses_no_message() {
     for mut q in both() {
-        (0..200).for_each(|id| {
-            drop(q.ok(
-                "SendMessage",
-                json!({"MessageBody": "m", "MessageGroupId": id.to_string(), "MessageDeduplicationId": id.to_string()}),
-            ))
-        });
-        q.expect(3, "m m m");
+        for id in 0..200 {
+            q.ok("SendMessage", json!({"MessageBody": id.to_string(), "MessageGroupId": id.to_string()}));
+        }
+        q.expect(3, "0 1 2");
         q.sqs.1.step_ms = 1_000;
         assert_eq!(q.sqs.counts(q.queue), [197, 3, 0]);
     }
