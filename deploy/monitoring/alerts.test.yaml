@@ -220,6 +220,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_cluster_time_lead_seconds{job="drover", instance="a"}', values: '3x9 3600x20'}
+      - {series: 'drover_cluster_time_lead_seconds{job="drover", instance="b"}', values: '7200x30'}
+      - {series: 'drover_replica_is_leader{job="drover", instance="a", group="1"}', values: '1x30'}
+      - {series: 'drover_replica_is_leader{job="drover", instance="b", group="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverTimeAhead, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverTimeAhead
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "Cluster time is 1h 0m 0s ahead of the clock, so absolute expiry times pass early. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
       - {series: 'process_open_fds{job="drover", instance="a"}', values: '81x30'}
       - {series: 'process_open_fds{job="drover", instance="b"}', values: '81x30'}
       - {series: 'process_max_fds{job="drover", instance="a"}', values: '100x30'}

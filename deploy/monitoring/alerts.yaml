@@ -123,6 +123,13 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is far behind the cluster. Check its time synchronization."
 
+      - alert: DroverTimeAhead
+        expr: max by (job) (drover_cluster_time_lead_seconds and on (job, instance) drover_replica_is_leader{group="1"} == 1) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster time is {{ $value | humanizeDuration }} ahead of the clock, so absolute expiry times pass early. Run `drover health`."
+
       - alert: DroverFileDescriptorsLow
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) drover_build_info
         for: 5m

@@ -87,6 +87,8 @@ pub struct Metrics {
     pub links: LinkMetrics,
     /// The node's hybrid logical clock.
     pub clock: ClockMetrics,
+    /// How far cluster time is ahead of the wall clock.
+    pub time_lead_seconds: IntGauge,
     /// Connections and the memory budget.
     pub admission: admission::AdmissionMetrics,
     /// Certificates and handshakes.
@@ -215,6 +217,8 @@ impl Metrics {
                 .counter("drover_log_dropped_lines_total", "Log lines that standard error did not take"),
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
+            time_lead_seconds: families
+                .gauge("drover_cluster_time_lead_seconds", "Lead of cluster time over the local clock, or 0"),
             admission: admission::AdmissionMetrics::register(&families),
             tls: tls::TlsMetrics::register(&families),
             process: process::ProcessMetrics::register(&families),

@@ -94,6 +94,8 @@ pub enum ProblemKind {
     MoveFailed,
     /// An adoption makes no progress, and holds back garbage collection.
     AdoptionStalled,
+    /// Cluster time is ahead of the nodes' clocks.
+    TimeAhead,
 }
 
 impl ProblemKind {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::Role;
@@ -23,6 +24,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
         problems.extend(disk(cluster, node));
         problems.extend(clock.and_then(|clock| wrong_clock(node, clock)));
     }
+    problems.extend(clock.and_then(|clock| time_ahead(cluster, clock)));
     for group in &cluster.groups {
         problems.extend(outage(cluster, group));
         problems.extend(cluster.up.values().filter_map(|node| replica(cluster, group, node)));
@@ -64,6 +66,23 @@ fn wrong_clock(node: &NodeStatus, agreed: u64) -> Option<Problem> {
         kind: Kind::ClockWrong,
         message: format!("the clock of node {} is {offset} the others", node.node_id),
         fix: "correct it on that machine, for example with `timedatectl set-ntp true`; no restart is needed".to_owned(),
+    })
+}
+
+/// Cluster time never goes back, so it stays ahead after the clocks that it followed are corrected.
+fn time_ahead(cluster: &Cluster, agreed: u64) -> Option<Problem> {
+    let newest = Timestamp::from_raw(cluster.up.values().map(|node| node.last_timestamp).max()?);
+    let lead_ms = newest.physical().unix_ms().checked_sub(agreed).filter(|ms| *ms > MAX_CLOCK_OFFSET_MS)?;
+    let [lead, wait] = [1, 2].map(|times| humantime::format_duration(Duration::from_secs(lead_ms / 1_000 * times)));
+    Some(Problem {
+        kind: Kind::TimeAhead,
+        message: format!(
+            "cluster time is {lead} ahead of the nodes' clocks, so absolute expiry times pass that much early"
+        ),
+        fix: format!(
+            "if the clocks are behind, correct them; otherwise wait about {wait}, while cluster time runs at half speed. \
+             Until then use relative TTLs, which last twice as long, and not Redis's EXAT or DynamoDB's TTL"
+        ),
     })
 }
 

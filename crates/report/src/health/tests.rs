@@ -1,3 +1,4 @@
+use drover_hlc::{PhysicalMs, Timestamp};
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{
@@ -52,6 +53,11 @@ impl Observation {
     /// Changes the replica of group 2.
     fn replica(self, node: usize, change: impl FnOnce(&mut ReplicaStatus)) -> Self {
         self.node(node, |node| change(&mut node.replicas[1]))
+    }
+
+    /// Only one node has seen this cluster time.
+    fn time(self, unix_ms: u64) -> Self {
+        self.node(1, |node| node.last_timestamp = Timestamp::new(PhysicalMs::new(unix_ms).unwrap(), 0).raw())
     }
 
     fn down(self, id: usize) -> Self {
@@ -174,6 +180,9 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(3).node(2, |one| one.disk_stalled = true), &[DiskStalled], "decommission 2"),
             (nodes(3).clock(1, NOW + HOUR), &[ClockWrong], "node 1 is 1h ahead"),
             (cluster(2, &[&[1, 2]]).clock(2, NOW - HOUR), &[ClockWrong], "node 2 is 1h behind"),
+            (nodes(3).time(NOW + HOUR), &[TimeAhead], "cluster time is 1h ahead"),
+            (nodes(3).time(NOW + HOUR), &[TimeAhead], "wait about 2h"),
+            (nodes(3).time(NOW + 3_000).clock(1, NOW - HOUR), &[ClockWrong], "node 1 is 1h behind"),
             (nodes(3).failed_move(0), &[MoveFailed], "retry 7`, or cancel it with `drover job abandon 7`"),
             (nodes(3).failed_move(9), &[MoveFailed], "!abandon"),
             (nodes(3).stalled(State::Switching), &[AdoptionStalled], "adopt app --max-pause"),

@@ -9,7 +9,7 @@ use drover_coordinator::{GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_front::Ingress;
 use drover_keys::{GroupId, NodeId};
-use drover_metrics::{Metrics, follow_total};
+use drover_metrics::{Metrics, follow_total, gauge_value};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
@@ -135,6 +135,8 @@ pub fn export(
 ) {
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.clock.refused, clock.refused());
+        let lead_ms = clock.highest().physical().unix_ms().saturating_sub(clock.wall().unix_ms());
+        metrics.time_lead_seconds.set(gauge_value(lead_ms / 1_000));
         if let Some((last, ahead_ms)) = clock.reading() {
             metrics.clock.last_physical_ms.set(i64::try_from(last.physical().unix_ms()).unwrap_or(i64::MAX));
             metrics.clock.ahead_ms.set(ahead_ms);

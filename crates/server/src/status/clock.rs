@@ -41,6 +41,8 @@ pub struct NodeClock {
     hlc: Hlc,
     wall: Arc<dyn WallClock>,
     refused: AtomicU64,
+    /// The highest timestamp seen, even if it was refused.
+    highest: AtomicU64,
 }
 
 impl fmt::Debug for NodeClock {
@@ -52,11 +54,12 @@ impl fmt::Debug for NodeClock {
 impl NodeClock {
     /// Creates a clock that ignores timestamps more than `max_ahead_ms` ahead of `wall`.
     pub fn new(max_ahead_ms: u64, wall: Arc<dyn WallClock>) -> Arc<Self> {
-        Arc::new(Self { hlc: Hlc::new(max_ahead_ms), wall, refused: AtomicU64::new(0) })
+        Arc::new(Self { hlc: Hlc::new(max_ahead_ms), wall, refused: AtomicU64::new(0), highest: AtomicU64::new(0) })
     }
 
     /// Advances the clock to `seen`, unless that is too far ahead.
     pub fn observe(&self, seen: Timestamp) {
+        self.highest.fetch_max(seen.raw(), Ordering::Relaxed);
         if let Err(error) = self.hlc.observe(seen, self.wall.now())
             && self.refused.fetch_add(1, Ordering::Relaxed) == 0
         {
@@ -72,6 +75,11 @@ impl NodeClock {
     /// The number of timestamps ignored for being too far ahead.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
+    }
+
+    /// A lower bound on cluster time, however far that is ahead of the wall clock. Zero before the first timestamp.
+    pub(crate) fn highest(&self) -> Timestamp {
+        Timestamp::from_raw(self.highest.load(Ordering::Relaxed))
     }
 
     /// The highest timestamp seen, and the wall clock's lead over it in milliseconds (negative if it lags). The lead is
@@ -135,5 +143,6 @@ mod tests {
         assert!(behind >= 5_000, "{behind}");
         clock.observe(Timestamp::new(now.saturating_add_ms(3_600_000), 0));
         assert_eq!((clock.reading().unwrap().0, clock.refused()), (seen, 1));
+        assert_eq!(clock.highest().physical(), now.saturating_add_ms(3_600_000));
     }
 }

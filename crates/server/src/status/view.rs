@@ -89,7 +89,7 @@ impl NodeView {
             snapshots: Vec::new(),
             repairs: None,
             error: String::new(),
-            last_timestamp: self.clock.reading().map_or(0, |(last, _)| last.raw()),
+            last_timestamp: self.clock.highest().raw(),
         }
     }
 }

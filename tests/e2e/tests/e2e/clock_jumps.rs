@@ -9,6 +9,9 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::preload::{AHEAD, NORMAL_RATE};
 use drover_testkit::wait::wait_until;
 
+use crate::admission::wait_metric;
+use crate::cli::Cli;
+
 const DAY_MS: i64 = 86_400_000;
 const TTL: Duration = Duration::from_secs(600);
 
@@ -67,4 +70,18 @@ async fn the_first_write_after_a_founding_or_a_long_stop_has_the_time_of_the_maj
         assert!((lead_s(&client).await - days * DAY_MS / 1_000).abs() < 30);
         cluster.kill_all().unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_and_a_metric_show_that_time_stays_ahead_of_a_corrected_clock() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).prepare().unwrap();
+    let node = cluster.node(NodeId(1));
+    for shift_ms in [3_900_000, 0] {
+        cluster.kill_all().unwrap();
+        node.shift_clock(shift_ms);
+        cluster.start_all(TIMEOUT).await.unwrap();
+    }
+    wait_metric(&node.admin_address(), "drover_cluster_time_lead_seconds", |lead| (3_600..3_910).contains(&lead)).await;
+    let health = Cli::of(&cluster).run("health").await;
+    assert!(health.code == 1 && health.out.contains("cluster time is 1h "), "{}", health.out);
 }

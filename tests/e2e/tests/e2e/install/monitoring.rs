@@ -62,6 +62,7 @@ fn exported(scrape: &str) -> Exported<'_> {
 fn unknown<'a>(query: &'a str, template: &'a str, exported: &Exported<'_>) -> Vec<&'a str> {
     let labels: BTreeSet<&str> = names(query).filter_map(|name| exported.get(name)).flatten().copied().collect();
     let shown = template.split("{{").skip(1).map(|rest| rest.split_once("}}").unwrap().0.trim());
+    let shown = shown.filter(|shown| !shown.starts_with("$value"));
     let used = names(query).chain(shown.map(|label| label.trim_start_matches("$labels.")));
     used.filter(|name| !exported.contains_key(name) && !labels.contains(name)).collect()
 }
