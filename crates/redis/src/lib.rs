@@ -8,7 +8,8 @@
 //!          table                              └── drover_adapter: batches, commits, reruns
 //! ```
 //!
-//! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire.
+//! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
+//! other nodes about their connections.
 //!
 //! # Invariants
 //!
@@ -31,6 +32,7 @@ mod error;
 mod glob;
 mod multi;
 mod node;
+mod peers;
 mod port;
 mod pubsub;
 mod registry;

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use drover_config::Config;
 use drover_front::ServedKeyspace;
+use drover_keys::NodeId;
+use drover_kv::Error;
 use drover_metrics::Metrics;
+use futures::future::BoxFuture;
 
 use crate::contact::Contact;
 use crate::databases::Databases;
@@ -22,6 +26,17 @@ pub trait Host: Send + Sync {
 
     /// How many replicas besides the leader have any acknowledged write.
     fn acknowledging_followers(&self) -> usize;
+
+    /// The other nodes of the cluster, whether or not they run. By default there are none.
+    fn peers(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Takes a question to [`Server::answer`](crate::Server::answer) on one of [`Host::peers`]. Returns `None` if that node
+    /// does not serve the port, or the cluster version is too low to ask.
+    fn ask(&self, _node: NodeId, _question: Bytes, _deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// What all connections share once the node has joined its cluster.

@@ -11,17 +11,19 @@ use drover_front::Connection;
 use drover_keys::NodeId;
 use drover_resp::Protocol;
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::Reply;
 use crate::client::DEFAULT_USER;
 use crate::port::SLOW_CLIENT;
+use crate::{Error, Reply};
 
-/// Each node has its own ids, so that `CLIENT KILL` through a load balancer cannot hit a stranger.
+/// Each node has its own range of ids. It starts at a random one, so that an id from before a restart names no stranger.
 const IDS_PER_NODE: u64 = 1_000_000_000_000;
 /// Keeps ids exact in JavaScript.
 const ID_RANGES: u64 = (1 << 53) / IDS_PER_NODE;
+const UNBLOCKED: Error = Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
 pub(crate) struct Registry {
     next_id: AtomicI64,
@@ -59,9 +61,39 @@ pub(crate) struct Status {
     pub unblock: Option<oneshot::Sender<Option<Reply>>>,
 }
 
+/// Connections, as any node sees them.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Listing {
+    #[prost(message, repeated, tag = "1")]
+    pub clients: Vec<Listed>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Listed {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(string, optional, tag = "2")]
+    pub user: Option<String>,
+    #[prost(string, tag = "3")]
+    pub remote: String,
+    #[prost(string, tag = "4")]
+    pub local: String,
+    #[prost(bool, tag = "5")]
+    pub is_subscriber: bool,
+    /// Its line in `CLIENT LIST`.
+    #[prost(string, tag = "6")]
+    pub line: String,
+}
+
+/// Whether `id` is in the range of `node`.
+pub(crate) fn may_have(node: NodeId, id: i64) -> bool {
+    id.cast_unsigned() / IDS_PER_NODE == node.0 % ID_RANGES
+}
+
 impl Registry {
     pub fn new(node: NodeId) -> Self {
-        Self { next_id: (node.0 % ID_RANGES * IDS_PER_NODE + 1).cast_signed().into(), entries: Mutex::default() }
+        let first = node.0 % ID_RANGES * IDS_PER_NODE + rand::random_range(1..IDS_PER_NODE / 2);
+        Self { next_id: first.cast_signed().into(), entries: Mutex::default() }
     }
 
     pub fn add(
@@ -101,9 +133,38 @@ impl Registry {
     pub fn open(&self) -> Vec<Arc<Entry>> {
         self.entries.lock().values().filter(|entry| !entry.killed.is_cancelled()).cloned().collect()
     }
+
+    /// Describes the open connections that have one of `ids`, or all without any.
+    pub fn list(&self, ids: &[i64]) -> Listing {
+        let entries = if ids.is_empty() { self.open() } else { self.find(ids) };
+        Listing { clients: entries.iter().map(|entry| entry.describe()).collect() }
+    }
+
+    /// Returns how many connections it closes.
+    pub fn kill(&self, ids: &[i64]) -> u64 {
+        let entries = self.find(ids);
+        entries.iter().for_each(|entry| entry.killed.cancel());
+        entries.len() as u64
+    }
+
+    /// Returns whether the client was blocked.
+    pub fn unblock(&self, id: i64, with_error: bool) -> bool {
+        let unblock = self.find(&[id]).pop().and_then(|entry| entry.status.lock().unblock.take());
+        unblock.is_some_and(|unblock| unblock.send(with_error.then(|| UNBLOCKED.into())).is_ok())
+    }
+
+    fn find(&self, ids: &[i64]) -> Vec<Arc<Entry>> {
+        let entries = self.entries.lock();
+        ids.iter().filter_map(|id| entries.get(id)).filter(|entry| !entry.killed.is_cancelled()).cloned().collect()
+    }
 }
 
 impl Entry {
+    fn describe(&self) -> Listed {
+        let (user, remote, local) = (self.status.lock().user.clone(), self.remote.clone(), self.local.clone());
+        Listed { id: self.id, user, remote, local, is_subscriber: self.is_subscriber(), line: self.to_string() }
+    }
+
     pub fn is_blocked(&self) -> bool {
         self.status.lock().unblock.is_some()
     }

@@ -23,6 +23,7 @@ use crate::network::GroupNetworkFactory;
 use crate::options::PeerOptions;
 use crate::peer::{FallbackAddresses, Peer};
 use crate::pending::LinkBody;
+use crate::ports::Handlers;
 use crate::promises::Promises;
 use crate::rate::RateLimit;
 use crate::snapshot::{Outgoing, TransferLocks};
@@ -49,6 +50,7 @@ pub struct PeerPool {
     pub(crate) snapshot_rate: RateLimit,
     pub(crate) transfers: TransferLocks,
     pub(crate) outgoing: Outgoing,
+    pub(crate) ports: Handlers,
 }
 
 impl PeerPool {
@@ -65,6 +67,7 @@ impl PeerPool {
             snapshot_rate: RateLimit::new(options.tuning.snapshot_bytes_per_second),
             transfers: TransferLocks::default(),
             outgoing: Outgoing::default(),
+            ports: Handlers::default(),
             leaving: Leaving::default(),
             replaced: watch::Sender::new(None),
             other_cluster: CancellationToken::new(),
@@ -136,6 +139,11 @@ impl PeerPool {
     /// Permanently closes all connections that this node has opened.
     pub fn close(&self) {
         self.peers.read().values().for_each(|peer| peer.stop());
+    }
+
+    /// The peers in the address book, in ascending order.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.peers.read().keys().copied().collect()
     }
 
     /// Returns a peer's primary address.
@@ -367,11 +375,11 @@ fn is_txn_heartbeat(request: &v1::GroupRequest) -> bool {
     write.operation.as_ref().is_some_and(|operation| matches!(operation.kind, Some(Kind::TxnHeartbeat(_))))
 }
 
-fn millis_until(deadline: Instant) -> u32 {
+pub(crate) fn millis_until(deadline: Instant) -> u32 {
     u32::try_from(deadline.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(u32::MAX)
 }
 
-fn timed_out(node: NodeId) -> Error {
+pub(crate) fn timed_out(node: NodeId) -> Error {
     CallError::unknown(node, Reason::TimeoutIndefinite, "timed out waiting for a response").into()
 }
 

@@ -228,6 +228,12 @@ impl Internal for InternalServer {
         self.service.read_table(request.into_inner()).await.map(Response::new).map_err(status)
     }
 
+    async fn ask_port(&self, request: Request<v1::AskPortRequest>) -> Result<Response<v1::AskPortResponse>, Status> {
+        self.peer(request.metadata())?;
+        let answer = self.pool.answer_port(request.into_inner()).await.map_err(status)?;
+        Ok(Response::new(v1::AskPortResponse { answer }))
+    }
+
     async fn import_range_versions(
         &self,
         request: Request<v1::ImportRangeVersionsRequest>,

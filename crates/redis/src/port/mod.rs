@@ -26,15 +26,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_config::Config;
 use drover_front::{Port, ServedKeyspace};
+use drover_keys::NodeId;
 use drover_metrics::Metrics;
 use drover_socket::{Acceptor, Listener};
+use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SetOnce};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Host, Node};
+use crate::{Error, Host, Node, peers};
 
 /// The protocol's name in the catalog and in metrics.
 pub const PROTOCOL: &str = drover_protocols::REDIS.name;
@@ -123,6 +126,18 @@ impl Server {
         let node = Arc::new(Node::new(config, keyspace, host, Arc::clone(&self.metrics)));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
         self.listener.spawn(node.run());
+    }
+
+    /// Answers the [`Host::ask`] of another node. Returns `None` unless the port is open.
+    pub fn answer(
+        self: Arc<Self>,
+        from: NodeId,
+        question: Bytes,
+    ) -> BoxFuture<'static, Result<Option<Bytes>, drover_kv::Error>> {
+        Box::pin(async move {
+            let Some(node) = self.node.get() else { return Ok(None) };
+            self.listener.stopping().run_until_cancelled(peers::answer(node, from, question)).await.transpose()
+        })
     }
 
     /// The port's tasks.

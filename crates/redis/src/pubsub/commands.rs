@@ -1,10 +1,13 @@
-//! The commands that can be part of a transaction. Their counts cover only this node, as in Redis Cluster.
+//! The commands that can be part of a transaction. Their counts cover the cluster.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_front::Permissions;
 
+use super::counts::{Counts, Key};
 use super::message::Message;
-use super::registry::{Listeners, Registry};
+use super::mirrors;
 use super::topic::{Mode, Topic};
 use crate::args::quoted;
 use crate::error::denied;
@@ -18,10 +21,8 @@ pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     let channel = Topic::new(Mode::Channel, name)?;
     db.txn.check(&[], &[channel.rows()]).await.map_err(denied("write", "the channel", name))?;
     Message { channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
-    let count = inspect(db, |registry, _| {
-        let listeners = registry.matching(&channel.name).flat_map(|(_, listeners)| listeners.values());
-        listeners.filter(|listener| !listener.is_leaving).count()
-    })?;
+    let mut count = 0;
+    inspect(db, |counts, _| count += counts.receivers(&channel.name)).await?;
     // Matching the patterns takes time, and a transaction may publish many messages.
     tokio::task::consume_budget().await;
     Ok(count.into())
@@ -35,14 +36,8 @@ pub(crate) async fn pubsub(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         ("channels", _) => Err(Error::new(format_args!(
             "unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP."
         ))),
-        ("numsub", names) => {
-            let counts = names.iter().map(|name| Ok([Reply::Bulk(name.clone()), subscribers(db, name)?.into()]));
-            Ok(Reply::Array(counts.collect::<Result<Vec<_>>>()?.into_flattened()))
-        }
-        ("numpat", []) => {
-            inspect(db, |registry, rights| registry.patterns().filter(|entry| visible(*entry, rights) > 0).count())
-                .map(Reply::from)
-        }
+        ("numsub", names) => subscribers(db, names).await,
+        ("numpat", []) => Ok(topics(db, Mode::Pattern).await?.len().into()),
         ("help", []) => Ok(Reply::array(HELP.map(Reply::simple))),
         (known @ ("numpat" | "help"), _) => Err(Error::arity(&format!("pubsub|{known}"))),
         _ => Err(Error::new(format_args!("unknown subcommand '{given}'. Try PUBSUB HELP."))),
@@ -50,32 +45,47 @@ pub(crate) async fn pubsub(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 }
 
 async fn channels(db: &Db<'_>, pattern: &[u8]) -> Result<Reply> {
-    let names: Vec<_> = inspect(db, |registry, rights| {
-        let shown = registry.topics.iter().filter(|entry| entry.0.mode == Mode::Channel && visible(*entry, rights) > 0);
-        shown.map(|(topic, _)| topic.name.clone()).collect()
-    })?;
     let mut matches = Vec::new();
-    for name in names {
+    for name in topics(db, Mode::Channel).await? {
         matches.extend(glob::matches(pattern, &name).then_some(name));
         tokio::task::consume_budget().await;
     }
     Ok(Reply::array(matches))
 }
 
-fn subscribers(db: &Db<'_>, name: &Bytes) -> Result<usize> {
-    let topic = Topic { mode: Mode::Channel, name: name.clone() };
-    inspect(db, |registry, rights| registry.topics.get_key_value(&topic).map_or(0, |entry| visible(entry, rights)))
+async fn topics(db: &Db<'_>, mode: Mode) -> Result<BTreeSet<Bytes>> {
+    let mut names = BTreeSet::new();
+    let collect = |counts: &Counts, rights: &Permissions| {
+        let shown = counts.of_mode(mode).filter(|(key, _)| is_visible(key, rights));
+        names.extend(shown.map(|((topic, _), _)| topic.name.clone()));
+    };
+    inspect(db, collect).await?;
+    Ok(names)
 }
 
-/// Counts the subscriptions that a user with `rights` could make too.
-fn visible((topic, listeners): (&Topic, &Listeners), rights: &Permissions) -> usize {
-    let rows = topic.rows();
-    listeners.values().filter(|listener| rights.keys.of(listener.keyspace).read.covers(&rows)).count()
+async fn subscribers(db: &Db<'_>, names: &[Bytes]) -> Result<Reply> {
+    let mut totals = vec![0; names.len()];
+    let add = |counts: &Counts, rights: &Permissions| {
+        for (name, total) in names.iter().zip(&mut totals) {
+            let shown = counts.of_channel(name).filter(|(key, _)| is_visible(key, rights));
+            *total += shown.map(|(_, count)| i64::from(*count)).sum::<i64>();
+        }
+    };
+    inspect(db, add).await?;
+    Ok(Reply::array(
+        names.iter().zip(totals).flat_map(|(name, total)| [Reply::Bulk(name.clone()), Reply::Integer(total)]),
+    ))
 }
 
-/// A unit test has no node, and so no subscribers.
-fn inspect<T: Default>(db: &Db<'_>, read: impl FnOnce(&Registry, &Permissions) -> T) -> Result<T> {
-    let (Some(node), Some(session)) = (&db.context.node, &db.context.session) else { return Ok(T::default()) };
+/// Whether a user with `rights` could make these subscriptions too.
+fn is_visible((topic, keyspace): &Key, rights: &Permissions) -> bool {
+    rights.keys.of(*keyspace).read.covers(&topic.rows())
+}
+
+/// Visits the counts of each node. A unit test has no node, and so no subscribers.
+async fn inspect(db: &Db<'_>, mut visit: impl FnMut(&Counts, &Permissions)) -> Result<()> {
+    let (Some(node), Some(session)) = (&db.context.node, &db.context.session) else { return Ok(()) };
     let rights = session.caller().permissions()?;
-    Ok(read(&node.pubsub.registry.read(), &rights))
+    mirrors::for_each(node, |counts| visit(counts, &rights)).await;
+    Ok(())
 }

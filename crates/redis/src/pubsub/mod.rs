@@ -6,6 +6,8 @@
 //! database, which watches those rows. The `registry` puts each message in the `inbox` of every matching connection, and
 //! the connection takes it through its `subscriptions`.
 //!
+//! The registry also keeps `counts` of its subscriptions in a `ledger`, of which the other nodes have `mirrors`.
+//!
 //! # Invariants
 //!
 //! - A subscriber gets each message that was published between its `SUBSCRIBE` and its `UNSUBSCRIBE` once, or is
@@ -14,25 +16,39 @@
 //! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
 //!   database arrives only with a read grant there too.
 //! - A feed never waits for a subscriber.
+//! - Counts never decide a delivery.
 
 mod commands;
+mod counts;
 mod feed;
 mod inbox;
+mod ledger;
 mod message;
+mod mirrors;
 mod registry;
 mod relay;
 mod subscriptions;
 mod topic;
 
+use std::sync::Arc;
+
 pub(crate) use commands::{publish, pubsub};
+pub(crate) use mirrors::changes;
 use parking_lot::RwLock;
 use registry::Registry;
-pub(crate) use relay::run;
 pub(crate) use subscriptions::{Subscriptions, psubscribe, punsubscribe, subscribe, unsubscribe};
+
+use crate::Node;
 
 /// A node's subscribers.
 #[derive(Default)]
 pub(crate) struct PubSub {
     registry: RwLock<Registry>,
     requests: relay::Requests,
+    mirrors: mirrors::Mirrors,
+}
+
+/// Never returns. Dropping the future stops the feeds and the polls.
+pub(crate) async fn run(node: Arc<Node>) {
+    tokio::join!(relay::run(Arc::clone(&node)), mirrors::run(&node));
 }

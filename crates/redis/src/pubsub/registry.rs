@@ -10,6 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 
 use super::inbox::{DELIVERY_BYTES, Delivery, Inbox};
+use super::ledger::Ledger;
 use super::message::Message;
 use super::topic::{Mode, Topic};
 use crate::glob;
@@ -25,7 +26,7 @@ pub(super) struct Listener {
     pub caller: Caller,
     /// The connection's database when it subscribed.
     pub keyspace: KeyspaceId,
-    /// It waits in `UNSUBSCRIBE` for earlier messages, so `PUBLISH` no longer counts it.
+    /// It waits in `UNSUBSCRIBE` for earlier messages, so the ledger no longer counts it.
     pub is_leaving: bool,
 }
 
@@ -43,10 +44,11 @@ impl Listener {
 }
 
 /// By the connection's id.
-pub(super) type Listeners = BTreeMap<i64, Listener>;
+type Listeners = BTreeMap<i64, Listener>;
 
 pub(super) struct Registry {
     pub topics: BTreeMap<Topic, Listeners>,
+    pub ledger: Ledger,
     /// The sum over all subscriptions.
     pub weight: usize,
     /// Only counts the unsent messages. They are not charged as responses, where they would stall the feeds.
@@ -55,7 +57,7 @@ pub(super) struct Registry {
 
 impl Default for Registry {
     fn default() -> Self {
-        Self { topics: BTreeMap::new(), weight: 0, unsent: Pool::new(0) }
+        Self { topics: BTreeMap::new(), ledger: Ledger::default(), weight: 0, unsent: Pool::new(0) }
     }
 }
 
@@ -63,16 +65,20 @@ impl Registry {
     /// The connection must not have this subscription yet.
     pub fn add(&mut self, topic: Topic, listener: Listener) {
         self.weight += topic.weight();
+        self.ledger.change((topic.clone(), listener.keyspace), 1);
         self.topics.entry(topic).or_default().insert(listener.inbox.id, listener);
     }
 
     pub fn mark_leaving(&mut self, topic: &Topic, id: i64) {
-        if let Some(listener) = self.topics.get_mut(topic).and_then(|listeners| listeners.get_mut(&id)) {
-            listener.is_leaving = true;
+        if let Some(listener) = self.topics.get_mut(topic).and_then(|listeners| listeners.get_mut(&id))
+            && !std::mem::replace(&mut listener.is_leaving, true)
+        {
+            self.ledger.change((topic.clone(), listener.keyspace), -1);
         }
     }
 
     pub fn remove(&mut self, topic: &Topic, id: i64) {
+        self.mark_leaving(topic, id);
         let Some(listeners) = self.topics.get_mut(topic) else { return };
         self.weight -= listeners.remove(&id).map_or(0, |_| topic.weight());
         if listeners.is_empty() {
@@ -80,12 +86,12 @@ impl Registry {
         }
     }
 
-    pub fn patterns(&self) -> impl Iterator<Item = (&Topic, &Listeners)> {
+    fn patterns(&self) -> impl Iterator<Item = (&Topic, &Listeners)> {
         self.topics.range(Topic { mode: Mode::Pattern, name: Bytes::new() }..)
     }
 
     /// The channel itself, then the patterns that match it.
-    pub fn matching(&self, channel: &Bytes) -> impl Iterator<Item = (&Topic, &Listeners)> {
+    fn matching(&self, channel: &Bytes) -> impl Iterator<Item = (&Topic, &Listeners)> {
         let exact = self.topics.get_key_value(&Topic { mode: Mode::Channel, name: channel.clone() });
         exact.into_iter().chain(self.patterns().filter(move |(pattern, _)| glob::matches(&pattern.name, channel)))
     }

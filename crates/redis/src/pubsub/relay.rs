@@ -51,7 +51,7 @@ impl Requests {
 }
 
 /// Never returns. Dropping the future stops the feeds.
-pub(crate) async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     loop {
         node.pubsub.requests.arrived.notified().await;
         Relay::default().run(&node).await;

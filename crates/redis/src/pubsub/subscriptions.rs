@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 
 use super::inbox::Inbox;
+use super::mirrors::announce;
 use super::registry::Listener;
 use super::topic::{Mode, Topic};
 use crate::databases::NEW_KEYSPACE;
@@ -96,7 +97,8 @@ impl Subscriptions {
     async fn flush(&self, leaving: &[Topic]) -> Result<Vec<Reply>> {
         let Some((node, inbox)) = &self.link else { return Ok(Vec::new()) };
         leaving.iter().for_each(|topic| node.pubsub.registry.write().mark_leaving(topic, inbox.id));
-        if async { node.pubsub.requests.checkpoint().await?.flush().await }.await.is_err() {
+        let flush = async { node.pubsub.requests.checkpoint().await?.flush().await };
+        if tokio::join!(flush, announce(node)).0.is_err() {
             // Clients do not expect `UNSUBSCRIBE` to fail.
             inbox.fail("its last messages were unavailable when it unsubscribed");
         }
@@ -155,7 +157,7 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
     let listener = Listener { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
     // The timestamp comes second, so that no later message can pass the registry first.
     this.register(&node, &added, &listener)?;
-    let checkpoint = node.pubsub.requests.checkpoint().await;
+    let (checkpoint, ()) = tokio::join!(node.pubsub.requests.checkpoint(), announce(&node));
     let since = checkpoint.inspect_err(|_| added.iter().for_each(|topic| this.remove(topic)))?.at;
     this.topics.extend(added.into_iter().map(|topic| (topic, since)));
     Ok(Reply::Many(replies))

@@ -1,20 +1,27 @@
-//! `CLIENT`, which reaches the connections of this node. Those of other users need a role.
+//! `CLIENT`, which reaches the connections of all nodes. Those of other users need a role.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_front::{Operation, Privilege};
+use drover_keys::NodeId;
+use drover_kv::Reason;
+use futures::future::{join_all, try_join_all};
+use prost::Message;
 
 use super::{require, unknown_subcommand, unsupported};
 use crate::args::{parse_integer, quoted};
 use crate::client::{DEFAULT_USER, ReplyMode};
-use crate::registry::Entry;
-use crate::{Args, Client, Error, Reply, Result};
+use crate::peers::{self, Ids, Question, Unblock};
+use crate::registry::{Entry, Listed, Listing, may_have};
+use crate::{Args, Client, Error, Node, Reply, Result};
+
+/// Connections, each with its node.
+type Found = Vec<(NodeId, Listed)>;
 
 const MAX_LABEL_BYTES: usize = 1 << 10;
 const INTERRUPT: Operation = Operation::new("CLIENT KILL or UNBLOCK for another user", &[Privilege::Operate]);
 const HELP: [&str; 11] = [
-    "CLIENT <subcommand> [<arg> ...], for the connections of this node. Subcommands are:",
+    "CLIENT <subcommand> [<arg> ...]. Subcommands are:",
     "GETNAME",
     "GETREDIR",
     "ID",
@@ -38,8 +45,8 @@ pub(crate) async fn client(client: &mut Client, mut args: Args<'_>) -> Result<Re
         ("id", 0) => Ok(entry.id.into()),
         ("info", 0) => Ok(Reply::Verbatim(entry.to_string().into())),
         ("kill", 1) => kill_address(client, &args[0]).await,
-        ("kill", 2..) => kill(client, filtered(client, args)?).await.map(Reply::from),
-        ("list", _) => list(client, args),
+        ("kill", 2..) => kill(client, filtered(client, args).await?).await.map(Reply::from),
+        ("list", _) => list(client, args).await,
         ("reply", 1) => set_reply_mode(&mut client.reply_mode, args),
         ("setinfo", 2) => set_info(entry, args),
         ("setname", 1) => {
@@ -89,35 +96,57 @@ fn set_info(entry: &Entry, mut args: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-fn list(client: &Client, mut args: Args<'_>) -> Result<Reply> {
-    let (mut entries, caller) = (client.node.clients.open(), client.session()?.caller());
+/// The connections that have one of `ids`, or all without any. A node that does not respond counts as down.
+async fn find(node: &Node, ids: &[i64]) -> Result<Found> {
+    let mut nodes = BTreeSet::from_iter(node.host.peers().into_iter().chain([node.config.node.id]));
+    nodes.retain(|to| ids.is_empty() || ids.iter().any(|id| may_have(*to, *id)));
+    let ask = |to: &NodeId| peers::ask::<Listing>(node, *to, Question::Clients(Ids { ids: ids.to_vec() }));
+    let mut found = Vec::new();
+    for (to, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
+        match answer {
+            Err(error) if error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout => {}
+            answer => found.extend(answer?.unwrap_or_default().clients.into_iter().map(|listed| (*to, listed))),
+        }
+    }
+    Ok(found)
+}
+
+/// Two nodes share a range of ids only if their own ids are thousands apart.
+async fn find_one(node: &Node, id: i64) -> Result<Found> {
+    match find(node, &[id]).await? {
+        found if found.len() > 1 => Err(Error::new("several nodes have this client id; nothing was changed; use ADDR")),
+        found => Ok(found),
+    }
+}
+
+async fn list(client: &Client, mut args: Args<'_>) -> Result<Reply> {
+    let (mut ids, mut has_type, caller) = (Vec::new(), None, client.session()?.caller());
     if args.len() == 2 && args.flag("type") {
-        let has_type = type_filter(args.next()?)?;
-        entries.retain(|entry| has_type(entry));
+        has_type = Some(type_filter(args.next()?)?);
     } else if args.len() >= 2 && args.flag("id") {
-        let ids: Option<BTreeSet<i64>> = args.iter().map(|id| parse_integer(id)).collect();
-        let ids = ids.ok_or(Error::fixed("ERR Invalid client ID"))?;
-        entries.retain(|entry| ids.contains(&entry.id));
+        let distinct: Option<BTreeSet<i64>> = args.iter().map(|id| parse_integer(id)).collect();
+        ids.extend(distinct.ok_or(Error::fixed("ERR Invalid client ID"))?);
     } else {
         args.end()?;
     }
-    if !caller.permissions()?.is_monitor() {
-        entries.retain(|entry| entry.status.lock().user.as_deref() == caller.name());
-    }
-    Ok(Reply::Verbatim(entries.iter().map(ToString::to_string).collect::<String>().into()))
+    let sees_all = caller.permissions()?.is_monitor();
+    let shown = find(&client.node, &ids).await?.into_iter().filter(|(_, listed)| {
+        has_type.is_none_or(|has_type| has_type(listed)) && (sees_all || listed.user.as_deref() == caller.name())
+    });
+    Ok(Reply::Verbatim(shown.map(|(_, listed)| listed.line).collect::<String>().into()))
 }
 
-fn type_filter(name: &[u8]) -> Result<fn(&Entry) -> bool> {
+fn type_filter(name: &[u8]) -> Result<fn(&Listed) -> bool> {
     match quoted(name).to_ascii_lowercase().as_str() {
-        "normal" => Ok(|entry| !entry.is_subscriber()),
-        "pubsub" => Ok(Entry::is_subscriber),
+        "normal" => Ok(|listed| !listed.is_subscriber),
+        "pubsub" => Ok(|listed| listed.is_subscriber),
         "master" | "replica" | "slave" => Ok(|_| false),
         _ => Err(Error::new(format_args!("Unknown client type '{}'", quoted(name)))),
     }
 }
 
 /// The connections that match all filters of `CLIENT KILL`.
-fn filtered(client: &Client, mut args: Args<'_>) -> Result<Vec<Arc<Entry>>> {
+async fn filtered(client: &Client, mut args: Args<'_>) -> Result<Found> {
     let (mut id, mut remote, mut local, mut user, mut has_type, mut skips_own) = (None, None, None, None, None, true);
     while let Some(filter) = args.word() {
         match filter.as_str() {
@@ -131,45 +160,57 @@ fn filtered(client: &Client, mut args: Args<'_>) -> Result<Vec<Arc<Entry>>> {
             _ => return Err(Error::SYNTAX),
         }
     }
-    let mut entries = client.node.clients.open();
-    entries.retain(|entry| {
-        id.is_none_or(|id| id == entry.id)
-            && remote.is_none_or(|remote| *remote == entry.remote)
-            && local.is_none_or(|local| *local == entry.local)
-            && user.is_none_or(|user| user == entry.status.lock().user.as_deref().unwrap_or(DEFAULT_USER))
-            && has_type.is_none_or(|has_type| has_type(entry))
-            && !(skips_own && entry.id == client.entry.id)
+    let mut found = match id {
+        Some(id) => find_one(&client.node, id).await?,
+        None => find(&client.node, &[]).await?,
+    };
+    found.retain(|(_, listed)| {
+        remote.is_none_or(|remote| *remote == listed.remote)
+            && local.is_none_or(|local| *local == listed.local)
+            && user.is_none_or(|user| user == listed.user.as_deref().unwrap_or(DEFAULT_USER))
+            && has_type.is_none_or(|has_type| has_type(listed))
+            && !(skips_own && listed.id == client.entry.id)
     });
-    Ok(entries)
+    Ok(found)
 }
 
 async fn kill_address(client: &Client, address: &[u8]) -> Result<Reply> {
-    let mut entries = client.node.clients.open();
-    entries.retain(|entry| entry.remote.as_bytes() == address);
-    if kill(client, entries).await? > 0 { Ok(Reply::OK) } else { Err(Error::new("No such client")) }
+    let mut found = find(&client.node, &[]).await?;
+    found.retain(|(_, listed)| listed.remote.as_bytes() == address);
+    if kill(client, found).await? > 0 { Ok(Reply::OK) } else { Err(Error::new("No such client")) }
 }
 
-async fn kill(client: &Client, entries: Vec<Arc<Entry>>) -> Result<usize> {
-    authorize(client, &entries).await?;
-    entries.iter().for_each(|entry| entry.killed.cancel());
-    Ok(entries.len())
+async fn kill(client: &Client, found: Found) -> Result<usize> {
+    authorize(client, &found).await?;
+    let mut by_node = BTreeMap::<NodeId, Ids>::new();
+    found.iter().for_each(|(to, listed)| by_node.entry(*to).or_default().ids.push(listed.id));
+    let kills = by_node.into_iter().map(|(to, ids)| interrupt::<u64>(&client.node, to, Question::Kill(ids)));
+    Ok(try_join_all(kills).await?.into_iter().sum::<u64>() as usize)
 }
 
 async fn unblock(client: &Client, mut args: Args<'_>) -> Result<Reply> {
     let id = args.integer()?;
-    let reply = match args.word().as_deref() {
-        None | Some("timeout") => None,
-        Some("error") => Some(Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK").into()),
+    let with_error = match args.word().as_deref() {
+        None | Some("timeout") => false,
+        Some("error") => true,
         Some(_) => return Err(Error::new("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    let entry = client.node.clients.open().into_iter().find(|entry| entry.id == id);
-    authorize(client, entry.as_slice()).await?;
-    let unblock = entry.and_then(|entry| entry.status.lock().unblock.take());
-    Ok(unblock.is_some_and(|unblock| unblock.send(reply).is_ok()).into())
+    let found = find_one(&client.node, id).await?;
+    authorize(client, &found).await?;
+    let Some((to, _)) = found.first() else { return Ok(false.into()) };
+    interrupt::<bool>(&client.node, *to, Question::Unblock(Unblock { id, with_error })).await.map(Reply::from)
 }
 
-async fn authorize(client: &Client, entries: &[Arc<Entry>]) -> Result<()> {
+async fn interrupt<A: Message + Default>(node: &Node, to: NodeId, question: Question) -> Result<A> {
+    peers::ask(node, to, question).await.map(Option::unwrap_or_default).map_err(|_| {
+        Error::new(format_args!(
+            "node {to} did not respond, so the command may have reached only some clients; repeat it"
+        ))
+    })
+}
+
+async fn authorize(client: &Client, found: &Found) -> Result<()> {
     let user = client.session()?.caller().name();
-    let are_own = entries.iter().all(|entry| entry.status.lock().user.as_deref() == user);
+    let are_own = found.iter().all(|(_, listed)| listed.user.as_deref() == user);
     if are_own { Ok(()) } else { require(client, INTERRUPT).await }
 }

@@ -27,7 +27,7 @@ pub(super) fn start(
     let server = Server::start(config, socket, port, acceptor, metrics, &stop);
     Started {
         listener: server.listener().clone(),
-        on_join: Box::new(move |config, nodes| {
+        on_join: Box::new(move |config, nodes, _| {
             server.open(config, keyspaces.remove(0), Box::new(advertise(config, nodes)));
         }),
     }

@@ -1,5 +1,6 @@
 //! The node's ports, which stay open from before it has an id until it exits.
 
+mod counterparts;
 mod etcd;
 mod redis;
 
@@ -10,6 +11,7 @@ use drover_front::{Authority, Ingress};
 use drover_metrics::Metrics;
 use drover_seams::is_simulated;
 use drover_socket::{Bound, Listener};
+use drover_transport::PeerPool;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +26,7 @@ const STARTS: [(&str, Start); PORTS.len()] = [("etcd", etcd::start), ("redis", r
 
 type Start = fn(&Config, Bound) -> Started;
 /// Runs once the node has joined its cluster, with a configuration that has the ids.
-type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>) + Send + Sync>;
+type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>, &Arc<PeerPool>) + Send + Sync>;
 
 /// An optional port that accepts connections.
 pub(crate) struct Started {
@@ -34,8 +36,8 @@ pub(crate) struct Started {
 
 impl Started {
     /// Connects the port to the running node.
-    pub fn join(self, config: &Config, nodes: &Arc<Nodes>) -> Listener {
-        (self.on_join)(config, nodes);
+    pub fn join(self, config: &Config, nodes: &Arc<Nodes>, peers: &Arc<PeerPool>) -> Listener {
+        (self.on_join)(config, nodes, peers);
         self.listener
     }
 }
@@ -43,7 +45,7 @@ impl Started {
 /// For a port that needs nothing of the cluster but its keyspaces.
 impl From<Listener> for Started {
     fn from(listener: Listener) -> Self {
-        Self { listener, on_join: Box::new(|_, _| {}) }
+        Self { listener, on_join: Box::new(|_, _, _| {}) }
     }
 }
 

@@ -1,12 +1,18 @@
 //! Tells the Redis port about the cluster.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use bytes::Bytes;
 use drover_config::Config;
-use drover_redis::{Host, Server};
+use drover_keys::NodeId;
+use drover_kv::Error;
+use drover_redis::{Host, PROTOCOL, Server};
 use drover_socket::Bound;
+use futures::future::BoxFuture;
 
 use super::Started;
+use super::counterparts::Counterparts;
 use crate::connections::ConnectionLimits;
 use crate::status::topology::TopologyCache;
 
@@ -17,10 +23,19 @@ pub(super) fn start(
     let server = Server::start(config, socket, port, acceptor, metrics, &stop);
     Started {
         listener: server.listener().clone(),
-        on_join: Box::new(move |config, nodes| {
-            let host =
-                ThisNode { limits: ConnectionLimits::per_port(config), topology: Arc::clone(&nodes.view().topology) };
+        on_join: Box::new(move |config, nodes, peers| {
+            let host = ThisNode {
+                limits: ConnectionLimits::per_port(config),
+                topology: Arc::clone(&nodes.view().topology),
+                counterparts: Counterparts::new(PROTOCOL, peers, &nodes.view().front),
+            };
             server.open(config, keyspaces.remove(0), Box::new(host));
+            // The server keeps the pool.
+            let server = Arc::downgrade(&server);
+            peers.serve_port(PROTOCOL, move |from, question| match server.upgrade() {
+                Some(server) => server.answer(from, question),
+                None => Box::pin(async { Ok(None) }),
+            });
         }),
     }
 }
@@ -28,6 +43,7 @@ pub(super) fn start(
 struct ThisNode {
     limits: ConnectionLimits,
     topology: Arc<TopologyCache>,
+    counterparts: Counterparts,
 }
 
 impl Host for ThisNode {
@@ -39,5 +55,13 @@ impl Host for ThisNode {
     fn acknowledging_followers(&self) -> usize {
         let topology = self.topology.current();
         topology.groups.values().map(|group| group.active().len()).filter(|voters| *voters > 0).min().unwrap_or(0) / 2
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
+        self.counterparts.nodes()
+    }
+
+    fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
+        Box::pin(self.counterparts.ask(node, question, deadline))
     }
 }

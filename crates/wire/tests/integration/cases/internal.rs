@@ -70,6 +70,11 @@ fn handshake() -> Vec<Case> {
         case("HandshakeResponse/all", response),
         case("HandshakeRequest/lease_and_store", lease_request),
         case("HandshakeResponse/lease", lease_response),
+        case(
+            "AskPortRequest/question",
+            AskPortRequest { port: "p".into(), question: "q".into(), from_node: 1, to_node: 2, timeout_ms: 3 },
+        ),
+        case("AskPortResponse/answer", AskPortResponse { answer: Some("a".into()) }),
         case("LeaveResponse/leaves", LeaveResponse { leaving: true }),
     ]
 }

@@ -3,11 +3,13 @@
 mod bad_input;
 mod batches;
 mod blocking;
+mod cluster_wide;
 mod collections;
 mod connection;
 mod databases;
 mod differential;
 mod import;
+mod large;
 mod names;
 mod programs;
 mod pubsub;

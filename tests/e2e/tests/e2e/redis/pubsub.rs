@@ -18,7 +18,8 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
     let (acknowledged, is_done) = (Cell::new(0), Cell::new(false));
     let publish = async {
         while !is_done.get() {
-            assert_eq!(text(publisher, &format!("PUBLISH c {}", acknowledged.get() + 1)).await, "0");
+            let receivers = text(publisher, &format!("PUBLISH c {}", acknowledged.get() + 1)).await;
+            assert!(receivers == "0" || receivers == "1", "{receivers}");
             acknowledged.update(|count| count + 1);
         }
     };
@@ -44,8 +45,8 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
     assert!(text(subscriber, &format!("PSUBSCRIBE{costly}")).await.contains("too many subscriptions"));
     // The first message creates its database.
     assert_eq!(text(subscriber, "PSUBSCRIBE n*").await, "[psubscribe, n*, 1]");
-    assert_eq!(last(publisher, "SELECT 7; MULTI; PUBLISH new 1; PUBLISH new 2; EXEC").await, "[0, 0]");
-    let refused = format!("MULTI; PUBLISH new never; SET {} v; EXEC", "k".repeat(5000));
+    assert_eq!(last(publisher, "SELECT 7; MULTI; PUBLISH new 1; PUBLISH new 2; EXEC").await, "[1, 1]");
+    let refused = format!("MULTI; PUBLISH new never; SET {} v; EXEC", "k".repeat(70_000));
     assert!(last(publisher, &refused).await.starts_with("EXECABORT"));
     assert_eq!(text(publisher, "EVAL redis.call('publish','new',3) 0").await, "nil");
     send(subscriber, "PUNSUBSCRIBE").await;

@@ -1,0 +1,52 @@
+//! How many subscriptions one node has.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use drover_keys::KeyspaceId;
+
+use super::topic::{Mode, Topic};
+use crate::glob;
+
+/// A topic, and the database of its subscribers, whose grants decide who may see them.
+pub(super) type Key = (Topic, KeyspaceId);
+
+/// Has no zeros.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Counts(BTreeMap<Key, u32>);
+
+impl Counts {
+    pub fn get(&self, key: &Key) -> u32 {
+        self.0.get(key).copied().unwrap_or(0)
+    }
+
+    pub fn set(&mut self, key: Key, count: u32) {
+        match count {
+            0 => self.0.remove(&key),
+            _ => self.0.insert(key, count),
+        };
+    }
+
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
+        self.0.keys()
+    }
+
+    pub fn of_mode(&self, mode: Mode) -> impl Iterator<Item = (&Key, &u32)> {
+        self.starting_at(Topic { mode, name: Bytes::new() }).take_while(move |((topic, _), _)| topic.mode == mode)
+    }
+
+    pub fn of_channel(&self, name: &Bytes) -> impl Iterator<Item = (&Key, &u32)> {
+        let channel = Topic { mode: Mode::Channel, name: name.clone() };
+        self.starting_at(channel.clone()).take_while(move |((topic, _), _)| *topic == channel)
+    }
+
+    /// The subscriptions that a message matches.
+    pub fn receivers(&self, channel: &Bytes) -> usize {
+        let patterns = self.of_mode(Mode::Pattern).filter(|((pattern, _), _)| glob::matches(&pattern.name, channel));
+        self.of_channel(channel).chain(patterns).map(|(_, count)| *count as usize).sum()
+    }
+
+    fn starting_at(&self, topic: Topic) -> impl Iterator<Item = (&Key, &u32)> {
+        self.0.range((topic, KeyspaceId(0))..)
+    }
+}

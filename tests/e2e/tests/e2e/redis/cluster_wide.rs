@@ -1,0 +1,126 @@
+//! Subscribers and clients that are connected to different nodes.
+
+use drover_client::CompatAction;
+use drover_keys::{GroupId, NodeId};
+use drover_resp::Client;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::cluster::build_with_version;
+use drover_testkit::wait::wait_until;
+
+use super::blocking::{last, next, send, wait_blocked};
+use super::{Redis, pipeline, text};
+use crate::upgrade::{cluster_version, replace};
+
+async fn start() -> Redis {
+    let redis = Redis::start(Cluster::builder().nodes(3).data_groups(1).with_proxies()).await;
+    for group in [GroupId::DEFAULT, GroupId(2)] {
+        redis.cluster.lead(group, NodeId(3), TIMEOUT).await.unwrap();
+    }
+    redis
+}
+
+async fn wait_receivers(publisher: &mut Client, channel: &str, expected: &str) {
+    let poll = async || {
+        let count = text(publisher, &format!("PUBLISH {channel} m")).await;
+        (count == expected).then_some(()).ok_or(count)
+    };
+    wait_until("the number of receivers", TIMEOUT, poll).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counts_and_client_commands_cover_the_cluster() {
+    let redis = start().await;
+    let [asker, second, third] = &mut [redis.client(1).await, redis.client(2).await, redis.client(3).await];
+    for round in 0..10 {
+        assert_eq!(text(second, &format!("SUBSCRIBE c{round}")).await, format!("[subscribe, c{round}, 1]"));
+        assert_eq!(text(asker, &format!("PUBSUB NUMSUB c{round}")).await, format!("[c{round}, 1]"));
+        text(second, "UNSUBSCRIBE").await;
+        assert_eq!(text(asker, &format!("PUBLISH c{round} m")).await, "0");
+    }
+    last(second, "CLIENT SETNAME second; SUBSCRIBE a; PSUBSCRIBE a*").await;
+    last(third, "SELECT 1; SUBSCRIBE a; SUBSCRIBE b; PSUBSCRIBE a*").await;
+    let questions =
+        "PUBSUB CHANNELS; PUBSUB NUMSUB a b c; PUBSUB NUMPAT; PUBLISH a m; EVAL return(redis.call('publish','b',1)) 0";
+    assert_eq!(pipeline(asker, questions).await, "[a, b]; [a, 2, b, 1, c, 0]; 1; 4; 1");
+    let listed = text(asker, "CLIENT LIST TYPE pubsub").await;
+    assert!(listed.lines().count() == 2 && listed.contains(" name=second "), "{listed}");
+
+    let worker = &mut redis.client(2).await;
+    let id = text(worker, "CLIENT ID").await;
+    send(worker, "BLPOP jobs 0").await;
+    wait_blocked(&mut redis.client(2).await, 1).await;
+    assert!(text(asker, &format!("CLIENT LIST ID {id}")).await.contains(" flags=b "));
+    assert_eq!([text(asker, &format!("CLIENT UNBLOCK {id}")).await, next(worker).await], ["1", "nil"]);
+    assert_eq!([text(asker, &format!("CLIENT KILL ID {id}")).await, next(worker).await], ["1", "closed"]);
+    assert_eq!(pipeline(asker, &format!("CLIENT KILL ID {id}; CLIENT UNBLOCK {id}")).await, "0; 0");
+
+    redis.cluster.node(NodeId(2)).kill().unwrap();
+    wait_receivers(asker, "a", "2").await;
+    assert_eq!(text(asker, "CLIENT KILL TYPE pubsub").await, "1");
+    wait_receivers(asker, "a", "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn counts_survive_restarts_a_broken_link_and_a_frozen_node() {
+    let redis = start().await;
+    let subscribe = async |node, channel: &str| {
+        let mut client = redis.client(node).await;
+        assert_eq!(text(&mut client, &format!("SUBSCRIBE {channel}")).await, format!("[subscribe, {channel}, 1]"));
+        client
+    };
+    let restart = async |node| {
+        redis.cluster.node(NodeId(node)).restart().unwrap();
+        redis.wait_serving().await;
+    };
+    let _lost = subscribe(2, "old").await;
+    restart(2).await;
+    let _kept = subscribe(2, "new").await;
+    assert_eq!(pipeline(&mut redis.client(1).await, "PUBLISH old m; PUBLISH new m").await, "0; 1");
+    restart(1).await;
+    let publisher = &mut redis.client(1).await;
+    assert_eq!(text(publisher, "PUBLISH new m").await, "1");
+
+    redis.cluster.cut_link(NodeId(1), NodeId(2));
+    let _distant = subscribe(2, "distant").await;
+    wait_receivers(publisher, "distant", "1").await;
+    assert_eq!(text(publisher, "CLIENT LIST TYPE pubsub").await.lines().count(), 2);
+    redis.cluster.heal();
+
+    redis.cluster.node(NodeId(2)).stop().unwrap();
+    wait_receivers(publisher, "new", "0").await;
+    // These would take minutes if each waited for the node.
+    let publish = async {
+        for _ in 0..200 {
+            assert_eq!(text(publisher, "PUBLISH new m").await, "0");
+        }
+    };
+    tokio::time::timeout(TIMEOUT, publish).await.unwrap();
+    redis.cluster.node(NodeId(2)).resume().unwrap();
+    let _again = subscribe(3, "after").await;
+    assert_eq!(text(&mut redis.client(2).await, "PUBLISH after m").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn no_node_asks_another_below_cluster_version_0_5() {
+    let redis = Redis::of(Cluster::builder().nodes(2).data_groups(1).redis().prepare().unwrap());
+    let (cluster, old) = (&redis.cluster, build_with_version("0.4", redis.cluster.dir()).unwrap());
+    cluster.nodes().iter().for_each(|node| node.set_binary(Some(old.clone())));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&native, "0.4").await;
+    native.compat(CompatAction::Freeze, "").await.unwrap();
+    for node in cluster.node_ids() {
+        replace(cluster, node, &None).await;
+    }
+    redis.wait_serving().await;
+
+    let [asker, subscriber] = &mut [redis.client(1).await, redis.client(2).await];
+    assert_eq!(text(subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
+    assert_eq!(pipeline(asker, "PUBLISH c m; CLIENT KILL TYPE pubsub").await, "0; 0");
+    assert_eq!(next(subscriber).await, "[message, c, m]");
+    native.compat(CompatAction::Unfreeze, "").await.unwrap();
+    wait_receivers(asker, "c", "1").await;
+}
