@@ -91,9 +91,11 @@ impl Batch {
             }
             // Pipelines may join only before the snapshot is taken.
             self.pipelines.extend(self.store.queue.lock().join(&self.keys));
-            match self.needs_large {
-                true => Box::pin(Arc::clone(&self.store).run_large(reservation.clone(), self.run(id))).await,
-                false => self.run(id).await,
+            match self.large.clone() {
+                Some(large) => {
+                    Box::pin(Arc::clone(&self.store).run_large(&large, reservation.clone(), self.run(id))).await
+                }
+                None => self.run(id).await,
             }
             if let Some(reservation) = reservation {
                 self.reserve(reservation.release()).await;
@@ -108,7 +110,7 @@ impl Batch {
     async fn prune(&mut self) -> bool {
         let now = Instant::now();
         let is_late = self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now);
-        if is_late && (self.needs_large || self.store.has_large().await) {
+        if is_late && ((self.needs_large && self.large.is_none()) || self.store.has_large().await) {
             let extended = now + self.store.attachment().default_timeout();
             self.pipelines.iter_mut().for_each(|pipeline| pipeline.deadline = extended.min(pipeline.arrived + LONGEST));
         }
@@ -125,11 +127,6 @@ impl Batch {
         let large = tokio::time::timeout_at(self.pipelines[0].arrived + LONGEST, self.store.attachment().large());
         self.large = Some(Arc::new(large.await.map_err(|_| timed_out())??));
         Ok(())
-    }
-
-    /// Whether `error` came from waiting for another large transaction, since `started`.
-    async fn was_delayed(&self, error: &Error, started: Instant) -> bool {
-        !self.needs_large && self.store.is_delayed_by_large(error, started).await
     }
 
     /// With reservations, the nodes that write a contended key take turns at its leader.
@@ -158,7 +155,7 @@ impl Batch {
         let declared = steps.flat_map(|step| step.writes.iter().chain(&step.reads)).cloned().collect();
         let mut txn = match Txn::begin(&self.store, id, declared, jobs, self.large.clone()).await {
             Ok(txn) => txn,
-            Err(error) if self.was_delayed(&error, started).await => return,
+            Err(error) if self.store.is_delayed_by_large(&error, started).await => return,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
         };
         let mut woken = Woken::new(&self.store);
@@ -174,12 +171,11 @@ impl Batch {
         let outcome = match txn.commit().await {
             Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
-                self.footprint = Reservation::new(id, txn.footprint(), Duration::ZERO).intervals().to_vec();
-                (self.conflicts, self.took) = (self.conflicts + 1, started.elapsed());
+                (self.conflicts, self.footprint, self.took) = (self.conflicts + 1, txn.footprint(), started.elapsed());
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
                 return woken.finish(None);
             }
-            Err(error) if self.was_delayed(&error, started).await => return woken.finish(None),
+            Err(error) if self.store.is_delayed_by_large(&error, started).await => return woken.finish(None),
             Err(error) if size > 1 && !error.is_transient() && error.reason != Reason::Timeout => {
                 self.max_jobs = size / 2;
                 return woken.finish(None);
@@ -195,7 +191,7 @@ impl Batch {
         let is_timeout = |error: &Error| error.reason == Reason::Timeout;
         let mut failures = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).flat_map(|step| &step.failure);
         let Some(error) = failures.find(|error| is_timeout(error)).cloned() else { return false };
-        let was_delayed = self.was_delayed(&error, started).await;
+        let was_delayed = self.store.is_delayed_by_large(&error, started).await;
         for step in self.pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.steps) {
             step.failure.take_if(|error| was_delayed && is_timeout(error));
         }

@@ -9,34 +9,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::Large;
 use drover_kv::{Error, Reason, Reservation};
 use drover_txn::is_conflict;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Store, Version};
+use crate::Store;
 
 /// No job waits or reads for longer.
 pub(crate) const LONGEST: Duration = Duration::from_secs(300);
 const NOTICE_KEY: Bytes = Bytes::from_static(b"\0\0l");
-const NOTICE_SINCE: Version = Version::new(0, 5);
 const NOTICE_TTL: Duration = Duration::from_secs(10);
 /// Short, because it delays the error of every job while the cluster is unavailable.
-const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Store {
     /// Runs `transaction` while it renews the reservation and the notice.
-    pub(crate) async fn run_large(self: &Arc<Self>, reservation: Option<Reservation>, transaction: impl Future) {
-        let store = Arc::clone(self);
+    pub(crate) async fn run_large(
+        self: &Arc<Self>,
+        large: &Large,
+        reservation: Option<Reservation>,
+        transaction: impl Future,
+    ) {
+        let (store, may_delay_others) = (Arc::clone(self), large.may_delay_others());
         // A task of their own, because one step of the transaction can outlast a lease.
         let _renewals = AbortOnDropHandle::new(tokio::spawn(async move {
-            tokio::join!(store.renew(reservation), store.post_notices());
+            if may_delay_others {
+                tokio::join!(store.renew(reservation), store.post_notices());
+            }
         }));
         // Such a step must not hold up the thread's other tasks, which include Raft's.
         let mut transaction = pin!(transaction);
         poll_fn(|context| drover_seams::blocking::here(|| transaction.as_mut().poll(context))).await;
-        *self.large_ended.lock() = Some(Instant::now());
+        *self.large_seen.lock() = may_delay_others.then(Instant::now);
     }
 
     async fn renew(&self, reservation: Option<Reservation>) {
@@ -50,9 +57,8 @@ impl Store {
     async fn post_notices(&self) {
         loop {
             sleep(RENEWAL_PERIOD).await;
-            if self.attachment().has_version(NOTICE_SINCE).await == Ok(true)
-                && let Err(error) =
-                    self.put(&self.background, NOTICE_KEY, Bytes::new(), Some(NOTICE_TTL.as_millis() as u64)).await
+            if let Err(error) =
+                self.put(&self.background, NOTICE_KEY, Bytes::new(), Some(NOTICE_TTL.as_millis() as u64)).await
             {
                 tracing::debug!(%error, "failed to announce a large transaction; other nodes' commands may time out");
             }
@@ -61,8 +67,17 @@ impl Store {
 
     /// Whether a large transaction runs in the keyspace on any node, or has just ended.
     pub(crate) async fn has_large(&self) -> bool {
-        self.large_ended.lock().is_some_and(|ended| ended.elapsed() < NOTICE_TTL)
-            || matches!(Box::pin(self.reader(Some(LOOKUP_TIMEOUT)).get(NOTICE_KEY)).await, Ok(Some(_)))
+        let age = self.large_seen.lock().map(|seen| seen.elapsed()).unwrap_or(Duration::MAX);
+        if age < NOTICE_TTL {
+            return true;
+        }
+        // Soon after a notice, a slow lookup is probably queued behind the transaction's chunks.
+        let timeout = (age > 3 * NOTICE_TTL).then_some(LOOKUP_TIMEOUT);
+        let is_found = matches!(Box::pin(self.reader(timeout).get(NOTICE_KEY)).await, Ok(Some(_)));
+        if is_found {
+            *self.large_seen.lock() = Some(Instant::now());
+        }
+        is_found
     }
 
     /// Whether to try again after `error`, for a job that `arrived` then.

@@ -35,8 +35,8 @@ pub struct Store {
     pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
-    /// When the last large transaction on this store ended.
-    pub(crate) large_ended: Mutex<Option<Instant>>,
+    /// When a large transaction was last known to run in the keyspace.
+    pub(crate) large_seen: Mutex<Option<Instant>>,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -52,7 +52,7 @@ impl Store {
             lines: Mutex::default(),
             hints,
             discarded: discarded.into(),
-            large_ended: Mutex::default(),
+            large_seen: Mutex::default(),
             blind_snapshot: Mutex::default(),
         })
     }

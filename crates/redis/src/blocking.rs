@@ -11,6 +11,7 @@ use bytes::Bytes;
 use drover_adapter::{Command, Job, Store, Txn};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
+use drover_kv::Reason;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +60,7 @@ async fn try_once(client: &Client, first: &First) -> Result<(Option<Arc<Store>>,
 async fn wait(
     client: &Client,
     store: Option<Arc<Store>>,
-    after: Timestamp,
+    mut after: Timestamp,
     again: Again,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Reply>> {
@@ -72,10 +73,23 @@ async fn wait(
             store = created(client) => store,
         },
     };
-    let rows = again.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
+    let rows: Vec<_> = again.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
     // Pops compete for elements. Readers of a stream do not.
     let class = again.blocked.read.is_none().then_some(again.kind as u8);
-    Ok(store.wait(client.session()?, rows, after, class, again)?.until(stop).await?.map(|done| done.output))
+    let session = client.session()?;
+    loop {
+        let done = match store.wait(session, rows.clone(), after, class, again.clone())?.until(&mut stop).await {
+            // A waiter shares an ordinary transaction. Only a job can have the large one.
+            Err(error) if error.reason == Reason::BatchTooLarge => {
+                store.run_one(session, Job::new(rows.clone(), Vec::new(), again.clone())).await?
+            }
+            result => return Ok(result?.map(|done| done.output)),
+        };
+        if done.output.is_some() {
+            return Ok(done.output);
+        }
+        after = done.snapshot;
+    }
 }
 
 /// Waits for the first write to the client's database.
@@ -133,6 +147,7 @@ impl Command<Attempt> for First {
 }
 
 /// A command that waits. Unlike its first run, it ignores keys of other types.
+#[derive(Clone)]
 struct Again {
     first: First,
     blocked: Blocked,

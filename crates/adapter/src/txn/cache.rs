@@ -1,6 +1,7 @@
 //! The rows of the snapshot that a transaction has fetched. Forgetting them is safe, because a snapshot is repeatable.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ pub(super) struct Cache {
     /// The ranges of which `rows` has every row, by their start. One may hide another, which costs only a fetch.
     complete: BTreeMap<Bytes, Interval>,
     memory_bytes: usize,
+    /// Raises [`MAX_BYTES`].
+    pub max_bytes: usize,
 }
 
 impl Cache {
@@ -29,16 +32,25 @@ impl Cache {
         self.memory_bytes
     }
 
+    pub fn is_full(&self) -> bool {
+        self.memory_bytes > self.max_bytes.max(MAX_BYTES)
+    }
+
     /// Adds rows, which are all that exist in the range `complete`.
     pub fn insert(&mut self, rows: impl IntoIterator<Item = (Bytes, Option<Row>)>, complete: Option<Interval>) {
-        if self.memory_bytes > MAX_BYTES {
-            *self = Self::default();
+        if self.is_full() {
+            *self = Self { max_bytes: self.max_bytes, ..Self::default() };
         }
         for (key, row) in rows {
-            self.memory_bytes += ROW_BYTES + payload_bytes(&key, row.as_ref());
-            self.rows.insert(key, row);
+            // A row keeps its whole page in memory, so a second copy of it would too.
+            if let Entry::Vacant(entry) = self.rows.entry(key) {
+                self.memory_bytes += ROW_BYTES + payload_bytes(entry.key(), row.as_ref());
+                entry.insert(row);
+            }
         }
         if let Some(range) = complete {
+            let starts = (Bound::Included(range.start().clone()), bounds(&range).1.cloned());
+            self.complete.extract_if(starts, |_, inner| range.covers(inner)).for_each(drop);
             self.memory_bytes += ROW_BYTES + 2 * range.start().len();
             self.complete.insert(range.start().clone(), range);
         }

@@ -10,6 +10,7 @@
 //! it shows data to a client.
 
 mod cache;
+mod neighbours;
 mod ranges;
 mod reads;
 mod snapshot;
@@ -26,6 +27,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
+use neighbours::Neighbours;
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;
@@ -41,6 +43,8 @@ const CHARGE_BYTES: usize = 64 << 10;
 const LARGE_CHARGE_BYTES: usize = 1 << 20;
 /// A transaction that holds this much is told that its own size is the problem.
 const LARGE_BYTES: usize = 24 << 20;
+/// Three times this many ranges fit a reservation.
+const MAX_HULLS: usize = 128;
 /// A large transaction probably wants the next rows too.
 const LARGE_READ_AHEAD: usize = 128;
 /// The limit of a transaction without a node, and so without a budget.
@@ -94,11 +98,14 @@ pub struct Txn {
     /// A scan fetches at least this many rows, because the next jobs probably want the next rows.
     read_ahead: usize,
     cache: Cache,
+    neighbours: Neighbours,
     writes: Writes,
     /// The read set. Each entry says whether its reader may write it, and so may reserve it.
     read_keys: BTreeMap<Bytes, bool>,
     read_ranges: Vec<(Interval, bool)>,
     read_bytes: usize,
+    /// A large transaction's prepares also conflict on rows that it did not read.
+    written_hulls: Vec<Interval>,
     discarded: Vec<Interval>,
     /// What the running job has declared.
     purpose: Option<Purpose>,
@@ -336,6 +343,9 @@ impl Txn {
     }
 
     pub(crate) async fn commit(&mut self) -> Result<()> {
+        if self.is_large() {
+            self.written_hulls = hulls(self.writes.rows().keys());
+        }
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         let mut mutations = Vec::with_capacity(self.writes.rows().len());
         for (key, row) in self.writes.take() {
@@ -361,8 +371,13 @@ impl Txn {
         Ok(())
     }
 
-    /// The part of the read set that may be reserved.
+    /// The rows that can conflict and may be reserved.
     pub(crate) fn footprint(self) -> Vec<Interval> {
+        if self.is_large() {
+            let ranges = self.read_ranges.iter().take(MAX_HULLS).map(|(range, _)| range.clone());
+            let all = hulls(self.read_keys.keys()).into_iter().chain(self.written_hulls.iter().cloned()).chain(ranges);
+            return all.filter(|range| self.may_write_all(range)).collect();
+        }
         let keys = self.read_keys.into_iter().map(|(key, writable)| (Interval::point(key), writable));
         keys.chain(self.read_ranges).filter_map(|(range, writable)| writable.then_some(range)).collect()
     }
@@ -383,6 +398,17 @@ impl Txn {
     fn may_write_all(&self, range: &Interval) -> bool {
         self.snapshot.as_ref().is_none_or(|snapshot| snapshot.store.may_write_all(&snapshot.user, range))
     }
+}
+
+/// Covers ascending `keys` with few ranges.
+fn hulls<'a>(mut keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<Interval> {
+    let keys_each = keys.len().div_ceil(MAX_HULLS);
+    let next = || {
+        let first = keys.next()?;
+        let last = keys.by_ref().take(keys_each - 1).last().unwrap_or(first);
+        Some(Interval::point(first.clone()).hull(&Interval::point(last.clone())))
+    };
+    std::iter::from_fn(next).collect()
 }
 
 fn check_count(verb: &str, rows: usize, limit: usize, setting: &str) -> Result<()> {

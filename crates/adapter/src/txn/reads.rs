@@ -12,6 +12,9 @@ use futures::future::BoxFuture;
 use super::{ROW_BYTES, Row, Txn, check_count};
 use crate::Result;
 
+/// A read of more keys already saves round trips.
+const FEW_KEYS: usize = 8;
+
 impl Txn {
     /// Reads a row. The transaction runs again if the row changes or expires before the commit.
     pub async fn get(&mut self, key: &Bytes) -> Result<Option<Row>> {
@@ -38,6 +41,11 @@ impl Txn {
                 keys.iter().filter(|key| !self.may_write(key)).cloned().map(Interval::point).collect();
             if !doubtful.is_empty() {
                 self.check(&doubtful, &[]).await?;
+            }
+            if self.is_large() && keys.len() <= FEW_KEYS {
+                for key in keys {
+                    self.fetch_neighbours(key).await;
+                }
             }
             let (mut rows, mut places, mut missing) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
             for (place, key) in keys.iter().enumerate() {

@@ -1,6 +1,6 @@
 //! Admits the writes of one job on a full disk.
 
-use super::Txn;
+use super::{ROW_BYTES, Txn};
 use crate::Result;
 
 /// Why a job writes. Each purpose may go further into the reserve of a full disk than the one before.
@@ -46,6 +46,9 @@ impl Txn {
             Purpose::Frees => &store.background.freeing(),
             Purpose::Finishes => &store.background.finishing(),
         };
-        session.check_space(store.attachment().id(), self.writes.since(0))
+        // Only a large transaction could cross a whole part of the reserve. It logs each row, locks it and stores it.
+        let stored_bytes = 3 * (self.writes.payload_bytes() + self.writes.rows().len() * ROW_BYTES);
+        let bytes = if self.is_large() { stored_bytes as u64 } else { 0 };
+        session.check_space(store.attachment().id(), self.writes.since(0), bytes)
     }
 }

@@ -52,6 +52,11 @@ impl Large {
         &self.limits
     }
 
+    /// Whether the cluster version is at least 0.5, so that all nodes can wait for a long transaction.
+    pub fn may_delay_others(&self) -> bool {
+        self.limits != *self.attachment.limits()
+    }
+
     /// The memory that the transaction may hold.
     pub fn memory_bytes(&self) -> usize {
         self.attachment.limits().batch_bytes * BYTES_FACTOR * MEMORY_FACTOR

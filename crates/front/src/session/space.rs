@@ -35,12 +35,18 @@ impl Session {
         Session { disk_use: Some(DiskUse::Finishing), ..self.clone() }
     }
 
-    /// Checks that the groups of `keys` have space for this session's puts. Iterates only while some disk is full.
+    /// Checks that the groups of `keys` have space for this session's puts, even after `bytes` more. Iterates only while
+    /// some disk is full.
     ///
     /// # Errors
     /// A definite `DISK_FULL`.
-    pub fn check_space<'a>(&self, keyspace: KeyspaceId, keys: impl Iterator<Item = &'a Bytes>) -> Result<(), Error> {
-        self.check_groups(keyspace, keys, self.disk_use.unwrap_or(DiskUse::Permanent))
+    pub fn check_space<'a>(
+        &self,
+        keyspace: KeyspaceId,
+        keys: impl Iterator<Item = &'a Bytes>,
+        bytes: u64,
+    ) -> Result<(), Error> {
+        self.check_groups(keyspace, keys, self.disk_use.unwrap_or(DiskUse::Permanent), bytes)
     }
 
     fn check_groups<'a>(
@@ -48,11 +54,12 @@ impl Session {
         keyspace: KeyspaceId,
         keys: impl Iterator<Item = &'a Bytes>,
         disk_use: DiskUse,
+        bytes: u64,
     ) -> Result<(), Error> {
         let front = self.front()?;
         front.check_own_disk_until_peers_are_known(disk_use)?;
         let groups = keys.filter_map(|key| front.coordinator().group_in(keyspace, key));
-        refusing_nodes(front, groups, disk_use).first().map_or(Ok(()), |node| Err(no_space(*node, disk_use)))
+        refusing_nodes(front, groups, disk_use, bytes).first().map_or(Ok(()), |node| Err(no_space(*node, disk_use)))
     }
 
     /// The nodes whose full disks make some group of a named keyspace refuse new data.
@@ -60,7 +67,7 @@ impl Session {
         let Ok(front) = self.front() else { return BTreeSet::new() };
         let routes = front.coordinator().routes().current();
         let Some(keys) = routes.keyspaces().primary(keyspace.0) else { return BTreeSet::new() };
-        refusing_nodes(front, routes.intersecting(&keys).map(|route| route.group), DiskUse::Permanent)
+        refusing_nodes(front, routes.intersecting(&keys).map(|route| route.group), DiskUse::Permanent, 0)
     }
 
     /// Checks the groups that a request writes, and returns the use for which this node's own disk must have space.
@@ -71,14 +78,14 @@ impl Session {
         let disk_use = self.disk_use.unwrap_or(own);
         match keys {
             Keys::Write(key) | Keys::ReadWrite(key) => {
-                self.check_groups(keyspace, [Bytes::copy_from_slice(key)].iter(), disk_use)?;
+                self.check_groups(keyspace, [Bytes::copy_from_slice(key)].iter(), disk_use, 0)?;
             }
             Keys::Commit(mutations, _) => {
-                self.check_groups(keyspace, mutations.iter().map(|mutation| &mutation.key), disk_use)?;
+                self.check_groups(keyspace, mutations.iter().map(|mutation| &mutation.key), disk_use, 0)?;
             }
             // A range may continue in another group, which this node may lead.
             Keys::WriteRange(range) | Keys::ReadWriteRange(range) => {
-                return self.check_groups(keyspace, [range.start()].into_iter(), disk_use).map(|()| disk_use);
+                return self.check_groups(keyspace, [range.start()].into_iter(), disk_use, 0).map(|()| disk_use);
             }
             Keys::Read(_) | Keys::ReadRange(_) | Keys::WriteAtCursor(_) => return Ok(disk_use),
         }
@@ -86,8 +93,16 @@ impl Session {
     }
 }
 
-fn refusing_nodes(front: &Front, groups: impl Iterator<Item = GroupId>, disk_use: DiskUse) -> BTreeSet<NodeId> {
-    let Some(disks) = front.disks_if_any_is_full() else { return BTreeSet::new() };
+fn refusing_nodes(
+    front: &Front,
+    groups: impl Iterator<Item = GroupId>,
+    disk_use: DiskUse,
+    bytes: u64,
+) -> BTreeSet<NodeId> {
+    let Some(mut disks) = front.disks_if_any_is_full() else { return BTreeSet::new() };
+    for disk in disks.values_mut().filter(|_| bytes > 0) {
+        *disk = DiskState::after(Some(*disk), disk.free_bytes.saturating_sub(bytes), disk.reserve_bytes);
+    }
     let dispatcher = front.coordinator().dispatcher();
     let of_group =
         |group| blocking(&disks, &dispatcher.directory().members(group), dispatcher.believed_leader(group), disk_use);

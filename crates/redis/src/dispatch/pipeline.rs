@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use drover_adapter::Store;
+use drover_kv::Reason;
 use futures::future::BoxFuture;
 
-use super::work::{self, Work};
+use super::work::{self, Abandonment, Work};
 use crate::error::denied;
 use crate::rows::{decode_string, encode_string, head_key, is_long};
 use crate::table::{self, Flag, Function, Spec};
@@ -89,14 +90,20 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
         ("get", [name]) => {
             match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
                 // A transaction finds such a key absent.
-                Err(error) if error.reason == drover_kv::Reason::KeyTooLarge => Ok(None),
+                Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
                 row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
             }
         }
         ("set", [name, value]) => {
-            match store.put(client.session()?, head_key(name), encode_string(value), None).await {
+            let abandonment = Abandonment::of(client);
+            let written = tokio::select! {
+                biased;
+                written = store.put(client.session()?, head_key(name), encode_string(value), None) => written,
+                () = abandonment.happened() => Err(drover_kv::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
+            };
+            match written {
                 // A consumer may still be admitted.
-                Err(error) if error.reason == drover_kv::Reason::DiskFull && !error.is_unknown() => Ok(None),
+                Err(error) if error.reason == Reason::DiskFull && !error.is_unknown() => Ok(None),
                 result => Ok(result.map(|()| Some(Reply::OK)).map_err(denied("write", "the key", name))?),
             }
         }

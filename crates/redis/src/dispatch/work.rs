@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_adapter::{Command, Job, Store, Txn};
-use drover_kv::Reason::{BatchTooLarge, KeyTooLarge, ValueTooLarge};
+use drover_kv::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::Admission;
 use crate::{Client, Context, Db, Error, Reply, Result};
@@ -19,12 +21,43 @@ pub(crate) trait Work: Send + Sync + 'static {
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>>;
 }
 
-struct InContext<W>(W, Context, Admission);
+/// A command can wait for minutes behind a large transaction. If its client has given up, a pop would lose its element.
+/// A shorter wait is not enough, because some clients close their side as soon as they have sent.
+pub(super) struct Abandonment {
+    left: CancellationToken,
+    after: Instant,
+}
+
+impl Abandonment {
+    pub fn of(client: &Client) -> Self {
+        Self { left: client.left.clone(), after: Instant::now() + client.node.config.limits.default_deadline }
+    }
+
+    fn has_happened(&self) -> bool {
+        self.left.is_cancelled() && Instant::now() >= self.after
+    }
+
+    pub async fn happened(&self) {
+        sleep_until(self.after).await;
+        self.left.cancelled().await;
+    }
+
+    fn error() -> drover_kv::Error {
+        let message = "the connection ended while the command waited; nothing was changed; send it again";
+        drover_kv::Error::definite(Reason::Unavailable, message)
+    }
+}
+
+struct InContext<W>(W, Context, Admission, Abandonment);
 
 impl<W: Work> Command<Reply> for InContext<W> {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
-        let Self(work, context, admission) = self;
+        let Self(work, context, admission, abandonment) = self;
         Box::pin(async move {
+            // A client that resends after each timeout would never see a large command finish.
+            if abandonment.has_happened() && !txn.is_large() {
+                return Err(Abandonment::error());
+            }
             admission.begin(context);
             let reply = work.run(&mut Db::new(txn, context)).await.or_else(Error::into_reply)?;
             admission.end(context, txn);
@@ -35,7 +68,7 @@ impl<W: Work> Command<Reply> for InContext<W> {
 
 pub(super) fn job(client: &Client, work: impl Work) -> Job<Reply> {
     let (reads, writes) = work.rows();
-    Job::new(reads, writes, InContext(work, client.context(), Admission::default()))
+    Job::new(reads, writes, InContext(work, client.context(), Admission::default(), Abandonment::of(client)))
 }
 
 /// Runs `work` in `store`, which is the result of [`Databases::existing`](crate::databases::Databases::existing).

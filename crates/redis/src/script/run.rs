@@ -55,7 +55,7 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     let node = db.context.node.as_ref().filter(|_| db.txn.is_large());
     let large_cpu = node.map(|node| node.config.lua.time_limit);
     let (pool, limit) = large_cpu.map_or((&pool::ORDINARY, TIME_LIMIT), |cpu| (&pool::LARGE, cpu * LARGE_TIME_FACTOR));
-    let deadline = Instant::now() + limit;
+    let (deadline, limit) = (Instant::now() + limit, (limit, large_cpu.is_some()));
     let worker = timeout_at(deadline, pool.acquire()).await.map_err(|_| timed_out(limit))??;
     // The script's thread borrows the transaction, which saves two thread switches for each command. This
     // future is only ever dropped together with its transaction, as when the runtime stops.
@@ -153,7 +153,9 @@ fn outgrown() -> Error {
         .into()
 }
 
-fn timed_out(limit: Duration) -> Error {
+/// Unlike a timeout, the failure of a large script is no reason to run it again.
+fn timed_out((limit, is_large): (Duration, bool)) -> Error {
+    let reason = if is_large { Reason::FailedPrecondition } else { Reason::Timeout };
     let message = format!("the script did not finish in {limit:?}; nothing was changed; retry, or do less in one call");
-    drover_kv::Error::definite(Reason::Timeout, message).into()
+    drover_kv::Error::definite(reason, message).into()
 }

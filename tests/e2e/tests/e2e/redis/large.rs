@@ -10,9 +10,10 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use futures::future::join_all;
 
-use super::batches::{reply, send};
+use super::batches::{assert_waits, reply, send};
 use super::collections::fill;
 use super::{Redis, head_key, pipeline, show, text};
+use crate::watch_service::metric;
 
 /// Moves all due jobs as Laravel does.
 const MIGRATE: &str = "local jobs = redis.call('zrangebyscore', KEYS[1], '-inf', 9)
@@ -71,6 +72,28 @@ async fn a_script_may_write_more_than_a_request_while_its_keys_are_contended() {
     churn.place(&head_key("notify"), churn.groups[0]).await.unwrap();
     churn.place(&head_key("ready"), churn.groups[1]).await.unwrap();
     migrate(&redis, 2_500, 20).await;
+
+    let (client, waiter) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    send(waiter, "BLMPOP 0 1 bulk LEFT COUNT 1500").await;
+    assert_waits(waiter).await;
+    fill(client, "RPUSH bulk", "", 1_501).await;
+    assert_eq!(reply(waiter).await.matches(", ").count(), 1_500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_script_needs_few_requests_for_its_undeclared_keys() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 400)).await;
+    let client = &mut redis.client(1).await;
+    add_jobs(client, "'set', 'job:' .. n, job", 3_000, 20).await;
+    let requests = async || metric(&redis.cluster, "drover_request_seconds_count").await;
+    let script = "local found = 0
+        for n = 1, 3001 do found = found + redis.call('del', 'job:' .. n * 997 % 3001, 'job:' .. n .. ':log') end
+        return found";
+    let before = requests().await;
+    assert_eq!(eval(client, script, &[]).await, "3000");
+    let used = requests().await - before;
+    assert!((400.0..1_000.0).contains(&used), "{used}");
+    assert_eq!(text(client, "DBSIZE").await, "0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,8 +111,8 @@ async fn backlogs_move_in_one_command_without_an_election() {
     assert_eq!(pipeline(client, &format!("LREM wide 1 {middle}; LLEN wide")).await, "1; 39999");
     add_jobs(client, "'zadd', 'scores', n, job", 200_000, 20).await;
     assert_eq!(pipeline(client, "ZREMRANGEBYSCORE scores 50000 149999; ZCARD scores").await, "100000; 100000");
-    assert_eq!(terms(&redis).await, before);
     assert_memory(&redis);
+    assert_eq!(terms(&redis).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,8 +124,8 @@ async fn a_transaction_writes_a_million_rows_and_no_more() {
     assert!(eval(client, &push(1_000_000), &["l"]).await.contains("more than 1000000 rows"));
     assert_eq!(eval(client, &push(999_999), &["l"]).await, "nil");
     assert_eq!(text(client, "LLEN l").await, "999999");
-    assert_eq!(terms(&redis).await, before);
     assert_memory(&redis);
+    assert_eq!(terms(&redis).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,20 +153,24 @@ async fn commands_outwait_a_slow_script_until_it_is_killed() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", "3s")).await;
     let (slow, killer) = (&mut redis.client(1).await, &mut redis.client(1).await);
     assert!(text(killer, "SCRIPT KILL").await.starts_with("NOTBUSY"));
-    slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "2", "n", "s"]).await.unwrap();
+    slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "3", "n", "s", "t"]).await.unwrap();
     let native = redis.native().await;
     let is_large = async || native.get(&b"\0\0l"[..]).await.unwrap().ok_or("no notice");
     wait_until("the script to become large", TIMEOUT, is_large).await.unwrap();
-    let delayed = [(1, "INCR n"), (2, "INCR n"), (2, "SET s 1")];
+    for abandoned in ["INCRBY n 10", "SET s 2"] {
+        send(&mut redis.client(2).await, abandoned).await;
+    }
+    let delayed = [(1, "INCR n"), (2, "INCR n"), (2, "SET t 1")];
     let delayed = delayed.map(async |(node, line)| run(&mut redis.client(node).await, line).await);
     let kill = async {
-        tokio::time::sleep(Duration::from_secs(4)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
         text(killer, "SCRIPT KILL").await
     };
     let (mut replies, killed) = tokio::join!(join_all(delayed), kill);
     replies.sort();
     assert_eq!((replies.join(" "), killed), ("1 2 OK".to_owned(), "OK".to_owned()));
     assert_eq!(reply(slow).await, "ERR Script killed by user with SCRIPT KILL; nothing was changed");
+    assert_eq!(text(killer, "MGET n s").await, "[2, nil]");
 }
 
 #[tokio::test(flavor = "multi_thread")]

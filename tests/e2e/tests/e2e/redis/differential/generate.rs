@@ -70,7 +70,11 @@ impl Generator {
     }
 
     fn commands(&mut self, most: usize) -> Vec<Command> {
-        (0..self.rng.random_range(1..=most)).map(|_| self.command()).collect()
+        let mut commands: Vec<_> = (0..self.rng.random_range(1..=most)).map(|_| self.command()).collect();
+        // Valkey 9.1 stops reading a long pipeline behind a blocked command. The others are defined only if they return all.
+        let unfit = ["BL", "BR", "BZ", "XREAD", "SCAN", "RAND", "SPOP"];
+        commands.retain(|command| !(self.has_bulk && unfit.iter().any(|part| command.name().contains(part))));
+        commands
     }
 
     fn command(&mut self) -> Command {
