@@ -253,6 +253,12 @@ impl GroupStore {
         self.sweeper.advance(self, &self.gc, bytes)
     }
 
+    /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new
+    /// files are likely to fit `free_bytes`. `u64::MAX` lifts a limit.
+    pub fn limit_space(&self, garbage_bytes: u64, free_bytes: u64) {
+        self.sweeper.limit_space(garbage_bytes, free_bytes);
+    }
+
     /// Notifies the sweeper of a committed batch, whose deletions become garbage from the safe point `garbage_from`.
     pub(crate) fn schedule_sweep(&self, changes: &Changes, garbage_from: Timestamp) {
         self.sweeper.committed(changes, garbage_from);

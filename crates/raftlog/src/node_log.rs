@@ -113,6 +113,17 @@ impl NodeLog {
         GroupLog::new(GroupLogReader { shared: self.shared.clone(), cell: cell.clone() })
     }
 
+    /// Sets whether the log frees the files of purged entries even within [`LogOptions::reclaim_bytes`]. Each call with
+    /// `true` starts one round. After a few, the log copies the entries that remain in old files, which takes space.
+    pub fn set_short_of_space(&self, is_short: bool) {
+        if let Some(engine) = &*self.shared.engine.read() {
+            engine.set_short_of_space(is_short);
+        }
+        if is_short {
+            self.shared.wake_reclaimer(0, self.shared.options.file_bytes);
+        }
+    }
+
     /// Returns the groups that have a vote or a log, or were passed to [`NodeLog::group`], in ascending order.
     pub fn groups(&self) -> Vec<GroupId> {
         let mut ids: Vec<GroupId> = self.shared.cells.lock().keys().copied().collect();

@@ -5,7 +5,8 @@
 //! such a tombstone or expired value together with all older versions.
 //!
 //! RocksDB compacts in response to writes, so garbage would stay on disk once they slow down. A sweep therefore also
-//! measures the garbage (`census`) and compacts where that is worth the work (`plan`).
+//! measures the garbage (`census`) and compacts where that is worth the work (`plan`). On a full disk, far less
+//! garbage is worth it.
 //!
 //! # Invariants
 //!
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 
 use self::compaction::{Compacted, Compaction};
 use self::pass::Pass;
-use self::plan::{Plan, has_many_deletions};
+use self::plan::{Plan, SpaceLimits, has_many_deletions};
 pub(crate) use self::schedule::Changes;
 use self::schedule::Schedule;
 use crate::bounds::PhysicalRange;
@@ -66,6 +67,11 @@ impl Sweeper {
     /// Accounts for a committed batch.
     pub fn committed(&self, changes: &Changes, garbage_from: Timestamp) {
         self.schedule.lock().committed(changes, garbage_from);
+    }
+
+    /// See [`GroupStore::limit_space`].
+    pub fn limit_space(&self, garbage_bytes: u64, free_bytes: u64) {
+        self.schedule.lock().limit(SpaceLimits { garbage_bytes, free_bytes });
     }
 
     /// Scans the next `bytes` of rows, or advances the compactions that follow the scan.

@@ -111,7 +111,7 @@ impl Pass {
         // Rows written behind the scan are not garbage, and RocksDB may have compacted in the meantime.
         let stored = self.stored.min(TableTotals::of(db, Family::Data).row_bytes);
         let garbage = stored.saturating_sub(self.census.retained());
-        let plan = Plan::new(self.spans, garbage);
+        let plan = Plan::new(self.spans, garbage, schedule.lock().limits);
         schedule.lock().finish(&self.census, if plan.is_done() { garbage } else { 0 }, self.unflushed, highest);
         plan
     }

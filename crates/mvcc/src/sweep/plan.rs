@@ -7,6 +7,29 @@ use crate::stats::TableTotals;
 /// Table bytes after which a sweep starts a new span. Limits the time and temporary space of one compaction.
 pub(super) const SPAN_BYTES: u64 = 128 << 20;
 
+/// The most that the compaction of one span is expected to write, including the files that overlap it.
+const SPAN_OUTPUT_BYTES: u64 = 3 * SPAN_BYTES;
+
+/// See [`crate::GroupStore::limit_space`].
+#[derive(Clone, Copy)]
+pub(super) struct SpaceLimits {
+    pub garbage_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl Default for SpaceLimits {
+    fn default() -> Self {
+        Self { garbage_bytes: u64::MAX, free_bytes: u64::MAX }
+    }
+}
+
+impl SpaceLimits {
+    /// How much the work of rewriting `retained` bytes counts against compacting.
+    pub fn weigh(self, retained: u64) -> u64 {
+        retained.min(self.garbage_bytes.saturating_mul(2))
+    }
+}
+
 /// A part of the `data` column family.
 pub(super) struct Span {
     pub range: PhysicalRange,
@@ -26,10 +49,13 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Plans to free `garbage` bytes, down to an eighth of what `spans` retain, if that is worth the work.
-    pub fn new(mut spans: Vec<Span>, garbage: u64) -> Self {
-        let retained = spans.iter().map(|span| span.retained).sum();
-        if !is_worth_compacting(garbage, retained) {
+    /// Plans to free `garbage` bytes, down to an eighth of what `spans` retain, if that is worth the work and fits.
+    pub fn new(mut spans: Vec<Span>, garbage: u64, limits: SpaceLimits) -> Self {
+        let retained: u64 = spans.iter().map(|span| span.retained).sum();
+        let file_bytes: u64 = spans.iter().map(|span| span.file_bytes).sum();
+        let output = (file_bytes as f64 * retained as f64 / (retained + garbage).max(1) as f64) as u64;
+        let retained = limits.weigh(retained);
+        if !is_worth_compacting(garbage, retained) || output.min(SPAN_OUTPUT_BYTES) > limits.free_bytes {
             return Self::default();
         }
         let density = |span: &Span| span.retained as f64 / span.file_bytes.max(1) as f64;
@@ -65,13 +91,17 @@ mod tests {
 
     /// Returns the positions of the spans that are compacted. Each has 100 MiB, and retains the given MiB.
     fn compacted(retained: [u64; 3], frees_space: bool) -> Vec<u8> {
+        compacted_within(retained, frees_space, SpaceLimits::default())
+    }
+
+    fn compacted_within(retained: [u64; 3], frees_space: bool, limits: SpaceLimits) -> Vec<u8> {
         let garbage = |n: u8| (100 - retained[usize::from(n)]) << 20;
         let span = |n| Span {
             range: PhysicalRange { lower: vec![n], upper: None },
             file_bytes: 100 << 20,
             retained: retained[usize::from(n)] << 20,
         };
-        let mut plan = Plan::new((0..3).map(span).collect(), (0..3).map(garbage).sum());
+        let mut plan = Plan::new((0..3).map(span).collect(), (0..3).map(garbage).sum(), limits);
         let mut order = Vec::new();
         while let Some(range) = plan.pop() {
             order.push(range.lower[0]);
@@ -86,5 +116,13 @@ mod tests {
         assert_eq!(compacted([100, 0, 90], true), [1]);
         assert_eq!(compacted([40, 100, 10], true), [2, 0]);
         assert_eq!(compacted([40, 100, 10], false), [2, 0, 1], "the plan ends even if nothing is freed");
+    }
+
+    #[test]
+    fn a_full_disk_compacts_little_garbage_but_only_if_the_new_files_fit() {
+        let limits = |free_megabytes: u64| SpaceLimits { garbage_bytes: 8 << 20, free_bytes: free_megabytes << 20 };
+        assert_eq!(compacted_within([100, 90, 99], true, limits(300)), [1]);
+        assert_eq!(compacted_within([100, 90, 99], true, limits(200)), [0_u8; 0]);
+        assert_eq!(compacted_within([100, 95, 99], true, limits(300)), [0_u8; 0]);
     }
 }

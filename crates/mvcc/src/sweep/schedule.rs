@@ -3,6 +3,7 @@
 use drover_hlc::Timestamp;
 
 use super::census::{Census, MIN_GARBAGE_BYTES, is_worth_compacting};
+use super::plan::SpaceLimits;
 use crate::bounds::PhysicalRange;
 
 /// Even a small write may replace a large value. It is swept after this delay, plus a millisecond for every
@@ -36,12 +37,21 @@ pub(super) struct Schedule {
     /// Total and average size of the newest versions, as of the last sweep.
     live_bytes: u64,
     average_bytes: u64,
+    pub limits: SpaceLimits,
 }
 
 impl Schedule {
     /// Makes a sweep due no later than `safe_point`.
     pub fn at(&mut self, safe_point: Timestamp) {
         self.due = self.due.min(safe_point);
+    }
+
+    /// Replaces the limits. The garbage that earlier sweeps have left may exceed a lower one.
+    pub fn limit(&mut self, limits: SpaceLimits) {
+        if limits.garbage_bytes < self.limits.garbage_bytes {
+            self.at(Timestamp::ZERO);
+        }
+        self.limits = limits;
     }
 
     /// Makes a sweep due when the ranges that have safe points change.
@@ -58,7 +68,7 @@ impl Schedule {
             return;
         }
         self.overwritten = self.overwritten.saturating_add(changes.bytes.max(changes.versions * self.average_bytes));
-        if is_worth_compacting(self.overwritten, self.live_bytes) {
+        if is_worth_compacting(self.overwritten, self.limits.weigh(self.live_bytes)) {
             self.at(changes.newest);
         } else {
             let delay_ms = LAZY_DELAY_MS + self.live_bytes / LAZY_BYTES_PER_MS;
@@ -92,9 +102,10 @@ impl Schedule {
         (self.live_bytes, self.average_bytes) = (census.newest, census.newest / census.keys.max(1));
         // Even an empty memtable has a size, which must not keep an idle store scanning.
         let expected = garbage + census.history + if unflushed < MIN_GARBAGE_BYTES { 0 } else { unflushed };
-        if is_worth_compacting(expected, census.newest + census.pinned) {
+        if is_worth_compacting(expected, self.limits.weigh(census.newest + census.pinned)) {
             self.at(census.history_until.max(highest.next().unwrap_or(Timestamp::MAX)));
         }
-        self.awaits_rules |= census.pinned > 0 && is_worth_compacting(expected + census.pinned, census.newest);
+        let newest = self.limits.weigh(census.newest);
+        self.awaits_rules |= census.pinned > 0 && is_worth_compacting(expected + census.pinned, newest);
     }
 }

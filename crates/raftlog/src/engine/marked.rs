@@ -49,6 +49,9 @@ pub trait RawEngine: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// As [`LogEngine::set_short_of_space`].
+    fn set_short_of_space(&self, _is_short: bool) {}
+
     /// Returns the number of the last stored batch, or zero if there is none.
     ///
     /// # Errors
@@ -146,5 +149,9 @@ impl<E: RawEngine> LogEngine for MarkedEngine<E> {
         let blocking_groups = self.engine.reclaim()?;
         self.mark.record_rewritten(E::rewritten_end(&self.dir)?)?;
         Ok(blocking_groups)
+    }
+
+    fn set_short_of_space(&self, is_short: bool) {
+        self.engine.set_short_of_space(is_short);
     }
 }

@@ -83,6 +83,9 @@ pub trait LogEngine: Send + Sync {
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         Ok(Vec::new())
     }
+
+    /// Sets whether [`LogEngine::reclaim`] frees what it can even if the log is within its size limit.
+    fn set_short_of_space(&self, _is_short: bool) {}
 }
 
 /// Opens the engine selected in `options`.

@@ -17,6 +17,7 @@
 //! - It syncs too rarely while it reclaims space, and discards details of OS errors: see `file_system.rs`.
 //! - A read may hit a file that is being reclaimed, so a failed read is retried with reclamation locked out.
 //! - It only frees disk space when [`RawEngine::reclaim`] is called.
+//! - Its size limit cannot change while it is open, so it gets the lowest, and this module applies the real one.
 
 use std::fmt;
 use std::ops::Range;
@@ -31,7 +32,7 @@ use drover_rafttypes::Entry;
 use parking_lot::Mutex;
 use protobuf2::reflect::MessageDescriptor;
 use protobuf2::{Clear, CodedInputStream, CodedOutputStream, Message, ProtobufError, ProtobufResult, UnknownFields};
-use raft_engine::internals::FilePipeLog;
+use raft_engine::internals::{FilePipeLog, LogQueue};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
 use super::file_system::CheckedFileSystem;
@@ -60,6 +61,9 @@ pub struct RaftEngineLog {
     spare_batch: Mutex<Option<LogBatch>>,
     reclaiming: Mutex<()>,
     broken: AtomicBool,
+    /// The number of files above which space is reclaimed, unless `is_short_of_space`.
+    max_files: u64,
+    is_short_of_space: AtomicBool,
 }
 
 impl RaftEngineLog {
@@ -71,12 +75,13 @@ impl RaftEngineLog {
         let path = dir.to_str().ok_or_else(|| LogError::engine(Place::file(dir), "open", "the path is not UTF-8"))?;
         check_consecutive(dir)?;
         check_newest_files(dir)?;
+        let file_bytes = options.file_bytes.min(options.reclaim_bytes);
         let config = Config {
             dir: path.to_owned(),
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             recovery_threads: 2,
-            target_file_size: ReadableSize(options.file_bytes.min(options.reclaim_bytes)),
-            purge_threshold: ReadableSize(options.reclaim_bytes),
+            target_file_size: ReadableSize(file_bytes),
+            purge_threshold: ReadableSize(file_bytes),
             // A recycled file has stale batches past its end, which would look like corruption.
             enable_log_recycle: false,
             ..Config::default()
@@ -95,6 +100,8 @@ impl RaftEngineLog {
             spare_batch: Mutex::new(None),
             reclaiming: Mutex::new(()),
             broken: AtomicBool::new(false),
+            max_files: options.reclaim_bytes / file_bytes.max(1),
+            is_short_of_space: AtomicBool::new(false),
         };
         sync_newest(dir).inspect_err(|_| log.broken.store(true, Ordering::Release))?;
         Ok(log)
@@ -209,10 +216,18 @@ impl RawEngine for RaftEngineLog {
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         let _reclaiming = self.reclaiming.lock();
+        let (first, last) = self.engine().file_span(LogQueue::Append);
+        if last - first < self.max_files && !self.is_short_of_space.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
         // raft-engine returns the groups that keep old files alive. It rewrites a group's entries after returning it
         // nine times.
         let blocking_groups = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files())?;
         Ok(blocking_groups.into_iter().map(GroupId).collect())
+    }
+
+    fn set_short_of_space(&self, is_short: bool) {
+        self.is_short_of_space.store(is_short, Ordering::Relaxed);
     }
 
     fn last_batch(&self) -> Result<u64, LogError> {

@@ -265,7 +265,7 @@ pub(crate) async fn run_node(
     nodes.repairs.follow(&peers);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
-    let listeners = optional.into_iter().map(|port| port.join(&config, &nodes)).collect();
+    let listeners = optional.into_iter().map(|port| port.join(&config, &nodes, &peers)).collect();
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
@@ -317,7 +317,8 @@ pub(crate) async fn run_node(
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
-    tokio::spawn(full_disk::shed_leadership(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
+    let relieving = full_disk::run(Arc::clone(&replicas), nodes, Arc::clone(&log), watch.subscribe());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
     let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };

@@ -1,20 +1,18 @@
 //! Transfers leadership away from a node whose disk is full, so that writes can continue.
 //!
 //! Moving to another full node would not help, and a new leader must write before it serves. So the node polls its
-//! peers and transfers only if a majority has space. Otherwise the group keeps its leader, refuses writes and serves
-//! reads.
+//! peers and transfers only if a majority has space. Otherwise the group keeps its leader, refuses new data and
+//! serves reads.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use drover_datadir::disk::DiskState;
 use drover_keys::NodeId;
 use drover_wire::proto::v1;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
-use super::replicas::{Replicas, Successors};
+use crate::node::replicas::{Replicas, Successors};
 use crate::status::Nodes;
 
 /// Delay between attempts. A transfer may fail, and a full node may win a later election.
@@ -22,26 +20,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Timeout for one round of transfers.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Transfers leadership away whenever the disk is full, until `stop`.
-pub async fn shed_leadership(
-    replicas: Arc<Replicas>,
-    nodes: Arc<Nodes>,
-    mut disk: watch::Receiver<DiskState>,
-    stop: CancellationToken,
-) {
-    let shedding = async {
-        while disk.wait_for(|state| state.full).await.is_ok() {
-            if replicas.leads() {
-                let others: Vec<NodeId> = nodes.others().into_keys().collect();
-                let candidates = with_space(&nodes.statuses_with_fallback(&others).await);
-                replicas.transfer_leadership(Successors::WithSpace(&candidates), TRANSFER_TIMEOUT).await;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
+/// Transfers leadership away whenever the disk is full.
+pub(super) async fn shed(replicas: &Replicas, nodes: &Nodes, mut disk: watch::Receiver<DiskState>) {
+    while disk.wait_for(|state| state.full).await.is_ok() {
+        if replicas.leads() {
+            let others: Vec<NodeId> = nodes.others().into_keys().collect();
+            let candidates = with_space(&nodes.statuses_with_fallback(&others).await);
+            replicas.transfer_leadership(Successors::WithSpace(&candidates), TRANSFER_TIMEOUT).await;
         }
-    };
-    tokio::select! {
-        () = stop.cancelled() => {}
-        () = shedding => {}
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -1,0 +1,94 @@
+//! Frees what a node normally leaves on its disk, while that is full.
+//!
+//! The Raft log may grow to `storage.raftlog_max_bytes` before it frees a file, and a store may be a third garbage
+//! before it is compacted. Either can exceed the consumers' part of the reserve, and nothing would be freed once they
+//! have stopped. So on a full disk both get a share of the reserve instead.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drover_coordinator::GroupDirectory;
+use drover_datadir::disk::DiskState;
+use drover_keys::GroupId;
+use drover_raftgroup::Group;
+use drover_raftlog::NodeLog;
+use drover_rafttypes::LogId;
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftLogStorage;
+use tokio::sync::watch;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The entries of all replicas may take the reserve divided by this, and so may their garbage.
+const RESERVE_DIVISOR: u64 = 16;
+/// The log is not kept for a follower that has been silent this long.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(directory: &GroupDirectory, log: &NodeLog, mut disk: watch::Receiver<DiskState>) {
+    // The log knows the sizes only of the entries after these.
+    let mut unmeasured = BTreeMap::new();
+    for id in log.groups() {
+        unmeasured.extend(log.group(id).get_log_state().await.ok().map(|state| (id, index(state.last_log_id))));
+    }
+    while disk.wait_for(|state| state.full).await.is_ok() {
+        loop {
+            let state = *disk.borrow();
+            apply(directory, log, &unmeasured, state).await;
+            if !state.full {
+                break;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Sets the limits that `disk` calls for, or lifts them.
+async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<GroupId, u64>, disk: DiskState) {
+    let replicas = directory.replicas();
+    let share = disk.reserve_bytes / RESERVE_DIVISOR / replicas.len().max(1) as u64;
+    let (garbage_bytes, free_bytes) = if disk.full { (share, disk.free_bytes / 4 * 3) } else { (u64::MAX, u64::MAX) };
+    // The log frees its files by copying the entries that remain, so there must be few.
+    let mut frees_files = disk.full;
+    for (id, _) in replicas {
+        let Some(group) = directory.running(id) else {
+            frees_files = false;
+            continue;
+        };
+        group.fsm().store().limit_space(garbage_bytes, free_bytes);
+        if disk.full {
+            let entries = log.group(id).get_log_reader().await;
+            let beyond = |bytes| entries.followed_by(bytes).max(unmeasured.get(&id).copied().unwrap_or(0));
+            purge(&group, beyond(share)).await;
+            let purged = index(group.raft().metrics().borrow_watched().purged);
+            frees_files &= beyond(4 * share) <= purged;
+        }
+    }
+    log.set_short_of_space(frees_files);
+}
+
+fn index(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |log_id| log_id.index)
+}
+
+/// Purges the log up to the index `wanted`, except for what a live follower needs. A full node refuses snapshots.
+async fn purge(group: &Group, wanted: u64) {
+    let metrics = group.raft().metrics().borrow_watched().clone();
+    let since_response = |node: &u64| metrics.heartbeat.as_ref()?.get(node)?.map(|at| at.into_inner().elapsed());
+    let is_live = |node: &u64| since_response(node).is_some_and(|ago| ago < LIVENESS_TIMEOUT);
+    let live = metrics.replication.iter().flatten().filter(|(node, _)| is_live(node));
+    let through = live.map(|(_, matched)| index(*matched)).fold(wanted, u64::min);
+    if through <= index(metrics.purged) {
+        return;
+    }
+    // Raft purges only up to its last snapshot, which is the last flush that it knows of. After a failure the replica
+    // stops and reports why, or the next round tries again.
+    if index(metrics.snapshot) < through
+        && group.fsm().flush().await.is_ok()
+        && group.raft().trigger().snapshot().await.is_ok()
+    {
+        let _ = group.raft().wait(Some(INTERVAL)).metrics(|now| index(now.snapshot) >= through, "a flush").await;
+    }
+    if group.raft().trigger().purge_log(through).await.is_ok() {
+        let _ = group.raft().wait(Some(INTERVAL)).metrics(|now| index(now.purged) >= through, "a purge").await;
+    }
+}
