@@ -6,7 +6,7 @@
 //!
 //! | The unit | is admitted as |
 //! |---|---|
-//! | pops | [`Purpose::Takes`], which stops first, so that the jobs in flight can still finish |
+//! | pops, or moves many jobs | [`Purpose::Takes`], which stops first, so that the jobs in flight can still finish |
 //! | only removes, sets expiries, or stores a cursor | [`Purpose::Frees`] |
 //! | removes and adds, as a job's completion does | [`Purpose::Finishes`] |
 //! | only adds | [`Purpose::Finishes`] if its connection can pay, and otherwise [`Purpose::Adds`] |
@@ -25,6 +25,8 @@ use crate::Context;
 
 /// A connection's allowance for updates, and the most credit that earlier removals leave.
 const ALLOWANCE_BYTES: usize = 1 << 20;
+/// A unit that removes and adds more than this moves many jobs. It loses none if it is refused.
+const BULK_BYTES: usize = 4 << 20;
 /// What a command costs besides its arguments.
 const COMMAND_BYTES: usize = 128;
 /// What a removal earns besides its own size, because a job grows when it is put back.
@@ -191,7 +193,7 @@ impl Admission {
         if tally.removed_bytes > 0 && !self.is_settled.swap(true, Ordering::Relaxed) {
             balance.earn(tally, shared);
         }
-        if tally.pops {
+        if tally.pops || tally.removed_bytes > 0 && tally.added_bytes > BULK_BYTES {
             Purpose::Takes
         } else if tally.added_bytes == 0 {
             Purpose::Frees
@@ -252,6 +254,7 @@ mod tests {
             ("zadd|retry|1|JOB", Finishes),
             ("zrem|delayed|a;rpush|q|JOB", Finishes),
             ("rpoplpush|q|active;set|lock|a", Takes),
+            (&format!("zrem|delayed|a;rpush|q{}", "|JOB".repeat(21)), Takes),
             ("ltrim|q|0|1", Frees),
             ("expire|q|9", Frees),
         ] {
