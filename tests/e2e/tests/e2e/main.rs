@@ -24,6 +24,7 @@ mod decoders;
 mod determinism;
 mod disk_full;
 mod drain;
+mod draining;
 mod elastic;
 mod etcd;
 mod examples;

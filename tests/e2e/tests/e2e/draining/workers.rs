@@ -1,0 +1,123 @@
+//! Stock workers start on a full disk, and run every job of a backlog, including delayed and failing ones.
+//!
+//! `redis/programs/backlog/run.rs` describes the scripts' roles and files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+
+use super::{FULL_MEGABYTES, Small};
+use crate::programs::{Process, command, confined, script};
+
+const JOBS: usize = 300;
+
+fn installed(path: &str) -> PathBuf {
+    Path::new(&std::env::var_os("REDIS_CLIENTS").expect("scripts/test sets REDIS_CLIENTS")).join(path)
+}
+
+fn python(name: &str) -> Command {
+    let mut python = command(installed("python/bin/python"));
+    python.arg("-B").arg(script(name));
+    python
+}
+
+async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
+    let small = Small::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (dir, address) = (small.cluster.dir().join("jobs"), small.cluster.node(NodeId(1)).redis_address());
+    let start = |role: &str| {
+        let mut program = library(role);
+        program.arg(role).env("PORT", address.rsplit(':').next().unwrap()).env("JOBS", JOBS.to_string());
+        program.env("RQ_REDIS_URL", format!("redis://{address}"));
+        Process::start(program, dir.join(format!("{role}.log")))
+    };
+    let lines: Vec<_> = (0..JOBS).map(|number| format!("{} {number}\n", "x".repeat(number * 10 + 1))).collect();
+    let (delayed, immediate) = lines.split_at(JOBS / 10);
+    fs::create_dir_all(dir.join("failing")).unwrap();
+    let failing = (0..JOBS).step_by(7).map(|number| (format!("failing/{number}"), String::new()));
+    let files = [("delayed", delayed.concat()), ("immediate", immediate.concat()), ("limit", ".".repeat(2 * JOBS))];
+    let empty = ["count", "done"].map(|name| (name, String::new()));
+    for (name, text) in files.into_iter().chain(empty).map(|(name, text)| (name.to_owned(), text)).chain(failing) {
+        fs::write(dir.join(name), text).unwrap();
+    }
+    start("enqueue").succeeds(10 * TIMEOUT).await;
+
+    small.leave_free(1, FULL_MEGABYTES).await;
+    small.wait_reply(1, "LPUSH q x", "OOM").await;
+    let mut workers: Vec<_> = roles.iter().map(|role| start(role)).collect();
+    let done = || fs::read_to_string(dir.join("done")).unwrap();
+    let is_done = async || {
+        workers.iter_mut().for_each(Process::assert_running);
+        let count = done().lines().count();
+        if count >= JOBS { Ok(()) } else { Err(count) }
+    };
+    wait_until("every job to run", 10 * TIMEOUT, is_done).await.unwrap();
+    start("settle").succeeds(10 * TIMEOUT).await;
+    assert_eq!(done().lines().count(), JOBS);
+    assert!(BTreeSet::from_iter(done().split_inclusive('\n')) == lines.iter().map(String::as_str).collect());
+    for log in workers.iter().map(Process::log) {
+        assert!(!log.contains("is full"), "{log}");
+    }
+    assert!(small.cluster.node_status(NodeId(1)).await.unwrap().disk_full);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn sidekiq_drains_a_full_disk_as_root() {
+    let ruby = |_: &str| {
+        let mut ruby = command("ruby");
+        ruby.arg(script("redis/backlog/with_sidekiq.rb"));
+        ruby.env("GEM_PATH", installed("sidekiq/usr/share/rubygems-integration/all"));
+        ruby
+    };
+    confined(drain(ruby, &["work"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn laravel_drains_a_full_disk_as_root() {
+    let php = |_: &str| {
+        let mut php = command("php");
+        php.arg("-d").arg(format!("include_path={}", installed("laravel/usr/share/php").display()));
+        php.arg(script("redis/backlog/with_laravel.php"));
+        php
+    };
+    confined(drain(php, &["work"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn bullmq_drains_a_full_disk_as_root() {
+    let node = |_: &str| {
+        let mut node = command("node");
+        node.arg(script("redis/backlog/with_bullmq.cjs")).env("NODE_PATH", installed("bullmq/node_modules"));
+        node
+    };
+    confined(drain(node, &["work"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn rq_drains_a_full_disk_as_root() {
+    // The stock `rq worker` runs each job in a process with a new connection.
+    let rq = |role: &str| {
+        if role != "worker" {
+            return python("redis/backlog/with_rq.py");
+        }
+        let mut rq = command(installed("python/bin/python"));
+        rq.args(["-B", "-m", "rq.cli"]).env("PYTHONPATH", script("redis/backlog"));
+        rq
+    };
+    confined(drain(rq, &["worker", "schedule"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn celery_drains_a_full_disk_as_root() {
+    confined(drain(|_| python("redis/draining_celery.py"), &["work"]));
+}
