@@ -10,7 +10,7 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use prost::{Message, Oneof};
 
-use crate::{Node, pubsub};
+use crate::{Node, pubsub, script};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -28,6 +28,9 @@ pub(crate) enum Question {
     /// The answer is whether the client was blocked.
     #[prost(message, tag = "4")]
     Unblock(Unblock),
+    /// The answer is a [`Killed`](script::kill::Killed).
+    #[prost(message, tag = "5")]
+    KillScript(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -46,7 +49,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5")]
     question: Option<Question>,
 }
 
@@ -67,6 +70,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Clients(Ids { ids }) => node.clients.list(&ids).encode_to_vec(),
         Question::Kill(Ids { ids }) => node.clients.kill(&ids).encode_to_vec(),
         Question::Unblock(Unblock { id, with_error }) => node.clients.unblock(id, with_error).encode_to_vec(),
+        Question::KillScript(()) => script::kill::here().encode_to_vec(),
     }))
 }
 
@@ -89,6 +93,7 @@ mod tests {
             (Question::Clients(Ids { ids: vec![] }), b"\x12\0"),
             (Question::Kill(Ids { ids: vec![1, 2] }), b"\x1a\x04\x0a\x02\x01\x02"),
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
+            (Question::KillScript(()), b"\x2a\0"),
         ] {
             assert_eq!(Request { question: Some(question) }.encode_to_vec(), bytes);
         }

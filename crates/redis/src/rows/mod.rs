@@ -11,6 +11,7 @@
 //! | `N generation element` | the value of one element of a large collection |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
 //! | `00 00 c …` | the position of a scan |
+//! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
 //! | `00 00 r` | the mark that ends a restore |
 //! | `00 00 s …` | a script |

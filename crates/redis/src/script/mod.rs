@@ -13,11 +13,11 @@
 //! [`prepare`] does all that must happen once, or outside the client's database. `run` is then an ordinary data command.
 
 mod cache;
+pub(crate) mod kill;
 mod pool;
 mod run;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use cache::Scripts;
@@ -32,7 +32,6 @@ use crate::{Args, Client, Error, Reply, Result};
 
 const PREFIX: &[u8] = b"\0\0s";
 const NAME_BYTES: usize = 40;
-const KILL_WAIT: Duration = Duration::from_secs(5);
 
 /// Checks that the user may run scripts, and turns `EVALSHA` of a known script into `EVAL`. The command itself reports an
 /// unknown or invalid script, because that must not abort a `MULTI`.
@@ -64,24 +63,12 @@ pub(crate) async fn script(client: &mut Client, mut args: Args<'_>) -> Result<Re
         }
         ("flush", _) if is_flush_mode(args) => flush(client).await,
         ("flush", _) => Err(Error::new("SCRIPT FLUSH only support SYNC|ASYNC option")),
-        ("kill", []) => kill().await,
+        ("kill", []) => kill::everywhere(&client.node).await,
         (known @ ("load" | "exists" | "kill"), _) => Err(Error::arity(&format!("script|{known}"))),
         (other, _) => Err(Error::new(format!(
             "unknown subcommand '{other}'. Drover supports SCRIPT LOAD, EXISTS, FLUSH and KILL."
         ))),
     }
-}
-
-/// As in Redis, this stops only a slow script, and waits for one that has just begun.
-async fn kill() -> Result<Reply> {
-    let deadline = Instant::now() + if pool::is_busy() { KILL_WAIT } else { Duration::ZERO };
-    while !pool::kill() {
-        if Instant::now() >= deadline {
-            return Err(Error::fixed("NOTBUSY No scripts in execution right now."));
-        }
-        tokio::time::sleep(KILL_WAIT / 100).await;
-    }
-    Ok(Reply::OK)
 }
 
 /// There are never any functions, so `FUNCTION FLUSH` succeeds.

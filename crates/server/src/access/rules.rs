@@ -67,7 +67,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Cluster/ListNodes", MONITOR),
     ("/drover.v1.Cluster/ListGroups", MONITOR),
     ("/drover.v1.Cluster/ListAuditEvents", MONITOR),
-    ("/drover.v1.Compat/GetCompat", MONITOR),
+    ("/drover.v1.Compat/GetCompat", AnyOf(&[Monitor, Backup])),
     ("/drover.v1.Distribution/GetRouteOwnership", MONITOR),
     ("/drover.v1.Distribution/GetSplitJob", MONITOR),
     ("/drover.v1.Distribution/ListSplitJobs", MONITOR),

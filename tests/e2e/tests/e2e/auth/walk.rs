@@ -36,7 +36,6 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Kv", "CompareAndSet" | "DeleteRange" | "Increment" | "Append" | "Swap") => "owner bearer admin root node",
         ("Balance", "GetPlan" | "Explain")
         | ("Cluster", "GetStatus" | "ListNodes" | "ListGroups" | "ListAuditEvents")
-        | ("Compat", "GetCompat")
         | ("Distribution", "GetRouteOwnership" | "GetSplitJob" | "ListSplitJobs" | "WatchSplitJob")
         | ("Init", "GetStartState")
         | ("Merge", "PlanMerge")
@@ -51,6 +50,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         | ("Merge", "AdvanceMerge")
         | ("Txn", "Resolve") => "operator admin root node",
         ("Balance", "GetPolicy") | ("History", "ListHolds") => "backup monitor operator admin root node",
+        ("Compat", "GetCompat") => "backup monitor operator admin root node",
         ("History", "ReleaseHold") => "backup operator admin root node",
         ("History", "SetHold" | "RenewHold") | ("Auth", "ListAccess") => "backup admin root node",
         ("Auth", "ChangeUser" | "ChangeRole" | "CreateToken" | "ListTokens" | "RevokeToken") => "admin root node",

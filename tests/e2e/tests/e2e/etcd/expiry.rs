@@ -178,7 +178,7 @@ async fn a_lease_outlasts_a_full_disk_as_root() {
     let (client, dir) = (etcd.client(1), etcd.cluster.node(NodeId(3)).data_dir());
     confine_renewals(&etcd).await;
     let fill = async |id| {
-        disk.leave_free(28);
+        disk.leave_free(17);
         let is_refused = async || match renew(&client, &[id]).await {
             Err(status) if status.message().ends_with("database space exceeded") => Ok(()),
             other => Err(format!("{other:?}")),
@@ -192,7 +192,7 @@ async fn a_lease_outlasts_a_full_disk_as_root() {
 #[ignore = "deep tier"]
 async fn a_full_node_forwards_the_writes_of_its_clients_as_root() {
     let (etcd, disk) = with_small_disk(NodeId(1)).await;
-    disk.leave_free(28);
+    disk.leave_free(17);
     wait_metric(&etcd.cluster.node(NodeId(1)).admin_address(), "drover_disk_full", |full| full == 1).await;
     for group in etcd.cluster.groups() {
         etcd.cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();

@@ -151,7 +151,7 @@ fn assert_memory(redis: &Redis) {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_outwait_a_slow_script_until_it_is_killed() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", "3s")).await;
-    let (slow, killer) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let (slow, killer) = (&mut redis.client(1).await, &mut redis.client(2).await);
     assert!(text(killer, "SCRIPT KILL").await.starts_with("NOTBUSY"));
     slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "3", "n", "s", "t"]).await.unwrap();
     let native = redis.native().await;
