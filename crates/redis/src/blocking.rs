@@ -140,7 +140,7 @@ impl Command<Attempt> for First {
             self.admission.begin(&self.context);
             let mut db = Db::new(txn, &self.context);
             let reply = dispatch::call(&mut db, &self.command).await.or_else(Error::into_reply)?;
-            self.admission.end(&self.context, db.txn);
+            self.admission.end(&self.context, db.txn, Some(&reply));
             Ok((reply, db.blocked))
         })
     }
@@ -191,7 +191,7 @@ impl Command<Option<Reply>> for Again {
             let First { context, admission, .. } = &self.first;
             admission.begin(context);
             let reply = self.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
-            admission.end(context, txn);
+            admission.end(context, txn, reply.as_ref());
             Ok(reply)
         })
     }

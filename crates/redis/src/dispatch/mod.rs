@@ -14,6 +14,7 @@
 mod call;
 mod pipeline;
 mod space;
+mod taken;
 pub(crate) mod work;
 
 use std::collections::VecDeque;

@@ -13,15 +13,17 @@
 //!
 //! A worker also writes in separate commands, on any connection of its pool and through any node. So each connection
 //! may *update*, as heartbeats and results do, within an allowance that a removal renews. It may *store*, as producers
-//! do, only as much as it has removed.
+//! do, only as much as it has removed, or what names a job that was [taken](super::taken).
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drover_adapter::{Purpose, Txn};
 use parking_lot::Mutex;
 
-use crate::Context;
+use super::taken::Taken;
+use crate::{Context, Reply};
 
 /// A connection's allowance for updates, and the most credit that earlier removals leave.
 const ALLOWANCE_BYTES: usize = 1 << 20;
@@ -31,9 +33,18 @@ const BULK_BYTES: usize = 4 << 20;
 const COMMAND_BYTES: usize = 128;
 /// What a removal earns besides its own size, because a job grows when it is put back.
 const SLACK_BYTES: usize = 512;
+/// How many of a unit's additions are searched for a job.
+const SEARCHED_COMMANDS: usize = 8;
 
-/// What all removals on this node have earned. It pays for connections that only record results.
-static SHARED_CREDIT: AtomicUsize = AtomicUsize::new(0);
+/// What a node's connections have earned together.
+#[derive(Default)]
+struct Shared {
+    /// From all removals. It pays for connections that only record results.
+    credit: AtomicUsize,
+    taken: Mutex<Taken>,
+}
+
+static SHARED: LazyLock<Shared> = LazyLock::new(Shared::default);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Effect {
@@ -50,24 +61,27 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
         "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush" | "blpop" | "brpop" | "blmpop" | "blmove" | "brpoplpush"
         | "spop" | "smove" | "zpopmin" | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => Effect::Pops,
         "del" | "unlink" | "getdel" | "hdel" | "lrem" | "ltrim" | "srem" | "zrem" | "zremrangebyrank"
-        | "zremrangebyscore" | "zremrangebylex" | "xdel" | "xtrim" => Effect::Removes,
+        | "zremrangebyscore" | "zremrangebylex" | "xdel" | "xtrim" | "rename" => Effect::Removes,
         "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => Effect::Expires,
         "hset" | "hsetnx" | "hmset" | "hincrby" | "hincrbyfloat" | "sadd" | "zadd" | "zincrby" | "lset" | "xsetid"
         | "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "setex" | "psetex" | "publish" => Effect::Updates,
         "set" if command.iter().skip(3).any(|word| is_any(word, &["ex", "px", "exat", "pxat"])) => Effect::Updates,
+        // The log of a job in Bull and BullMQ.
+        "rpush" if command[1].ends_with(b":logs") => Effect::Updates,
         "xadd" if is_any(&command[2], &["maxlen", "minid"]) => Effect::Updates,
         _ => Effect::Stores,
     }
 }
 
-/// Whether Sidekiq or Celery hands a job back or records its result. They do so on connections that look like a
-/// producer's, and drop the job if that fails.
+/// Whether Sidekiq, Celery or Dramatiq hands a job back or records its result. Unlike [`Taken`], this also works if the
+/// worker's connections reach different nodes.
 fn ends_a_job(name: &str, key: &[u8], value: &[u8]) -> bool {
     let has = |text: &str| value.windows(text.len()).any(|window| window == text.as_bytes());
     match name {
         "zadd" => has(r#""retry_count":"#),
         "rpush" => has(r#""jid":"#) && has(r#""enqueued_at":"#),
         "lpush" => has(r#""delivery_tag": "#) && has(r#""retries": "#) && !has(r#""retries": 0"#),
+        "hset" => key.ends_with(b".msgs") && has(r#""redis_message_id":"#) && has(r#""retries":"#),
         "set" | "setex" | "publish" => key.starts_with(b"celery-task-meta-"),
         _ => false,
     }
@@ -82,8 +96,8 @@ struct Tally {
     unschedules: bool,
     removed_bytes: usize,
     added_bytes: usize,
-    /// The name, key and last argument of the last command that added.
-    last_added: Option<(&'static str, Bytes, Bytes)>,
+    /// The name, key and last argument of the first commands that added.
+    added: Vec<(&'static str, Bytes, Bytes)>,
 }
 
 impl Tally {
@@ -99,7 +113,9 @@ impl Tally {
             effect @ (Effect::Updates | Effect::Stores) => {
                 self.stores |= effect == Effect::Stores;
                 self.added_bytes += bytes;
-                self.last_added = Some((name, command[1].clone(), command[command.len() - 1].clone()));
+                if self.added.len() < SEARCHED_COMMANDS {
+                    self.added.push((name, command[1].clone(), command[command.len() - 1].clone()));
+                }
             }
         }
     }
@@ -116,22 +132,26 @@ struct Balance {
 }
 
 impl Balance {
-    fn earn(&mut self, tally: &Tally, shared: &AtomicUsize) {
+    fn earn(&mut self, tally: &Tally, shared: &Shared) {
         let earned = tally.removed_bytes + SLACK_BYTES;
         let plus = |credit: usize| (credit + earned).min(ALLOWANCE_BYTES.max(earned));
-        shared.update(Ordering::Relaxed, Ordering::Relaxed, plus);
+        shared.credit.update(Ordering::Relaxed, Ordering::Relaxed, plus);
         self.updated = 0;
         if !self.is_producer || tally.unschedules {
             self.credit = plus(self.credit);
         }
     }
 
-    fn pay(&mut self, tally: &Tally, shared: &AtomicUsize) -> bool {
+    fn pay(&mut self, tally: &Tally, shared: &Shared) -> bool {
         let minus = |credit: usize| credit.checked_sub(tally.added_bytes);
-        if tally.last_added.as_ref().is_some_and(|(name, key, value)| ends_a_job(name, key, value)) {
+        let names_a_job = || {
+            let mut texts = tally.added.iter().flat_map(|(_, key, value)| [key, value]);
+            texts.any(|text| shared.taken.lock().pay(text, tally.added_bytes))
+        };
+        if tally.added.iter().any(|(name, key, value)| ends_a_job(name, key, value)) {
             true
         } else if tally.stores {
-            let rest = minus(self.credit);
+            let rest = minus(self.credit).or_else(|| names_a_job().then_some(self.credit));
             self.credit = rest.unwrap_or(0);
             self.is_producer |= rest.is_none();
             rest.is_some()
@@ -140,7 +160,7 @@ impl Balance {
             self.updated += tally.added_bytes;
             true
         } else {
-            shared.try_update(Ordering::Relaxed, Ordering::Relaxed, minus).is_ok()
+            shared.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, minus).is_ok() || names_a_job()
         }
     }
 }
@@ -175,21 +195,19 @@ impl Admission {
     }
 
     /// Tells `txn` how to admit what the unit has written since [`Admission::begin`].
-    pub fn end(&self, context: &Context, txn: &mut Txn) {
+    pub fn end(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) {
         with_account(context, |Account { tally, balance }| {
+            // Also while there is space, because the disk may fill before the job ends.
+            if let Some(reply) = reply.filter(|_| tally.pops) {
+                SHARED.taken.lock().remember(reply);
+            }
             let has_space = || txn.has_space(Purpose::Adds);
-            let purpose = self.decide(&std::mem::take(tally), balance, &SHARED_CREDIT, has_space);
+            let purpose = self.decide(&std::mem::take(tally), balance, &SHARED, has_space);
             txn.admit_as(purpose);
         });
     }
 
-    fn decide(
-        &self,
-        tally: &Tally,
-        balance: &mut Balance,
-        shared: &AtomicUsize,
-        has_space: impl Fn() -> bool,
-    ) -> Purpose {
+    fn decide(&self, tally: &Tally, balance: &mut Balance, shared: &Shared, has_space: impl Fn() -> bool) -> Purpose {
         if tally.removed_bytes > 0 && !self.is_settled.swap(true, Ordering::Relaxed) {
             balance.earn(tally, shared);
         }
@@ -231,7 +249,7 @@ mod tests {
     }
 
     /// Runs units on one connection to a full disk.
-    fn check(shared: &AtomicUsize, units: &[(&str, Purpose)]) {
+    fn check(shared: &Shared, units: &[(&str, Purpose)]) {
         let mut balance = Balance::default();
         for (index, (unit, expected)) in units.iter().enumerate() {
             let found = Admission::default().decide(&tally(unit), &mut balance, shared, || false);
@@ -249,6 +267,10 @@ mod tests {
             (r#"lpush|q|{"retries": 0, "delivery_tag": "a"}"#, Adds),
             (r#"lpush|q|{"retries": 1, "delivery_tag": "a"}"#, Finishes),
             (r#"rpush|q|{"jid":"a","enqueued_at":1}"#, Finishes),
+            (r#"hset|q.msgs|a|{"retries":1,"redis_message_id":"a"};rpush|q|a"#, Finishes),
+            (r#"hset|q.msgs|a|{"redis_message_id":"a"};rpush|q|a"#, Adds),
+            ("rpush|bull:q:7:logs|started", Finishes),
+            ("rename|wait|paused;set|is-paused|1", Finishes),
             ("set|lock|a|NX|PX|9", Finishes),
             ("hset|job|progress|5;xadd|events|MAXLEN|9|*|f|v", Finishes),
             ("zadd|retry|1|JOB", Finishes),
@@ -258,7 +280,7 @@ mod tests {
             ("ltrim|q|0|1", Frees),
             ("expire|q|9", Frees),
         ] {
-            check(&AtomicUsize::new(0), &[unit]);
+            check(&Shared::default(), &[unit]);
         }
     }
 
@@ -266,12 +288,19 @@ mod tests {
     fn a_connection_stores_what_it_removed_until_it_has_tried_to_store_more() {
         let (pop, unschedule) = (("rpop|q", Takes), ("zrem|schedule|JOB", Frees));
         let (push, refused) = (("lpush|q|JOB", Finishes), ("lpush|q|JOB", Adds));
-        check(&AtomicUsize::new(0), &[pop, push, refused, pop, refused, unschedule, push, refused]);
+        check(&Shared::default(), &[pop, push, refused, pop, refused, unschedule, push, refused]);
+    }
+
+    #[test]
+    fn any_connection_may_store_a_job_that_was_taken() {
+        let shared = Shared::default();
+        shared.taken.lock().remember(&Reply::bulk("id=4c1d9d3e6f1c2a9e try=1"));
+        check(&shared, &[("lpush|q|id=77b09d3e6f1c2a9e", Adds), ("lpush|q|id=4c1d9d3e6f1c2a9e try=2", Finishes)]);
     }
 
     #[test]
     fn updates_beyond_the_allowance_need_a_removal_on_the_node() {
-        let (shared, update, refused) = (AtomicUsize::new(0), ("hset|h|f|JOB", Finishes), ("hset|h|f|JOB", Adds));
+        let (shared, update, refused) = (Shared::default(), ("hset|h|f|JOB", Finishes), ("hset|h|f|JOB", Adds));
         let allowance = [update; 6];
         check(&shared, &[&allowance[..], &[refused, ("del|h", Frees)], &allowance, &[refused]].concat());
         check(&shared, &[("rpop|q", Takes)]);
@@ -282,7 +311,7 @@ mod tests {
     fn a_unit_that_runs_again_pays_once() {
         let (admission, mut balance) = (Admission::default(), Balance { credit: 250_000, ..Balance::default() });
         for _ in 0..2 {
-            assert_eq!(admission.decide(&tally("lpush|q|JOB"), &mut balance, &AtomicUsize::new(0), || false), Finishes);
+            assert_eq!(admission.decide(&tally("lpush|q|JOB"), &mut balance, &Shared::default(), || false), Finishes);
         }
     }
 }
