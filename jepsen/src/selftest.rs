@@ -663,6 +663,7 @@ mod tests {
         Guard::PeerVersionChecked,
         Guard::IncompleteEntriesWait,
         Guard::OwnWritesByReceipt,
+        Guard::TxnSpansResolved,
         Guard::FailedJobRolledBack,
         Guard::JobWritesAuthorized,
         Guard::LostCommitSettled,

@@ -15,25 +15,24 @@ mod ranges;
 mod reads;
 mod snapshot;
 mod space;
+mod steps;
 mod writes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cache::Cache;
-use drover_front::{Large, Received, Session};
-use drover_guards::{self as guards, Guard};
+use drover_front::{Large, Received};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, TxnId, Update, Versioned};
+use drover_kv::{Error, Limits, Reason, Versioned};
 use neighbours::Neighbours;
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;
 
-use crate::job::Receipt;
-use crate::{Result, Store, Version, commit};
+use crate::{Result, Version};
 
 /// The memory of a row besides its key and value.
 const ROW_BYTES: usize = 96;
@@ -43,10 +42,6 @@ const CHARGE_BYTES: usize = 64 << 10;
 const LARGE_CHARGE_BYTES: usize = 1 << 20;
 /// A transaction that holds this much is told that its own size is the problem.
 const LARGE_BYTES: usize = 24 << 20;
-/// Three times this many ranges fit a reservation.
-const MAX_HULLS: usize = 128;
-/// A large transaction probably wants the next rows too.
-const LARGE_READ_AHEAD: usize = 128;
 /// The limit of a transaction without a node, and so without a budget.
 const UNCHARGED_BYTES: usize = 64 << 20;
 
@@ -288,103 +283,6 @@ impl Txn {
         self.discarded.truncate(savepoint.discarded);
         self.held = savepoint.held;
     }
-}
-
-/// The steps that a batch takes.
-impl Txn {
-    /// Takes a snapshot, and fetches the `declared` rows with the same request if they fit.
-    pub(crate) async fn begin(
-        store: &Arc<Store>,
-        id: TxnId,
-        declared: BTreeSet<Bytes>,
-        jobs: usize,
-        large: Option<Arc<Large>>,
-    ) -> Result<Self> {
-        let (snapshot, rows) = Snapshot::take(store, declared.into_iter().collect(), large.is_some()).await?;
-        let (limits, read_ahead) = match &large {
-            Some(large) => (*large.limits(), LARGE_READ_AHEAD),
-            None => (*store.attachment().limits(), jobs),
-        };
-        let now = snapshot.at;
-        let mut txn = Self { snapshot: Some(snapshot), now, limits, large, id: id.0, read_ahead, ..Self::default() };
-        txn.cache.insert(rows, None);
-        txn.hold(0)?;
-        Ok(txn)
-    }
-
-    /// Checks the following accesses against `session`.
-    pub(crate) fn act_for(&mut self, session: Session) {
-        self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
-        self.purpose = None;
-    }
-
-    pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
-        self.writes.since(savepoint.depth)
-    }
-
-    /// Whether the transaction knows, without a read, that the row does not exist.
-    pub(crate) fn is_known_absent(&self, key: &Bytes) -> bool {
-        self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)) == Some(None)
-    }
-
-    /// Keeps a job's writes if it succeeded, its user may make them, and the disks admit them.
-    pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
-        if result.is_ok() && guards::on(Guard::JobWritesAuthorized) {
-            let doubtful = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
-            let doubtful: Vec<_> = doubtful.cloned().map(Interval::point).collect();
-            result = self.check(&[], &doubtful).await;
-        }
-        result = result.and_then(|()| self.admit_job());
-        match result {
-            Err(_) if guards::on(Guard::FailedJobRolledBack) => self.rollback(savepoint),
-            _ => self.writes.release(savepoint.depth),
-        }
-        result
-    }
-
-    pub(crate) async fn commit(&mut self) -> Result<()> {
-        if self.is_large() {
-            self.written_hulls = hulls(self.writes.rows().keys());
-        }
-        let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
-        let mut mutations = Vec::with_capacity(self.writes.rows().len());
-        for (key, row) in self.writes.take() {
-            let put = |row: Row| drover_wire::checked_put(row.value, row.ttl_ms, row.expire_at);
-            mutations.push(Mutation { key, update: row.map_or(Ok(Update::Delete), put)? });
-        }
-        let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
-        let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
-        // The disks have admitted each job, and a commit must not fail the most urgent one.
-        let session = store.background.finishing();
-        commit::commit(
-            store,
-            (&session, self.large.as_deref()),
-            TxnId(self.id),
-            self.now,
-            self.not_after,
-            (mutations, reads),
-        )
-        .await?;
-        for range in self.discarded.drain(..) {
-            let _ = store.hints.try_send(range);
-        }
-        Ok(())
-    }
-
-    /// The rows that can conflict and may be reserved.
-    pub(crate) fn footprint(self) -> Vec<Interval> {
-        if self.is_large() {
-            let ranges = self.read_ranges.iter().take(MAX_HULLS).map(|(range, _)| range.clone());
-            let all = hulls(self.read_keys.keys()).into_iter().chain(self.written_hulls.iter().cloned()).chain(ranges);
-            return all.filter(|range| self.may_write_all(range)).collect();
-        }
-        let keys = self.read_keys.into_iter().map(|(key, writable)| (Interval::point(key), writable));
-        keys.chain(self.read_ranges).filter_map(|(range, writable)| writable.then_some(range)).collect()
-    }
-
-    pub(crate) fn into_receipt(self) -> Receipt {
-        (self.now, self.charges.into())
-    }
 
     pub(crate) fn memory_bytes(&self) -> usize {
         let entries = self.writes.rows().len() + self.read_keys.len() + self.read_ranges.len() + self.discarded.len();
@@ -398,17 +296,6 @@ impl Txn {
     fn may_write_all(&self, range: &Interval) -> bool {
         self.snapshot.as_ref().is_none_or(|snapshot| snapshot.store.may_write_all(&snapshot.user, range))
     }
-}
-
-/// Covers ascending `keys` with few ranges.
-fn hulls<'a>(mut keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<Interval> {
-    let keys_each = keys.len().div_ceil(MAX_HULLS);
-    let next = || {
-        let first = keys.next()?;
-        let last = keys.by_ref().take(keys_each - 1).last().unwrap_or(first);
-        Some(Interval::point(first.clone()).hull(&Interval::point(last.clone())))
-    };
-    std::iter::from_fn(next).collect()
 }
 
 fn check_count(verb: &str, rows: usize, limit: usize, setting: &str) -> Result<()> {
