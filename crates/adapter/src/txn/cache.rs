@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use drover_keys::Interval;
+use drover_keys::{End, Interval};
 
 use super::writes::Rows;
 use super::{ROW_BYTES, Row, payload_bytes};
@@ -71,6 +71,13 @@ impl Cache {
         (!reverse || part.end() == range.end()).then_some(part)
     }
 
+    /// The bounds of what is unknown around a `key` that is unknown.
+    pub fn gap_around(&self, key: &Bytes) -> (Bytes, End) {
+        let start = self.last_complete(Bound::Included(key)).and_then(|below| below.end().as_key().cloned());
+        let end = self.complete.range::<Bytes, _>((Bound::Excluded(key), Bound::Unbounded)).next();
+        (start.unwrap_or_default(), end.map_or(End::Unbounded, |(start, _)| End::Key(start.clone())))
+    }
+
     fn last_complete(&self, until: Bound<&Bytes>) -> Option<&Interval> {
         self.complete.range::<Bytes, _>((Bound::Unbounded, until)).next_back().map(|(_, range)| range)
     }
@@ -82,8 +89,6 @@ pub(super) fn bounds(range: &Interval) -> (Bound<&Bytes>, Bound<&Bytes>) {
 
 #[cfg(test)]
 mod tests {
-    use drover_keys::End;
-
     use super::*;
 
     fn range(letters: &'static str) -> Interval {
@@ -95,6 +100,8 @@ mod tests {
         let mut cache = Cache::default();
         cache.insert([], Some(range("cf")));
         assert_eq!(["b", "c", "f"].map(|key| cache.get(&key.into())), [None, Some(None), None]);
+        let gaps = [("".into(), End::Key("c".into())), ("f".into(), End::Unbounded)];
+        assert_eq!(["b", "g"].map(|key| cache.gap_around(&key.into())), gaps);
         for (wanted, forward, reverse) in [
             ("az", None, None),
             ("dz", Some("df"), None),

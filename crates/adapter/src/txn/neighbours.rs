@@ -7,10 +7,13 @@ use bytes::Bytes;
 use drover_keys::{End, Interval};
 
 use super::Txn;
+use super::snapshot::Snapshot;
+use super::writes::Rows;
+use crate::Result;
 
 /// A transaction with fewer misses gains little.
 const MIN_MISSES: usize = 64;
-const PAGE_ROWS: usize = 128;
+const PAGE_ROWS: usize = 256;
 /// Enough for about 100,000 jobs in any order.
 const CACHE_BYTES: usize = 64 << 20;
 /// The pages are worth their cost if they serve this many reads for each miss.
@@ -41,13 +44,20 @@ impl Txn {
             let has_failed = neighbours.reads < MIN_READS_PER_MISS * neighbours.misses;
             *neighbours = Neighbours { reads: 0, misses: MIN_MISSES, has_failed };
         }
-        let bounds = (Interval::new(Bytes::new(), End::Key(key.clone())), Interval::new(key.clone(), End::Unbounded));
-        let (Ok(below), Ok(above)) = bounds else { return };
-        let pages = (snapshot.page(&below, true, false, PAGE_ROWS), snapshot.page(&above, false, false, PAGE_ROWS));
-        match tokio::try_join!(pages.0, pages.1) {
-            Ok(((low, below), (high, above))) => cache.insert(low.into_iter().chain(high), Some(below.hull(&above))),
+        let (start, end) = cache.gap_around(key);
+        let (below, above) = (Interval::new(start, End::Key(key.clone())).ok(), Interval::new(key.clone(), end).ok());
+        match tokio::try_join!(page(snapshot, below, true), page(snapshot, above, false)) {
+            Ok((below, above)) => {
+                let (pages, parts): (Vec<_>, Vec<_>) = below.into_iter().chain(above).unzip();
+                cache.insert(pages.into_iter().flatten(), parts.into_iter().reduce(|low, high| low.hull(&high)));
+            }
             // A neighbour may be locked, or in an unavailable group. The read itself reports its own failure.
             Err(_) => neighbours.has_failed = true,
         }
     }
+}
+
+async fn page(snapshot: &Snapshot, range: Option<Interval>, reverse: bool) -> Result<Option<(Rows, Interval)>> {
+    let Some(range) = range else { return Ok(None) };
+    snapshot.page(&range, reverse, false, PAGE_ROWS).await.map(Some)
 }
