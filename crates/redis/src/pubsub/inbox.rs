@@ -91,7 +91,8 @@ impl Inbox {
         if std::mem::replace(&mut *self.queue.lock(), Err(Error::fatal(cause))).is_ok() {
             tracing::info!(client = self.id, cause, "disconnected a Redis subscriber");
         }
-        self.changed.notify_one();
+        // In this order, a waiting connection closes without sending the error as a reply.
         self.killed.cancel();
+        self.changed.notify_one();
     }
 }
