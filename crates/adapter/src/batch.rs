@@ -58,13 +58,16 @@ struct Batch {
     needs_large: bool,
     /// Kept through that job's conflicts.
     large: Option<Arc<Large>>,
+    /// The rows that must not expire during that job.
+    expiring: Vec<Bytes>,
 }
 
 /// A batch has its own task, because it must outlive any one of its clients.
 pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) {
-    let (conflicts, footprint, took, needs_large, large) = Default::default();
+    let (conflicts, footprint, took, needs_large, large, expiring) = Default::default();
     let (store, pipelines, max_jobs) = (Arc::clone(store), items.into(), MAX_JOBS);
-    tokio::spawn(Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large }.drive());
+    let batch = Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large, expiring };
+    tokio::spawn(batch.drive());
 }
 
 impl Drop for Batch {
@@ -125,7 +128,12 @@ impl Batch {
 
     async fn become_large(&mut self) -> Result<()> {
         let large = tokio::time::timeout_at(self.pipelines[0].arrived + LONGEST, self.store.attachment().large());
-        self.large = Some(Arc::new(large.await.map_err(|_| timed_out())??));
+        let large = self.large.insert(Arc::new(large.await.map_err(|_| timed_out())??));
+        let expiring = std::mem::take(&mut self.expiring);
+        if large.may_delay_others() && !expiring.is_empty() {
+            self.store.postpone(&expiring).await;
+            self.footprint.extend(expiring.into_iter().map(Interval::point));
+        }
         Ok(())
     }
 
@@ -224,7 +232,7 @@ impl Batch {
                     match txn.end_job(savepoint, result).await {
                         // It may fit a transaction of its own, or else the large one.
                         Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
-                            self.needs_large = size == 0;
+                            (self.needs_large, self.expiring) = (size == 0, txn.take_expiring());
                             return (jobs, pipelines);
                         }
                         result => step.failure = result.err(),

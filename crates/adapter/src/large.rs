@@ -3,8 +3,6 @@
 //! It can hold its rows for minutes, and a job must not time out just because of that. It therefore keeps a *notice*, an
 //! internal row that soon expires. A job on any node that is out of time continues to wait if it finds the notice.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +13,7 @@ use drover_txn::is_conflict;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::Store;
+use crate::{Store, Txn};
 
 /// No job waits or reads for longer.
 pub(crate) const LONGEST: Duration = Duration::from_secs(300);
@@ -24,6 +22,7 @@ const NOTICE_TTL: Duration = Duration::from_secs(10);
 /// Short, because it delays the error of every job while the cluster is unavailable.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
+const POSTPONE_ATTEMPTS: usize = 3;
 
 impl Store {
     /// Runs `transaction` while it renews the reservation and the notice.
@@ -34,23 +33,17 @@ impl Store {
         transaction: impl Future,
     ) {
         let (store, may_delay_others) = (Arc::clone(self), large.may_delay_others());
-        // A task of their own, because one step of the transaction can outlast a lease.
-        let _renewals = AbortOnDropHandle::new(tokio::spawn(async move {
-            if may_delay_others {
-                tokio::join!(store.renew(reservation), store.post_notices());
-            }
-        }));
-        // Such a step must not hold up the thread's other tasks, which include Raft's.
-        let mut transaction = pin!(transaction);
-        poll_fn(|context| drover_seams::blocking::here(|| transaction.as_mut().poll(context))).await;
+        let _notices =
+            may_delay_others.then(|| AbortOnDropHandle::new(tokio::spawn(async move { store.post_notices().await })));
+        large.run(reservation, transaction).await;
         *self.large_seen.lock() = may_delay_others.then(Instant::now);
     }
 
-    async fn renew(&self, reservation: Option<Reservation>) {
-        while let Some(reservation) = &reservation {
-            sleep(RENEWAL_PERIOD).await;
-            let _ =
-                self.background.reserve(self.attachment().id(), reservation.clone(), Some(RENEWAL_PERIOD * 2)).await;
+    /// Keeps rows from expiring during the large transaction. After a failure, that may have to run again without them.
+    pub(crate) async fn postpone(self: &Arc<Self>, keys: &[Bytes]) {
+        for _ in 0..POSTPONE_ATTEMPTS {
+            let Err(error) = Txn::postpone(self, keys).await else { return };
+            tracing::debug!(%error, "failed to postpone the expiries that a large transaction depends on");
         }
     }
 

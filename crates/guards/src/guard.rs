@@ -674,6 +674,18 @@ guards! {
     /// H57: a group would collect by its retention alone.
     SafePointBehindFloor:
         "drover-raftgroup::integration" "duties::the_safe_point_stays_at_the_floor";
+    /// H57: a read would be served from kept history that had already been collected.
+    KeptHistoryRises:
+        "drover-fsm::integration" "kept::released_history_never_returns";
+    /// H57: the rows of a move would change while they are copied.
+    KeptHistoryPinned:
+        "drover-fsm::integration" "kept::history_moves_with_its_range";
+    /// H57: a move would lose the history that a keyspace keeps.
+    KeptHistoryTravels:
+        "drover-fsm::integration" "kept::history_moves_with_its_range";
+    /// H81: a watch of one etcd key would skip the changes since its start.
+    WatchedKeyUnchanged:
+        "drover-e2e::e2e" "etcd::watch::history::a_watch_of_one_key_gets_every_change_since_its_start";
     /// H58: a page of changes would omit a collected deletion, and a restore would bring the key back.
     ChangesKeptFromStart:
         "drover-fsm" "read::tests::changes_that_garbage_collection_overtakes_are_refused";
@@ -686,6 +698,10 @@ guards! {
     /// H67: a watch would skip the events that did not fit into one group's page.
     WatchWaitsForAllParts:
         "drover-coordinator::integration" "watch::events_of_any_size_arrive_once_and_in_order";
+    /// H68: a count would miss the writes that overtook the scan which cached the range's heads.
+    HeadsCatchUp: "drover-mvcc::integration" "derived::heads_agree_with_the_store_through_any_changes";
+    /// H68: a watch would miss the versions in table files, and those that the list of recent writes has evicted.
+    UnlistedWritesWalked: "drover-mvcc::integration" "derived::versions_that_are_not_listed_are_scanned";
     /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
     WatchIndexComplete:
         "drover-fsm::integration" "watch::the_index_agrees_with_the_store_through_arming_and_eviction";
@@ -770,6 +786,9 @@ guards! {
     /// H79: a command would commit after the lease on a row that it had cached.
     LeaseBoundsCommit:
         "drover-server::integration" "new_port::served::a_job_that_misses_its_not_after_runs_again_and_fails_alone_unless_it_renews";
+    /// H79: a client would see a key expire, and a script that found the key would commit afterwards.
+    OverdueRowDeleted:
+        "drover-e2e::e2e" "redis::large::a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer";
     /// H80: a waiter would sleep through a write between its snapshot and the start of its watch.
     WaitFromSnapshot:
         "drover-server::integration" "new_port::jobs::a_waiter_sees_a_write_between_its_snapshot_and_its_wait";
@@ -784,7 +803,7 @@ guards! {
         "drover-e2e::e2e" "etcd::differential::random_requests_get_the_same_responses_as_from_etcd";
     /// H82: a lease would expire during an outage in which its client could not renew it.
     OutageSparesLeases:
-        "drover-etcd" "lease::reaper::tests::a_gap_restarts_a_short_ttl_and_adds_a_minute_to_a_long_one";
+        "drover-etcd" "lease::reaper::tests::a_long_outage_restarts_a_short_ttl_and_adds_a_minute_to_a_long_one";
     /// H83: the sweeper would delete the elements of a live Redis collection.
     SweepSparesLive:
         "drover-redis" "rows::tests::only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported",

@@ -36,10 +36,14 @@ impl Cache {
         self.memory_bytes > self.max_bytes.max(MAX_BYTES)
     }
 
+    pub fn clear(&mut self) {
+        *self = Self { max_bytes: self.max_bytes, ..Self::default() };
+    }
+
     /// Adds rows, which are all that exist in the range `complete`.
     pub fn insert(&mut self, rows: impl IntoIterator<Item = (Bytes, Option<Row>)>, complete: Option<Interval>) {
         if self.is_full() {
-            *self = Self { max_bytes: self.max_bytes, ..Self::default() };
+            self.clear();
         }
         for (key, row) in rows {
             // A row keeps its whole page in memory, so a second copy of it would too.

@@ -11,6 +11,7 @@
 
 mod cache;
 mod neighbours;
+mod postponed;
 mod ranges;
 mod reads;
 mod snapshot;
@@ -57,11 +58,20 @@ pub struct Row {
     commit_ts: Option<Timestamp>,
     /// Set by [`Txn::put_for`].
     ttl_ms: Option<u64>,
+    is_postponed: bool,
+}
+
+impl Row {
+    fn written(value: Bytes, expire_at: Option<Timestamp>, ttl_ms: Option<u64>) -> Self {
+        Self { value, expire_at, commit_ts: None, ttl_ms, is_postponed: false }
+    }
 }
 
 impl From<Versioned> for Row {
     fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
-        Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None }
+        let original = expire_at.and_then(postponed::original);
+        let (expire_at, is_postponed) = (original.or(expire_at), original.is_some());
+        Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None, is_postponed }
     }
 }
 
@@ -104,6 +114,8 @@ pub struct Txn {
     discarded: Vec<Interval>,
     /// What the running job has declared.
     purpose: Option<Purpose>,
+    /// Its reads that may soon expire, after [`Txn::outlast_expiries`].
+    expiring: Option<Vec<Bytes>>,
     /// The memory that the commands hold.
     held: usize,
     charged: usize,
@@ -214,14 +226,14 @@ impl Txn {
         }
         self.limits.check_value(&value)?;
         drover_wire::checked_put(Bytes::new(), None, expire_at)?;
-        self.write(key, Some(Row { value, expire_at, commit_ts: None, ttl_ms: None }))
+        self.write(key, Some(Row::written(value, expire_at, None)))
     }
 
     /// Buffers a put that expires `ttl_ms` after the commit, so a watch always sees its value. With [`Txn::put`], a
     /// commit after the expiry stores a deletion. Until the commit, the row reads as having no expiry.
     pub fn put_for(&mut self, key: Bytes, value: Bytes, ttl_ms: u64) -> Result<()> {
         self.limits.check_value(&value)?;
-        self.write(key, Some(Row { value, expire_at: None, commit_ts: None, ttl_ms: Some(ttl_ms) }))
+        self.write(key, Some(Row::written(value, None, Some(ttl_ms))))
     }
 
     /// Buffers a delete. Fails beyond a limit.
@@ -245,6 +257,10 @@ impl Txn {
     /// Charges memory until the enclosing savepoint ends. Reads charge the rows that they return, except for
     /// [`Txn::walk`]. Call it before allocating anything whose size the client chooses.
     pub fn hold(&mut self, bytes: usize) -> Result<()> {
+        // Rows that were fetched in advance must not make a command fail.
+        if self.large.as_ref().is_some_and(|large| self.memory_bytes().saturating_add(bytes) > large.memory_bytes()) {
+            self.cache.clear();
+        }
         let total = self.memory_bytes().saturating_add(bytes);
         let missing = total.saturating_sub(self.charged);
         match (&self.snapshot, &self.large) {

@@ -14,8 +14,8 @@ use crate::Result;
 /// A transaction with fewer misses gains little.
 const MIN_MISSES: usize = 64;
 const PAGE_ROWS: usize = 256;
-/// Enough for about 100,000 jobs in any order.
-const CACHE_BYTES: usize = 64 << 20;
+/// The cache may take this fraction of the memory. By default, that holds 100,000 jobs of 2 KB, to be read in any order.
+const CACHE_SHARE: usize = 2;
 /// The pages are worth their cost if they serve this many reads for each miss.
 const MIN_READS_PER_MISS: usize = 8;
 
@@ -30,7 +30,7 @@ pub(super) struct Neighbours {
 impl Txn {
     /// Called before `key` is read.
     pub(super) async fn fetch_neighbours(&mut self, key: &Bytes) {
-        let Self { neighbours, cache, writes, snapshot: Some(snapshot), .. } = self else { return };
+        let Self { neighbours, cache, writes, snapshot: Some(snapshot), large: Some(large), .. } = self else { return };
         neighbours.reads += 1;
         if cache.get(key).is_some() || writes.rows().contains_key(key) || key.len() > self.limits.key_bytes {
             return;
@@ -39,7 +39,7 @@ impl Txn {
         if neighbours.has_failed || neighbours.misses < MIN_MISSES {
             return;
         }
-        cache.max_bytes = CACHE_BYTES;
+        cache.max_bytes = large.memory_bytes() / CACHE_SHARE;
         if cache.is_full() {
             let has_failed = neighbours.reads < MIN_READS_PER_MISS * neighbours.misses;
             *neighbours = Neighbours { reads: 0, misses: MIN_MISSES, has_failed };

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     fn rows() -> impl Strategy<Value = Rows> {
-        let row = "[a-z]".prop_map(|value| Row { value: value.into(), expire_at: None, commit_ts: None, ttl_ms: None });
+        let row = "[a-z]".prop_map(|value| Row::written(value.into(), None, None));
         prop::collection::btree_map("[a-h]".prop_map(Bytes::from), prop::option::of(row), 0..6)
     }
 

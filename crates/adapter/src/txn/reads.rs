@@ -24,7 +24,12 @@ impl Txn {
     /// Like [`Txn::get`], with few requests for many rows.
     pub async fn get_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
         let rows = self.peek_many(keys).await?;
-        keys.iter().try_for_each(|key| self.validate(key))?;
+        for (key, row) in keys.iter().zip(&rows) {
+            if let Some(row) = row {
+                self.note_expiry(key, row);
+            }
+            self.validate(key)?;
+        }
         Ok(rows)
     }
 

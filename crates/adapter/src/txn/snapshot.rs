@@ -9,8 +9,9 @@ use drover_coordinator::cursor::Cursor;
 use drover_front::{Answer, Reader, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
-use drover_kv::{Error, Reason, ScanLimits, Versioned};
+use drover_kv::{Entry, Error, Reason, ScanLimits, Versioned};
 use drover_wire::{ReadOptions, ScanPageRequest};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Row;
@@ -28,6 +29,8 @@ pub(super) struct Snapshot {
     pub at: Timestamp,
     /// The session of the running job.
     pub user: Session,
+    /// The postponed rows that it has reported as absent.
+    pub overdue: Mutex<Vec<Bytes>>,
     taken: Instant,
     /// How long it may go on sending requests.
     lifetime: Duration,
@@ -47,10 +50,10 @@ impl Snapshot {
         };
         let lifetime = if is_large { LONGEST } else { store.attachment().default_timeout() / 2 };
         let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
-        Ok((
-            Self { store: Arc::clone(store), at, user, taken, lifetime, requests },
-            keys.into_iter().zip(rows_of(rows)).collect(),
-        ))
+        let snapshot =
+            Self { store: Arc::clone(store), at, user, overdue: Mutex::default(), taken, lifetime, requests };
+        let rows = snapshot.live_rows(&keys, rows, at);
+        Ok((snapshot, keys.into_iter().zip(rows).collect()))
     }
 
     pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
@@ -59,7 +62,7 @@ impl Snapshot {
 
     /// Reads as many of the first `keys` as fit one response, at least one.
     pub async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Option<Row>>> {
-        Ok(rows_of(self.reader()?.at(at).get_many(keys).await?.0).collect())
+        Ok(self.live_rows(keys, self.reader()?.at(at).get_many(keys).await?.0, at))
     }
 
     /// The timestamp of the newest put or delete that is still stored, even if it is after the snapshot.
@@ -90,12 +93,25 @@ impl Snapshot {
             Some(next) if reverse => Interval::new(next, range.end().clone()),
             Some(next) => Interval::new(range.start().clone(), End::Key(next)),
         };
-        let rows = entries.into_iter().map(|entry| (entry.key, Some(entry.version.into()))).collect();
+        let live = |Entry { key, version }| self.live_row(&key, version, self.at).map(|row| (key, Some(row)));
+        let rows = entries.into_iter().filter_map(live).collect();
         Ok((rows, part.map_err(|_| unexpected())?))
     }
 
     pub async fn count(&self, range: &Interval) -> Result<u64> {
         self.reader()?.count(range.clone()).await
+    }
+
+    fn live_rows(&self, keys: &[Bytes], versions: Vec<Option<Versioned>>, at: Timestamp) -> Vec<Option<Row>> {
+        keys.iter().zip(versions).map(|(key, version)| self.live_row(key, version?, at)).collect()
+    }
+
+    fn live_row(&self, key: &Bytes, version: Versioned, at: Timestamp) -> Option<Row> {
+        let row = Some(Row::from(version)).filter(|row| !row.is_overdue(at));
+        if row.is_none() && at == self.at {
+            self.overdue.lock().push(Bytes::copy_from_slice(key));
+        }
+        row
     }
 
     fn reader(&self) -> Result<Reader<'_>> {
@@ -112,8 +128,4 @@ impl Snapshot {
             format!("the command's reads took over {lifetime:?}; nothing was changed; request less at a time");
         Err(Error::definite(Reason::BatchTooLarge, message))
     }
-}
-
-fn rows_of(versions: Vec<Option<Versioned>>) -> impl Iterator<Item = Option<Row>> {
-    versions.into_iter().map(|version| version.map(Row::from))
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_front::{Large, Session};
 use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
-use drover_kv::{Mutation, ReadSet, TxnId, Update};
+use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
 
 use super::snapshot::Snapshot;
 use super::{Row, Savepoint, Txn};
@@ -43,7 +43,7 @@ impl Txn {
     /// Checks the following accesses against `session`.
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
-        self.purpose = None;
+        (self.purpose, self.expiring) = (None, None);
     }
 
     pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
@@ -71,7 +71,9 @@ impl Txn {
     }
 
     pub(crate) async fn commit(&mut self) -> Result<()> {
+        let must_run_again = self.delete_overdue();
         if self.is_large() {
+            self.cache.clear();
             self.written_hulls = hulls(self.writes.rows().keys());
         }
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
@@ -93,6 +95,9 @@ impl Txn {
             (mutations, reads),
         )
         .await?;
+        if must_run_again {
+            return Err(Error::definite(Reason::TxnConflict, "a key has expired; nothing was changed; try again"));
+        }
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }

@@ -105,7 +105,7 @@ mod tests {
                         prop_assert_eq!(&(writes.rows.clone(), writes.payload_bytes), &copies.split_off(number)[0]);
                     }
                     _ => {
-                        let row = Row { value: vec![0; number].into(), expire_at: None, commit_ts: None, ttl_ms: None };
+                        let row = Row::written(vec![0; number].into(), None, None);
                         writes.write(vec![key].into(), (number > 0).then_some(row));
                     }
                 }

@@ -1,14 +1,17 @@
 //! The node's one large transaction (`docs/internals/design/0008-transactions.md#large-transactions`).
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use drover_catalog::Version;
 use drover_datadir::disk::DiskUse;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Limits};
+use drover_kv::{Error, Limits, Reservation};
 use drover_wire::CommitRequest;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
 
 use super::Attachment;
 
@@ -20,6 +23,7 @@ const BYTES_FACTOR: usize = 8;
 const DEADLINE_FACTOR: u32 = 4;
 /// The memory is this many times the bytes that it may write, because it also holds what it read, and a reply.
 const MEMORY_FACTOR: usize = 4;
+const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 
 /// The right to exceed the limits of a request, with memory outside `limits.inflight_bytes`. It ends on drop.
 #[non_exhaustive]
@@ -62,6 +66,18 @@ impl Large {
         self.attachment.limits().batch_bytes * BYTES_FACTOR * MEMORY_FACTOR
     }
 
+    /// Runs `transaction`, and meanwhile renews a reservation that [`Attachment::background`] holds.
+    pub async fn run<T>(&self, reservation: Option<Reservation>, transaction: impl Future<Output = T>) -> T {
+        // A task of its own, because one step of the transaction can outlast a lease.
+        let mut renewals = JoinSet::new();
+        if let Some(reservation) = reservation.filter(|_| self.may_delay_others()) {
+            renewals.spawn(renew(self.attachment.clone(), reservation));
+        }
+        // Such a step must not hold up the thread's other tasks, which include Raft's.
+        let mut transaction = pin!(transaction);
+        poll_fn(|context| drover_seams::blocking::here(|| transaction.as_mut().poll(context))).await
+    }
+
     /// Commits with the rights of [`Attachment::background`]. The caller has checked that the disks have space.
     /// Poll the future to completion.
     ///
@@ -74,5 +90,12 @@ impl Large {
         let result = front.coordinator().commit_large(scope, commit, not_after, self.limits, deadline).await;
         timer.finish(result.as_ref().map(drop).map_err(|error| error.reason));
         result
+    }
+}
+
+async fn renew(attachment: Attachment, reservation: Reservation) {
+    loop {
+        tokio::time::sleep(RENEWAL_PERIOD).await;
+        let _ = attachment.background().reserve(attachment.id(), reservation.clone(), Some(RENEWAL_PERIOD * 2)).await;
     }
 }

@@ -91,6 +91,7 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
             match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
                 // A transaction finds such a key absent.
                 Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
+                Ok(Some(row)) if row.is_postponed() => Ok(None),
                 row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
             }
         }

@@ -148,6 +148,30 @@ fn assert_memory(redis: &Redis) {
     }
 }
 
+/// Hazard H79. BullMQ checks a job's lock in the script that also removes the old jobs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100)).await;
+    let (node, point) = (redis.cluster.node(NodeId(1)), CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Unsent));
+    let [worker, getter, lister] = &mut [redis.client(1).await, redis.client(1).await, redis.client(1).await];
+    pipeline(worker, "SET lock mine EX 5; SET other mine EX 5; SET later mine EX 300; SET clock 1 EX 5").await;
+    let later = text(worker, "PEXPIRETIME later").await;
+    let script = "if redis.call('exists', 'lock', 'other', 'later') < 3 then return 'lost' end
+        for n = 1, 200 do redis.call('set', 'job:' .. n, n) end return 'held'";
+    node.arm(None, Some(point)).unwrap();
+    worker.send(["EVAL", script, "0"]).await.unwrap();
+    node.wait_held(point, 1, TIMEOUT).await.unwrap();
+    let has_expired = async || (text(getter, "GET clock").await == "nil").then_some(()).ok_or("it exists");
+    wait_until("the TTL to end", TIMEOUT, has_expired).await.unwrap();
+    for (client, command) in [(&mut *getter, "GET lock"), (&mut *lister, "DBSIZE")] {
+        send(client, command).await;
+        assert_waits(client).await;
+    }
+    node.arm(None, None).unwrap();
+    assert_eq!([reply(worker).await, reply(getter).await, reply(lister).await], ["held", "nil", "201"]);
+    assert_eq!(pipeline(worker, "PEXPIRETIME later; GET later").await, format!("{later}; mine"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_outwait_a_slow_script_until_it_is_killed() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", "3s")).await;

@@ -14,6 +14,7 @@ use super::installed;
 use crate::programs::jobs::VICTIM;
 use crate::programs::{command, confined, script};
 use crate::redis::{Redis, head_key};
+use crate::watch_service::metric;
 
 const SIDEKIQ: Library = Library { script: sidekiq, workers: &[("work", 1)], delay_every: 49 };
 /// The first pop migrates a third of the jobs.
@@ -60,7 +61,7 @@ async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> 
     let jobs = std::env::var("BACKLOG_JOBS").map_or(100_000, |jobs| jobs.parse().unwrap());
     let redis = Redis::start(Cluster::builder().data_groups(2)).await;
     let (cluster, splits) = (&redis.cluster, splits.map(head_key));
-    let mut backlog = Backlog::start(&redis, nodes, library, jobs).await;
+    let mut backlog = Backlog::new(&redis, nodes, library, jobs).await.start().await;
     let began = Instant::now();
 
     backlog.allow(jobs / 3).await;
@@ -90,7 +91,7 @@ async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> 
 fn sidekiq_retries_jobs_of_5_and_200_kb_as_root() {
     confined(async {
         let redis = Redis::single().await;
-        let mut backlog = Backlog::start(&redis, &[1], SIDEKIQ, 10).await;
+        let mut backlog = Backlog::new(&redis, &[1], SIDEKIQ, 10).await.start().await;
         assert_eq!(backlog.finish().await, 0);
         backlog.clean().await;
     });
@@ -107,6 +108,19 @@ fn sidekiq_runs_every_job_once_as_root() {
 #[ignore = "deep tier"]
 fn rq_runs_every_job_once_as_root() {
     confined(async { assert_eq!(run_with_faults(RQ, &[1], ["rq:", "rq:job:8"]).await, 0) });
+}
+
+/// One script reads each job by its random id.
+#[test]
+#[ignore = "deep tier"]
+fn rq_discards_every_job_through_a_node_that_leads_nothing_as_root() {
+    confined(async {
+        let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1)).await;
+        lead_all(&redis.cluster, NodeId(2)).await;
+        Backlog::new(&redis, &[1], RQ, 100_000).await.clean().await;
+        let requests = metric(&redis.cluster, r#"drover_request_seconds_count{method="BatchGet"}"#).await;
+        assert!((1.0..10_000.0).contains(&requests), "{requests}");
+    });
 }
 
 /// Laravel and BullMQ run an interrupted job again once its reservation expires, so they use the node that is killed.

@@ -45,11 +45,10 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Enqueues the jobs, and then starts the workers, which wait for [`Self::allow`]. Every process connects to the first
-    /// of `nodes` that runs.
+    /// Every process will connect to the first of `nodes` that runs.
     ///
     /// Of a thousand jobs, one has 200 KB and one 5 KB. They and 18 others fail once.
-    pub async fn start(redis: &Redis, nodes: &[u64], library: Library, jobs: usize) -> Self {
+    pub async fn new(redis: &Redis, nodes: &[u64], library: Library, jobs: usize) -> Self {
         let padding = Alphanumeric.sample_string(&mut rand::rng(), LARGEST_BYTES);
         let bytes = |number: usize| *[LARGEST_BYTES, 5_000].get(number % 1000).unwrap_or(&200);
         let texts = (0..jobs).map(|number| format!("{} {number}", &padding[..bytes(number)])).collect();
@@ -59,15 +58,18 @@ impl Backlog {
         for name in failing.chain(["count", "limit"].map(String::from)) {
             fs::write(dir.join(name), "").unwrap();
         }
+        Self { library, dir, port, texts, workers: Vec::new() }
+    }
 
-        let mut backlog = Self { library, dir, port, texts, workers: Vec::new() };
-        backlog.enqueue(|number| number % backlog.library.delay_every == 0).await;
-        for (role, processes) in backlog.library.workers {
+    /// Enqueues the jobs, and then starts the workers, which wait for [`Self::allow`].
+    pub async fn start(mut self) -> Self {
+        self.enqueue(|number| number % self.library.delay_every == 0).await;
+        for (role, processes) in self.library.workers {
             for index in 0..*processes {
-                backlog.workers.push(backlog.spawn(role, &format!("{role}-{index}.log")));
+                self.workers.push(self.spawn(role, &format!("{role}-{index}.log")));
             }
         }
-        backlog
+        self
     }
 
     /// Lets the workers run until `total` jobs are done, and waits for the next of them.

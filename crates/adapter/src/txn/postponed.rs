@@ -1,0 +1,123 @@
+//! Postpones the expiry of the rows that a large transaction reads.
+//!
+//! A transaction conflicts if a row that it has read expires before its commit. A script that checks a lock, and runs for
+//! longer than the lock's TTL, could thus never take effect. Its batch therefore first rewrites such rows with a later,
+//! marked expiry, from which every reader derives the original one.
+//!
+//! After that time the row is *overdue*, and reads as absent. A transaction that fetches it also deletes it, and so waits
+//! for the large transaction's reservation or conflicts with it. No client therefore sees the row expire before a commit
+//! that relies on it, and nothing must be undone if the node fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
+use drover_hlc::Timestamp;
+use drover_kv::TxnId;
+
+use super::{Row, Txn};
+use crate::{Result, Store};
+
+/// Longer than the reads and the commit of a large transaction. Stored rows depend on it.
+const DELAY_MS: u64 = 600_000;
+/// The logical part of a postponed expiry. That of any other is 0, or `u16::MAX` after a TTL.
+const MARK: u16 = 0xde1a;
+/// Locks are few and small, and a script checks them first.
+const MAX_ROWS: usize = 64;
+const MAX_VALUE_BYTES: usize = 16 << 10;
+
+fn postpone(expire_at: Timestamp) -> Option<Timestamp> {
+    (expire_at.logical() == 0).then(|| Timestamp::new(expire_at.physical().saturating_add_ms(DELAY_MS), MARK))
+}
+
+/// The inverse of [`postpone`].
+pub(super) fn original(stored: Timestamp) -> Option<Timestamp> {
+    (stored.logical() == MARK).then(|| Timestamp::new(stored.physical().saturating_sub_ms(DELAY_MS), 0))
+}
+
+impl Row {
+    /// Whether the row is stored beyond its expiry. [`Store::get`] returns it even then, so read it again in a job.
+    pub fn is_postponed(&self) -> bool {
+        self.is_postponed
+    }
+
+    pub(super) fn is_overdue(&self, now: Timestamp) -> bool {
+        self.is_postponed && self.expire_at <= Some(now)
+    }
+
+    fn may_expire_in_a_large_run(&self, now: Timestamp) -> bool {
+        self.expire_at.is_some_and(|at| at.physical() < now.physical().saturating_add_ms(DELAY_MS))
+    }
+}
+
+impl Txn {
+    /// Asks that the rows which the running job reads from now on do not expire during its run as the large transaction.
+    /// That rewrites them, so call [`Txn::changed_since`] first.
+    pub fn outlast_expiries(&mut self) {
+        self.expiring.get_or_insert_default();
+    }
+
+    /// Called before `key` joins the read set.
+    pub(super) fn note_expiry(&mut self, key: &Bytes, row: &Row) {
+        if self.expiring.as_ref().is_some_and(|keys| keys.len() < MAX_ROWS)
+            && row.may_expire_in_a_large_run(self.now)
+            && row.value.len() <= MAX_VALUE_BYTES
+            && !self.read_keys.contains_key(key)
+            && self.may_write(key)
+        {
+            self.expiring.get_or_insert_default().push(key.clone());
+        }
+    }
+
+    /// The rows to postpone before the last job runs as the large transaction.
+    pub(crate) fn take_expiring(&mut self) -> Vec<Bytes> {
+        self.expiring.take().unwrap_or_default()
+    }
+
+    /// Postpones those of the rows that are still live, in a transaction of its own.
+    pub(crate) async fn postpone(store: &Arc<Store>, keys: &[Bytes]) -> Result<()> {
+        let mut txn = Self::begin(store, TxnId(rand::random()), keys.iter().cloned().collect(), 1, None).await?;
+        for key in keys {
+            if let Some(row) = txn.get(key).await?.filter(|row| row.may_expire_in_a_large_run(txn.now))
+                && let Some(later) = row.expire_at.and_then(postpone)
+            {
+                txn.put(key.clone(), row.value, Some(later))?;
+            }
+        }
+        txn.commit().await
+    }
+
+    /// Called before the commit. The deletions belong to no job, so they need no grant and survive its rollback.
+    ///
+    /// Returns whether the jobs must run again afterwards. That is so if they only read, since their reads may be too many to
+    /// validate.
+    pub(super) fn delete_overdue(&mut self) -> bool {
+        let overdue = self.snapshot.as_mut().map(|snapshot| std::mem::take(snapshot.overdue.get_mut()));
+        let Some(overdue) = overdue.filter(|keys| !keys.is_empty() && guards::on(Guard::OverdueRowDeleted)) else {
+            return false;
+        };
+        let only_reads = !self.has_writes();
+        if only_reads {
+            (self.read_keys, self.read_ranges, self.not_after) = Default::default();
+        }
+        for key in overdue {
+            self.read_keys.entry(key.clone()).or_insert(false);
+            if !self.writes.rows().contains_key(&key) {
+                self.writes.write(key, None);
+            }
+        }
+        only_reads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_postponed_expiry_has_an_original() {
+        let [plain, after_ttl, stored] = [0x7_0000, 0x7_ffff, 0x9_27c7_de1a].map(Timestamp::from_raw);
+        assert_eq!([plain, after_ttl, stored].map(postpone), [Some(stored), None, None]);
+        assert_eq!([plain, after_ttl, stored].map(original), [None, None, Some(plain)]);
+    }
+}
