@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind};
+use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind, heads};
 
 use crate::WireError;
 use crate::atomic::refuse_marker;
@@ -204,7 +204,7 @@ impl TryFrom<v1::ScanRequest> for Request {
             reverse: request.reverse,
             keys_only: request.keys_only,
             count_only: request.count_only,
-            limits: ScanLimits { rows: request.limit_rows, bytes: request.limit_bytes },
+            limits: heads::mark(ScanLimits { rows: request.limit_rows, bytes: request.limit_bytes }, false),
             cursor: present(request.cursor),
             options: read_options(request.options)?,
         })
@@ -269,7 +269,7 @@ impl TryFrom<v1::SettleRequest> for Request {
 /// If the expiry cannot be represented.
 pub fn checked_put(value: Bytes, ttl_ms: Option<u64>, expire_at: Option<Timestamp>) -> Result<Update, WireError> {
     match expire_at {
-        None => Some(Update::Put { value, ttl_ms })
+        None => Some(refuse_marker(Update::Put { value, ttl_ms })?)
             .filter(|update| update.as_until().is_none())
             .ok_or(WireError::Contradiction("the time to live is above the limit")),
         Some(at) => {

@@ -8,6 +8,7 @@ use drover_kv::{
 };
 
 use crate::WireError;
+use crate::atomic::{AtomicOp, refuse_marker};
 use crate::proto::storage::v1 as pb;
 use crate::proto::v1;
 use crate::range::{decode_range, encode_range};
@@ -54,16 +55,20 @@ fn decode_ref(txn: Option<pb::TxnRef>) -> Result<TxnRef, WireError> {
 }
 
 fn encode_mutation(mutation: &Mutation) -> pb::TxnMutation {
-    let (put_value, ttl_ms, put_until) = encode_txn_update(&mutation.update);
-    pb::TxnMutation { key: mutation.key.clone(), put_value, ttl_ms, put_until }
+    let atomic = AtomicOp::from_update(&mutation.update);
+    let (put_value, ttl_ms, put_until) =
+        if atomic.is_some() { (None, Some(0), None) } else { encode_txn_update(&mutation.update) };
+    pb::TxnMutation { key: mutation.key.clone(), put_value, ttl_ms, put_until, atomic }
 }
 
 fn decode_mutations(mutations: Vec<pb::TxnMutation>) -> Result<Vec<Mutation>, WireError> {
-    let decode = |mutation: pb::TxnMutation| {
-        Ok(Mutation {
-            key: mutation.key,
-            update: decode_txn_update(mutation.put_value, mutation.ttl_ms, mutation.put_until)?,
-        })
+    let decode = |pb::TxnMutation { key, put_value, ttl_ms, put_until, atomic }| {
+        let update = match (atomic, put_value, put_until) {
+            (None, put_value, put_until) => refuse_marker(decode_txn_update(put_value, ttl_ms, put_until)?)?,
+            (Some(op), None, None) => op.validated()?.into_update(),
+            (Some(_), ..) => return Err(WireError::Malformed("atomic")),
+        };
+        Ok(Mutation { key, update })
     };
     nonempty(mutations.into_iter().map(decode).collect::<Result<_, WireError>>()?, "mutations")
 }

@@ -14,6 +14,7 @@ use drover_kv::{
     TxnPrepare, TxnResolve, TxnRollback, TxnWrite, Update, Verdict,
 };
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
+use drover_wire::atomic::AtomicOp;
 
 use super::write::{StateDelta, Stop, stored};
 use crate::ApplyError;
@@ -22,7 +23,7 @@ use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
 use crate::gate::txn::{LockStatus, Requester};
-use crate::gate::{composed, floor, owner, txn as gate};
+use crate::gate::{composed, conditions, floor, owner, txn as gate};
 use crate::state::{GroupState, OwnedInterval};
 
 /// Runs a step. Checks the owner gate, the recorded outcome, the composed gate and the fence, in that order, before the
@@ -163,18 +164,32 @@ impl Work<'_, '_> {
             }
         }
         self.validate_reads(requester, *start_ts, reads, footprint)?;
+        // Nothing may be written before the last refusal.
+        let derive = |(mutation, owned): (_, &&OwnedInterval)| self.derive(owned, mutation);
+        let derived: Vec<_> = mutations.iter().zip(&footprint.keys).map(derive).collect::<Result<_, _>>()?;
+        let has_read = !reads.is_empty() || derived.iter().any(Option::is_some);
         for (shard, key) in superseded {
             self.unlock(shard, key)?;
         }
-        for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
-            let version = stored(&mutation.update, self.now);
+        for ((mutation, owned), derived) in mutations.iter().zip(&footprint.keys).zip(derived) {
+            let version = derived.unwrap_or_else(|| stored(&mutation.update, self.now));
             self.batch.put_version(owned.shard, &LogicalKey::plain(mutation.key.clone()), self.now, &version)?;
         }
         let state = TxnState::Committed { attempt: txn.attempt, commit_ts: self.now, fingerprint, remote: Vec::new() };
         self.put_record(footprint.shard(), &mutations[0].key, txn.id, TxnRecord { start_ts: *start_ts, state })?;
         self.delta.wrote = Some(self.now);
-        self.delta.read = (!reads.is_empty()).then_some(self.now);
+        self.delta.read = has_read.then_some(self.now);
         Ok(Outcome::TxnCommitted { commit_ts: self.now })
+    }
+
+    /// The version that a mutation writes, if it is an atomic operation.
+    fn derive(&self, owned: &OwnedInterval, Mutation { key, update }: &Mutation) -> Result<Option<Stored>, Stop> {
+        let Some(op) = AtomicOp::from_update(update) else { return Ok(None) };
+        let current = conditions::live(self.newest(owned, key)?, self.now);
+        match crate::atomic::evaluate(&op, current.as_ref()) {
+            Ok((value, _)) => Ok(Some(Stored::Put { value, expire_at: None })),
+            Err(_) => Err(Refusal::Conflict { key: key.clone(), changed_at: self.now }.into()),
+        }
     }
 
     /// Validates the read set. Refuses if it has changed since `start_ts`, or could change because another transaction

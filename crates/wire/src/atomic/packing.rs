@@ -17,7 +17,7 @@ use crate::WireError;
 /// Far above any TTL that a release accepts, and any number of keys in a batch.
 const MARKER: u64 = 0b11 << 62;
 
-/// Refuses the update of a compare-and-set that would pass for an atomic operation.
+/// Refuses an update that would pass for an atomic operation.
 pub(crate) fn refuse_marker(update: Update) -> Result<Update, WireError> {
     match update {
         Update::Put { ttl_ms: Some(MARKER), .. } => {
@@ -39,6 +39,18 @@ impl AtomicOp {
         let WriteKind::CompareAndSet { key, expect: Expectation::Value(rest), update } = kind else { return None };
         let Update::Put { value, ttl_ms: Some(MARKER) } = update else { return None };
         Self { key: key.clone(), value: value.clone(), ..Self::decode(&rest[..]).ok()? }.validated().ok()
+    }
+
+    /// The operation as an update of a transaction, whose mutation has the key. From cluster version 0.5, a protocol may
+    /// commit it within one group. Across groups, or if the operation fails, the transaction has a conflict.
+    pub fn into_update(self) -> Update {
+        Update::Put { value: self.encode_to_vec().into(), ttl_ms: Some(MARKER) }
+    }
+
+    /// The inverse of [`AtomicOp::into_update`], or `None` for any other update.
+    pub fn from_update(update: &Update) -> Option<Self> {
+        let Update::Put { value, ttl_ms: Some(MARKER) } = update else { return None };
+        Self::decode(value.clone()).ok()?.validated().ok()
     }
 }
 

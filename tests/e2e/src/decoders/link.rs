@@ -115,6 +115,7 @@ fn reads() -> Vec<v1::group_request::Body> {
             count_only: true,
             limit_rows: 3,
             limit_bytes: 300,
+            heads: true,
         }),
         Body::LatestCommitTs(v1::GroupLatestCommitTs { key: "k".into() }),
         Body::Digest(v1::GroupDigest { index: 300 }),

@@ -129,6 +129,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
     Decoder { name: "resp_command", run: drover_resp::fuzzing::command, seeds: drover_resp::fuzzing::commands },
     Decoder { name: "resp_reply", run: drover_resp::fuzzing::reply, seeds: drover_resp::fuzzing::replies },
+    Decoder { name: "http2_authority", run: server::http2_authority, seeds: server::http2_authorities },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },
     Decoder { name: "token_header", run: server::token_header, seeds: server::token_headers },
     Decoder { name: "unary_request", run: server::unary_request, seeds: server::unary_requests },
@@ -321,8 +322,9 @@ fn txn_reads() -> Option<stored::TxnReads> {
 fn txn_steps() -> Vec<stored::operation::Kind> {
     use stored::operation::Kind;
     let (txn, start_ts, primary, keys) = (txn_ref, 5, || "p".into(), || vec!["k".into(), "l".into()]);
-    let put = stored::TxnMutation { key: "k".into(), put_value: Some("v".into()), ttl_ms: Some(6), put_until: None };
-    let until = stored::TxnMutation { key: "j".into(), put_value: None, ttl_ms: Some(6), put_until: Some("v".into()) };
+    let put =
+        stored::TxnMutation { key: "k".into(), put_value: Some("v".into()), ttl_ms: Some(6), ..Default::default() };
+    let until = stored::TxnMutation { key: "j".into(), put_value: None, put_until: Some("v".into()), ..put.clone() };
     let mutations = || vec![until.clone(), put.clone(), stored::TxnMutation { key: "l".into(), ..Default::default() }];
     vec![
         Kind::TxnCommit(stored::TxnCommitOp { txn: txn(), start_ts, mutations: mutations(), reads: txn_reads() }),
@@ -426,6 +428,7 @@ fn command_seeds() -> Vec<Vec<u8>> {
     let commands = bodies.into_iter().chain(moving::commands()).map(|body| stored::Command {
         format: 1,
         admitted_term: 3,
+        kept_history: None,
         body: Some(body),
     });
     commands.map(|command| command.encode_to_vec()).collect()

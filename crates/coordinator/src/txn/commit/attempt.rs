@@ -59,7 +59,7 @@ impl CommitAttempt<'_> {
 
     /// Fails with `error`. If this or an earlier attempt may still be in flight, first settles the outcome with a
     /// rollback, which stops any unapplied attempt from committing.
-    async fn end(&self, error: Error, unknown: bool, plan: &Plan) -> Result<Timestamp, Ended> {
+    pub(super) async fn end(&self, error: Error, unknown: bool, plan: &Plan) -> Result<Timestamp, Ended> {
         if !unknown {
             return Err(error.into());
         }

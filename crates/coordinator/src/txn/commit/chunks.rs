@@ -18,6 +18,8 @@ use crate::txn::spans;
 /// A chunk is short enough for the heartbeats of its transaction, and for other writes, to get their turn.
 pub(super) const CHUNK_ROWS: usize = 2048;
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
+/// `txn.max_validated_rows` applies to each refresh, so a protocol can validate more rows by dividing its ranges.
+const CHUNK_RANGES: usize = 16;
 /// Timeout for one step, so that an unavailable group does not use up the long deadline.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -43,7 +45,7 @@ pub(super) fn split<T>(
 
 pub(super) fn split_reads(reads: &ReadSet) -> Vec<ReadSet> {
     let keys = split(&reads.keys, (CHUNK_ROWS, CHUNK_BYTES), Bytes::len).into_iter();
-    let ranges = split(&reads.intervals, (CHUNK_ROWS, CHUNK_BYTES), |range| 2 * range.start().len()).into_iter();
+    let ranges = split(&reads.intervals, (CHUNK_RANGES, CHUNK_BYTES), |range| 2 * range.start().len()).into_iter();
     let keys = keys.map(|keys| ReadSet { keys: keys.to_vec(), intervals: Vec::new() });
     keys.chain(ranges.map(|ranges| ReadSet { keys: Vec::new(), intervals: ranges.to_vec() })).collect()
 }

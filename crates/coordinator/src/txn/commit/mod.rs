@@ -36,6 +36,7 @@ use drover_kv::{
     Attempt, Error, Idempotency, Limits, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite,
     WriteKind, WriteOp,
 };
+use drover_wire::atomic::AtomicOp;
 use drover_wire::{CommitRequest, GroupOp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -70,6 +71,15 @@ fn check_not_after(not_after: Option<Timestamp>, commit_ts: Timestamp) -> Result
 /// A conflict, as if a value that the transaction read had expired.
 fn too_late() -> Error {
     let message = "the transaction could not commit by its not_after; nothing was changed; run the transaction again";
+    Error::definite(Reason::TxnConflict, message)
+}
+
+fn is_atomic(mutation: &Mutation) -> bool {
+    AtomicOp::from_update(&mutation.update).is_some()
+}
+
+fn spans_groups() -> Error {
+    let message = "the atomic operations of a transaction span groups; nothing was changed; read and put the keys";
     Error::definite(Reason::TxnConflict, message)
 }
 
@@ -174,6 +184,7 @@ impl Coordinator {
         for mutation in &request.mutations {
             match mutation.update.as_until() {
                 Some(_) => self.check_history(deadline).await?,
+                None if sender != Sender::Native && is_atomic(mutation) => {}
                 None => self.check_update(&mutation.update)?,
             }
         }
@@ -234,6 +245,10 @@ impl Coordinator {
                     Err(Ended::Fenced)
                 }
                 Some(_) => this.commit_single_group(&plan, &mut attempts).await,
+                // A lock holds a value, which an atomic operation does not have before its commit.
+                None if request.mutations.iter().any(is_atomic) => {
+                    Box::pin(this.end(spans_groups(), attempts.is_unknown(), &plan)).await
+                }
                 None => {
                     locked_as = Some(fingerprint);
                     this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await

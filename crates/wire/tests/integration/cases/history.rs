@@ -4,7 +4,7 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{self as kv, ReadOp, ReadReply};
 use drover_wire::proto::v1::*;
-use drover_wire::{CatalogPart, GroupOp, GroupReply};
+use drover_wire::{CatalogPart, GroupOp, GroupReply, atomic};
 
 use super::group::{answer, call};
 use super::{Case, case};
@@ -19,13 +19,20 @@ pub fn cases() -> Vec<Case> {
     page.changes.push(kv::Change::new("k".into(), ts(4), None, None));
     page.cursor = Some(cursor());
     let put = mutation::Update::PutUntil(PutUntilUpdate { value: "v".into(), expire_at: 9 });
-    let commit = kv::TxnWrite::Commit(kv::TxnCommit {
-        txn: kv::TxnRef { id: kv::TxnId([1; 16]), attempt: kv::Attempt::default() },
-        start_ts: ts(1),
-        mutations: vec![kv::Mutation { key: "k".into(), update: kv::Update::until("v".into(), ts(9)).unwrap() }],
-        reads: kv::ReadSet::default(),
-    });
-    let write = kv::WriteOp { kind: kv::WriteKind::Txn(Box::new(commit)), observed_version: None, idempotency: None };
+    let commit = |update| {
+        let step = kv::TxnWrite::Commit(kv::TxnCommit {
+            txn: kv::TxnRef { id: kv::TxnId([1; 16]), attempt: kv::Attempt::default() },
+            start_ts: ts(1),
+            mutations: vec![kv::Mutation { key: "k".into(), update }],
+            reads: kv::ReadSet::default(),
+        });
+        GroupOp::Write(kv::WriteOp {
+            kind: kv::WriteKind::Txn(Box::new(step)),
+            observed_version: None,
+            idempotency: None,
+        })
+    };
+    let increment = atomic::AtomicOp { change: Some(atomic::Change::Increment(1)), ..Default::default() };
     vec![
         case(
             "SetHoldRequest/all",
@@ -52,7 +59,8 @@ pub fn cases() -> Vec<Case> {
         case("ListHoldsResponse/all", ListHoldsResponse { holds: vec![hold()], gc_floor: 4, now: 6 }),
         case("ChangesRequest/timeout", ChangesRequest { read_ts: 5, timeout_ms: 8, ..Default::default() }),
         case("Mutation/put_until", Mutation { key: "k".into(), update: Some(put) }),
-        call("GroupRequest/put_until", GroupOp::Write(write)),
+        call("GroupRequest/put_until", commit(kv::Update::until("v".into(), ts(9)).unwrap())),
+        call("GroupRequest/commit_atomic", commit(increment.into_update())),
         call("GroupRequest/catalog_holds", GroupOp::ReadCatalog { part: CatalogPart::Holds, limit: 2 }),
         call("GroupRequest/changes", GroupOp::Read { op: ReadOp::Changes(query), observed_version: None }),
         answer("GroupResponse/changes", Ok(GroupReply::Read(ReadReply::Changes(page)))),
