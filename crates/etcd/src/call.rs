@@ -3,21 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::{Answer, Reader, Received, Request, Session};
+use drover_front::{Answer, Reader, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_txn::{Transaction, TransactionOptions};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::Code;
 
+use crate::held::Held;
 use crate::{Error, Result, Store, View, pb};
-
-/// Rows are charged in units of at least this size.
-const CHARGE_BYTES: usize = 64 << 10;
-/// A call that holds this much is told that its own size is the problem.
-const LARGE_BYTES: usize = 16 << 20;
 
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
@@ -28,14 +23,7 @@ pub(crate) struct Call {
     /// Bound to the store's attachment.
     pub session: Session,
     pub deadline: Instant,
-    held: Mutex<Held>,
-}
-
-#[derive(Default)]
-struct Held {
-    charges: Vec<Received>,
-    charged: usize,
-    bytes: usize,
+    pub held: Mutex<Held>,
 }
 
 impl Call {
@@ -57,17 +45,16 @@ impl Call {
     /// A call with the same deadline that may also read what its caller may write. Use [`Call::check`] on whatever the
     /// response reveals.
     pub fn for_update(&self) -> Self {
-        Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout())
+        let call = Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout());
+        if self.held.lock().deferred.is_some() {
+            call.deferring();
+        }
+        call
     }
 
     /// A call with the same deadline whose writes a full disk admits for as long as it can.
     pub fn finishing(&self) -> Self {
         Self::bound(self.session.finishing(), Arc::clone(&self.store), self.timeout())
-    }
-
-    /// Takes over the charges of a call whose rows are in this one's response.
-    pub fn adopt(&self, other: Self) {
-        self.held.lock().charges.extend(other.held.into_inner().charges);
     }
 
     fn bound(session: Session, store: Arc<Store>, timeout: Option<Duration>) -> Self {
@@ -124,6 +111,7 @@ impl Call {
         let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
             // A run reuses the memory of the one before it.
             self.held.lock().bytes = held_before;
+            self.held.lock().deferred.iter_mut().for_each(Vec::clear);
             let view = self.now().await?;
             txn.start_at(view.at);
             Ok::<_, Error>((work(txn.clone(), view).await?, txn, view.at))
@@ -131,30 +119,4 @@ impl Call {
         .await?;
         Ok((done, self.at(txn.commit_ts().unwrap_or(start_ts))))
     }
-
-    /// Charges `bytes` more until the call ends. They count as part of the request, because the call's next read may
-    /// wait for the memory of responses.
-    pub fn hold(&self, bytes: usize) -> Result<()> {
-        let mut held = self.held.lock();
-        held.bytes += bytes;
-        let missing = held.bytes.saturating_sub(held.charged);
-        if missing >= CHARGE_BYTES {
-            let charge = self.session.memory().receive(missing).map_err(|error| match held.bytes {
-                ..LARGE_BYTES => error.into(),
-                bytes => too_much(bytes),
-            })?;
-            held.charges.push(charge);
-            held.charged = held.bytes;
-        }
-        Ok(())
-    }
-}
-
-fn too_much(bytes: usize) -> Error {
-    let message = format!(
-        "etcdserver: the request reads over {} MiB, which is more than this node has free; nothing was changed; request \
-         fewer keys, or raise limits.inflight_bytes",
-        bytes >> 20
-    );
-    Error::new(Code::ResourceExhausted, message)
 }

@@ -31,7 +31,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::port::Reply;
 use crate::schema::Schema;
@@ -85,6 +85,13 @@ pub(crate) async fn respond(flow: &Arc<Flow>, schema: &'static Schema, reply: Re
     };
     let mut responses = match reply {
         Reply::One(message, _charge) => return Ok(whole(flow, StatusCode::OK, JSON, text("", message, ""))),
+        Reply::Long(long) => {
+            let parts = print::parts(&long);
+            // An error ends the body before its last chunk.
+            let frames =
+                long.send(flow, parts).map_ok(Frame::data).map_err(|error| Status::new(error.code, error.message));
+            return Ok(response(StatusCode::OK, JSON, StreamBody::new(frames).boxed_unsync()));
+        }
         Reply::Stream(responses) => responses,
     };
     let (flow, first) = (Arc::clone(flow), responses.try_next().await?);

@@ -2,7 +2,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use drover_socket::grpc::HEADER_BYTES;
+use prost::Message;
 
+use crate::pb;
+use crate::port::{Long, Part};
 use crate::schema::{Encoded, Kind, Schema, next_field};
 
 /// Appends a `message` that prost encoded, which omits defaults and keeps the items of a list together.
@@ -21,6 +26,33 @@ pub(super) fn print(schema: &Schema, mut message: &[u8], out: &mut String) {
         out.extend(fields.peek().map(|_| ','));
     }
     out.push('}');
+}
+
+/// Divides the text of a long response at its placeholders. Any other row starts with its key, and users' bytes are base64.
+pub(super) fn parts(long: &Long) -> Vec<Part> {
+    let mut text = String::new();
+    print(long.schema, &long.message[HEADER_BYTES..], &mut text);
+    let (mut pieces, encoded) = (text.split(r#"{"version":""#), |text: &str| Part::Encoded(text.to_owned().into()));
+    let mut parts = Vec::from_iter(pieces.next().map(encoded));
+    for piece in pieces {
+        let (number, rest) = piece.split_once("\"}").expect("a placeholder has no other field");
+        let index = number.parse::<usize>().expect("a version is a number") - 1;
+        parts.extend([Part::Rows(index, Box::new(list_printer())), encoded(rest)]);
+    }
+    parts
+}
+
+fn list_printer() -> impl FnMut(Vec<pb::KeyValue>) -> Bytes {
+    let (schema, mut separator) = (Schema::named("KeyValue"), "");
+    move |kvs| {
+        let mut text = String::new();
+        for kv in kvs {
+            text.push_str(std::mem::replace(&mut separator, ","));
+            print(schema, &kv.encode_to_vec(), &mut text);
+        }
+        // Spare capacity would not be charged.
+        text.into_bytes().into_boxed_slice().into()
+    }
 }
 
 fn print_value(kind: &Kind, value: Encoded<'_>, out: &mut String) {

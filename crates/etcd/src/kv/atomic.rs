@@ -1,17 +1,24 @@
-//! Runs a put, or Kubernetes' compare-and-put, as an atomic operation. It needs no read, and puts of one key share a
-//! log entry.
+//! Runs puts, or Kubernetes' compare-and-put, as atomic operations. They need no read, so the writers of one key share a
+//! log entry, in which each has its own revision.
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_catalog::keyspace::Revisions;
-use drover_etcdtypes::row::Envelope;
+use drover_etcdtypes::row::{Envelope, stored_key};
 use drover_front::{Answer, Request};
 use drover_hlc::Timestamp;
+use drover_kv::{Mutation, ReadSet, TxnId};
+use drover_txn::is_conflict;
+use drover_wire::CommitRequest;
 use drover_wire::atomic::{AtomicOp, AtomicOutcome, AtomicReplace, Change, Evaluation, HeaderField, Rule, Scale};
 
 use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::request_op::Request::RequestPut;
 use crate::pb::response_op::Response::ResponsePut;
 use crate::{Call, Error, Result, pb};
+
+/// The release whose transactions can hold atomic operations.
+const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
 
 /// `request` touches only `key`. Returns `None`, having changed nothing, if it has another shape, its compare may be
 /// false, or the row has a lease or an imported revision.
@@ -26,25 +33,59 @@ pub(super) async fn put(call: &Call, request: &pb::TxnRequest, key: &Bytes) -> R
         _ => return Err(Error::unexpected()),
     };
     let prev_kv = previous.map(|old| call.store.key_value(key, old)).transpose().map_err(Error::after_commit)?;
-    let view = call.at(Timestamp::from_raw(commit_ts));
+    Ok(Some(respond(call, Timestamp::from_raw(commit_ts), vec![prev_kv])))
+}
+
+/// Like [`put`], for several puts without a compare. Also returns `None` if the keys are in different groups.
+pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Option<pb::TxnResponse>> {
+    let (attachment, limits) = (&call.store.attachment, call.store.attachment.limits());
+    let puts: Option<Vec<_>> = request.success.iter().map(|one| plain_put(one).filter(|put| !put.prev_kv)).collect();
+    let Some(puts) = puts.filter(|puts| request.compare.is_empty() && !puts.is_empty()) else { return Ok(None) };
+    let mutation = |put: &pb::PutRequest| {
+        let op = AtomicOp { max_value_bytes: limits.value_bytes as u64, ..replace(put, None, call.store.revisions) };
+        Mutation { key: stored_key(&put.key), update: op.into_update() }
+    };
+    let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
+    // An operation is slightly larger than its row.
+    if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
+        return Ok(None);
+    }
+    let (id, start_ts) = (TxnId(rand::random()), call.now().await?.at);
+    let commit = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
+    match call.execute(Request::Commit(commit)).await {
+        Ok(Answer::Committed(commit_ts)) => Ok(Some(respond(call, commit_ts, vec![None; request.success.len()]))),
+        Ok(_) => Err(Error::unexpected()),
+        Err(error) if error.refusal().is_some_and(is_conflict) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn respond(call: &Call, commit_ts: Timestamp, prev_kvs: Vec<Option<pb::KeyValue>>) -> pb::TxnResponse {
+    let view = call.at(commit_ts);
     let header = Some(pb::ResponseHeader { revision: view.revision(), ..Default::default() });
-    let response = Some(ResponsePut(pb::PutResponse { header, prev_kv }));
-    Ok(Some(pb::TxnResponse { header: view.header(), succeeded: true, responses: vec![pb::ResponseOp { response }] }))
+    let response = |prev_kv| pb::ResponseOp { response: Some(ResponsePut(pb::PutResponse { header, prev_kv })) };
+    pb::TxnResponse { header: view.header(), succeeded: true, responses: prev_kvs.into_iter().map(response).collect() }
+}
+
+fn plain_put(operation: &pb::RequestOp) -> Option<&pb::PutRequest> {
+    let Some(RequestPut(put)) = &operation.request else { return None };
+    (put.lease == 0 && !put.ignore_lease && !put.ignore_value).then_some(put)
 }
 
 fn operation(request: &pb::TxnRequest, key: &Bytes, revisions: Revisions) -> Option<AtomicOp> {
-    let [pb::RequestOp { request: Some(RequestPut(put)) }] = &request.success[..] else { return None };
-    if put.lease != 0 || put.ignore_lease || put.ignore_value {
-        return None;
-    }
+    let [only] = &request.success[..] else { return None };
     let version = match &request.compare[..] {
         [] => None,
         [compare] => Some(required_version(compare, revisions)?.raw()),
         _ => return None,
     };
+    Some(AtomicOp { key: key.clone(), ..replace(plain_put(only)?, version, revisions) })
+}
+
+fn replace(put: &pb::PutRequest, version: Option<u64>, revisions: Revisions) -> AtomicOp {
     let change =
         Some(Change::Replace(AtomicReplace { header: envelope(revisions), version, returns_previous: put.prev_kv }));
-    Some(AtomicOp { key: key.clone(), value: put.value.clone(), change, ..Default::default() })
+    AtomicOp { value: put.value.clone(), change, ..Default::default() }
 }
 
 /// A commit timestamp that proves the compare.

@@ -1,80 +1,110 @@
 //! Commits a Txn of any shape as a transaction.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key, stored_key};
 use drover_guards::{self as guards, Guard};
-use drover_keys::Interval;
-use drover_txn::Transaction;
+use drover_keys::{End, Interval};
+use drover_kv::{ReadSet, Reason, Update};
 
 use super::path::{Operation, Path};
 use super::respond::{Applied, Plan};
-use super::select::{memory_bytes, owned};
+use super::scan::{Scan, Values};
 use super::state::{Rows, mutations};
 use super::validate::Access;
-use crate::{Call, Error, Result, View, lease, pb};
+use crate::{Call, Result, View, lease, pb};
+
+/// A range enters the read set in parts of this many rows, so that a large commit can validate it in chunks.
+const PART_ROWS: usize = 4096;
 
 pub(super) async fn commit<'a>(call: &'a Call, request: &'a pb::TxnRequest, access: &Access) -> Result<Applied<'a>> {
     loop {
-        match call.transact(|txn, view| Attempt { txn, view, access, rows: Rows::new() }.run(request)).await? {
-            (ControlFlow::Break(plan), view) => return Ok((plan, view)),
-            // The compares may have seen keys of that lease, so they run again once those are gone.
-            (ControlFlow::Continue(closed), _) => Box::pin(lease::finish_revocation(call, closed)).await?,
+        let committed = call.transact(|txn, view| async move {
+            let evaluated = evaluate(view, request, access, call.store.attachment.limits().txn_mutations).await?;
+            Ok(evaluated.map(|Evaluated { plan, reads, mutations }| {
+                reads.keys.iter().for_each(|key| txn.add_read_key(key));
+                reads.intervals.into_iter().for_each(|keys| txn.add_read_range(keys));
+                mutations.into_iter().for_each(|(key, update)| txn.write(key, update));
+                plan
+            }))
+        });
+        match committed.await? {
+            (Ok(plan), view) => return Ok((plan, view)),
+            (Err(ClosedLease(id)), _) => Box::pin(lease::finish_revocation(call, id)).await?,
         }
     }
 }
 
-struct Attempt<'a> {
-    txn: Transaction,
+/// A Txn that is ready to commit.
+pub(super) struct Evaluated<'a> {
+    pub plan: Plan<'a>,
+    pub reads: ReadSet,
+    pub mutations: Vec<(Bytes, Update)>,
+}
+
+/// A put names a lease that is being revoked. The compares may have seen its keys, so they run again once those are gone.
+pub(super) struct ClosedLease(pub i64);
+
+/// Reads what a Txn compares and writes. A deleted range may have `max_rows`.
+pub(super) async fn evaluate<'a>(
+    view: View<'_>,
+    request: &'a pb::TxnRequest,
+    access: &Access,
+    max_rows: usize,
+) -> Result<Result<Evaluated<'a>, ClosedLease>> {
+    let values = if access.compares_values { Values::Whole } else { Values::Omitted };
+    let mut loader = Loader { view, rows: Rows::new(), points: BTreeSet::new(), reads: ReadSet::default() };
+    loader.load(access.compared.clone(), values, usize::MAX).await?;
+    let path = Path::choose(request, &loader.rows);
+    loader.load(path.written().collect(), Values::Omitted, max_rows).await?;
+    // The response takes a single key from these rows if they have it, so it needs its value.
+    let shown = path.shown_keys().filter(|key| loader.rows.contains_key(key)).map(Interval::point).collect();
+    loader.load(shown, Values::Whole, max_rows).await?;
+    let Loader { rows, mut reads, .. } = loader;
+
+    let (named, mut open) = (BTreeSet::from_iter(path.leases()), Vec::new());
+    let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
+    for (id, row) in named.into_iter().zip(view.get_many(&keys).await?) {
+        match row.map(|row| Lease::decode(row.value)).transpose()? {
+            Some(lease) if lease.is_closed => return Ok(Err(ClosedLease(id))),
+            Some(_) => open.push(id),
+            None => {}
+        }
+    }
+    reads.keys.extend(keys);
+    let mutations = mutations(&path, &rows, &open)?;
+
+    let mut past = Vec::new();
+    for operation in &path.operations {
+        if let Operation::Range(range) = operation
+            && range.revision > 0
+        {
+            past.push(super::range::read(view.rewind(range.revision).await?, range, &[]).await?);
+        }
+    }
+    Ok(Ok(Evaluated { plan: Plan { path, rows, past, writes: !mutations.is_empty() }, reads, mutations }))
+}
+
+struct Loader<'a> {
     view: View<'a>,
-    access: &'a Access,
     rows: Rows,
+    /// The keys that were read singly, with their values.
+    points: BTreeSet<Bytes>,
+    reads: ReadSet,
 }
 
-impl Attempt<'_> {
-    /// Buffers the writes, or stops at a lease that is being revoked.
-    async fn run(mut self, request: &pb::TxnRequest) -> Result<ControlFlow<Plan<'_>, i64>> {
-        self.load(self.access.compared.clone(), usize::MAX).await?;
-        let path = Path::choose(request, &self.rows);
-        self.load(path.written().collect(), self.view.call.store.attachment.limits().txn_mutations).await?;
-
-        let (named, mut open) = (BTreeSet::from_iter(path.leases()), Vec::new());
-        let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
-        for (id, row) in named.into_iter().zip(self.txn.batch_get(keys).await?) {
-            match row.map(Lease::decode).transpose()? {
-                Some(lease) if lease.is_closed => return Ok(ControlFlow::Continue(id)),
-                Some(_) => open.push(id),
-                None => {}
-            }
-        }
-        let mutations = mutations(&path, &self.rows, &open)?;
-
-        let mut past = Vec::new();
-        for operation in &path.operations {
-            if let Operation::Range(range) = operation
-                && range.revision > 0
-            {
-                past.push(super::range::read(self.view.rewind(range.revision).await?, range, &[]).await?);
-            }
-        }
-        let writes = !mutations.is_empty();
-        mutations.into_iter().for_each(|(key, update)| self.txn.write(key, update));
-        Ok(ControlFlow::Break(Plan { path, rows: self.rows, past, writes }))
-    }
-
-    /// Reads `wanted` and adds it to the read set. A range may have `max_rows`.
-    async fn load(&mut self, wanted: Vec<Interval>, max_rows: usize) -> Result<()> {
+impl Loader<'_> {
+    /// Reads `wanted` and adds it to the read set. `values` and `max_rows` apply to its ranges.
+    async fn load(&mut self, wanted: Vec<Interval>, values: Values, max_rows: usize) -> Result<()> {
         let (call, mut points) = (self.view.call, Vec::<Bytes>::new());
         for keys in wanted {
             if keys != Interval::point(keys.start().clone()) {
-                self.load_range(keys, max_rows).await?;
-            } else if !self.rows.contains_key(keys.start()) {
+                self.load_range(keys, values, max_rows).await?;
+            } else if self.points.insert(keys.start().clone()) {
                 if guards::on(Guard::RevisionsValidated) {
-                    self.txn.add_read_key(keys.start());
+                    self.reads.keys.push(keys.start().clone());
                 }
-                self.rows.insert(keys.start().clone(), None);
                 points.push(keys.start().clone());
             }
         }
@@ -85,20 +115,32 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn load_range(&mut self, keys: Interval, mut max_rows: usize) -> Result<()> {
-        let (view, needs_values) = (self.view, self.access.needs_values);
-        let scan = view.scan(&keys, false, 0, |entries| {
-            max_rows = max_rows.checked_sub(entries.len()).ok_or(Error::TOO_LARGE)?;
-            for entry in entries {
-                let kv = owned(view.call.store.key_value(&entry.key, entry.version)?, needs_values);
-                // The row is also among the changes and the mutations.
-                view.call.hold(memory_bytes(&kv) + 2 * size_of_val(&kv))?;
-                self.rows.insert(stored_key(&kv.key), Some(kv));
+    async fn load_range(&mut self, keys: Interval, values: Values, max_rows: usize) -> Result<()> {
+        let (mut scan, mut start, mut count) = (Scan::new(self.view, &keys, values), keys.start().clone(), 0);
+        while let Some(page) = scan.next(self.view.call).await? {
+            if count + page.len() > max_rows {
+                let message = format!(
+                    "the request deletes more than {max_rows} keys; nothing was changed; delete smaller ranges, or raise \
+                     txn.max_mutations"
+                );
+                return Err(drover_kv::Error::definite(Reason::BatchTooLarge, message).into());
             }
-            Ok(())
-        });
-        scan.await?;
-        self.txn.add_read_range(keys);
+            // A row is also among the changes and the mutations.
+            self.view.call.hold(page.iter().map(|row| row.memory_bytes() + 2 * size_of_val(row)).sum())?;
+            for row in page {
+                let key = stored_key(&row.kv.key);
+                count += 1;
+                if count % PART_ROWS == 0 {
+                    self.add_part(std::mem::replace(&mut start, key.clone()), End::Key(key.clone()));
+                }
+                self.rows.entry(key).or_insert(Some(row.kv));
+            }
+        }
+        self.add_part(start, keys.end().clone());
         Ok(())
+    }
+
+    fn add_part(&mut self, start: Bytes, end: End) {
+        self.reads.intervals.push(Interval::new(start, end).expect("the keys of a scan ascend"));
     }
 }

@@ -1,4 +1,4 @@
-//! Compaction only stores a mark. Garbage collection frees the space on its own schedule.
+//! Compaction stores a mark, and releases the history below it. Garbage collection frees the space later.
 
 use drover_etcdtypes::row::{MARK_KEY, all_user_keys, decode_mark, encode_mark};
 

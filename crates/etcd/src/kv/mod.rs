@@ -9,10 +9,11 @@
 //! | check both branches, and collect the rights that they need | `validate` (pure) |
 //! | evaluate the compares, which selects the operations | `path` (pure) |
 //! | apply those to the rows that were read | `state` (pure) |
-//! | read and commit, again after a conflict | `commit`, or `one_key` with a compare-and-set |
+//! | read and commit, again after a conflict | `commit`; `one_key` with a compare-and-set; `large` in chunks |
 //! | apply them again at the commit's revision, and read the ranges | `respond` |
 //!
-//! The commonest puts first try `atomic`, which leaves the read and the compare to apply.
+//! The commonest puts first try `atomic`, which leaves the read and the compare to apply. The others wait in `queues`.
+//! The rows of a long response are `deferred`.
 //!
 //! # Invariants
 //!
@@ -25,11 +26,14 @@ mod atomic;
 mod commit;
 mod compact;
 mod counts;
+mod deferred;
+mod large;
 mod one_key;
 mod path;
 mod queues;
 mod range;
 mod respond;
+mod scan;
 mod select;
 mod state;
 #[cfg(test)]
@@ -38,6 +42,9 @@ mod validate;
 
 pub(crate) use compact::compact;
 pub(crate) use counts::Counts;
+pub(crate) use deferred::Deferred;
+use drover_keys::Interval;
+use drover_kv::Reason;
 pub(crate) use queues::KeyQueues;
 
 use crate::pb::response_op::Response;
@@ -74,28 +81,36 @@ pub(crate) async fn delete_range(call: &Call, request: pb::DeleteRangeRequest) -
 }
 
 pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnResponse> {
-    let access = validate::txn(&request)?;
+    let access = validate::txn(&request, call.store.max_txn_ops)?;
     call.check(&access.reads, &access.writes).await?;
     let updating = call.for_update();
-    let response = run(&updating, &request, &access).await?;
-    call.adopt(updating);
-    Ok(response)
+    match run(&updating, &request, &access).await {
+        Err(error) if error.refusal() == Some(Reason::BatchTooLarge) && access.deletes_range => {
+            drop(updating);
+            Box::pin(large::txn(call, request, access)).await
+        }
+        result => result.inspect(|_| call.adopt(updating)),
+    }
 }
 
 async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -> Result<pb::TxnResponse> {
-    let (mut turn, mut applied) = (None, None);
-    if let Some(key) = access.only_key() {
-        if let Some(response) = atomic::put(call, request, key).await? {
-            return Ok(response);
-        }
-        turn = Some(call.store.queues.wait(key, call.deadline).await?);
-        applied = one_key::commit(call, request, key).await?;
+    let response = match access.only_key() {
+        Some(key) => atomic::put(call, request, key).await?,
+        None => Box::pin(atomic::put_all(call, request)).await?,
+    };
+    if let Some(response) = response {
+        return Ok(response);
     }
+    let turns = call.store.queues.wait_all(access.writes.iter().map(Interval::start).collect(), call.deadline).await?;
+    let applied = match access.only_key() {
+        Some(key) => one_key::commit(call, request, key).await?,
+        None => None,
+    };
     let applied = match applied {
         Some(applied) => applied,
         None => Box::pin(commit::commit(call, request, access)).await?,
     };
-    drop(turn);
+    drop(turns);
     respond::respond(applied).await
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use bytes::Bytes;
 use drover_etcdtypes::row::{stored_key, stored_range};
 use drover_keys::Interval;
 
@@ -54,6 +55,14 @@ impl<'a> Path<'a> {
             Operation::Range(_) => None,
             Operation::Put(put) => Some(Interval::point(stored_key(&put.key))),
             Operation::Delete(delete) => stored_range(&delete.key, &delete.range_end),
+        })
+    }
+
+    /// The stored keys of the Ranges that name a single key.
+    pub fn shown_keys(&self) -> impl Iterator<Item = Bytes> {
+        self.operations.iter().filter_map(|operation| match operation {
+            Operation::Range(range) if range.range_end.is_empty() => Some(stored_key(&range.key)),
+            _ => None,
         })
     }
 

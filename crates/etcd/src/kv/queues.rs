@@ -1,6 +1,6 @@
 //! Runs a node's writes to one key in turn, so that they do not conflict with each other. Only speed depends on it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +27,16 @@ pub(super) struct Turn<'a> {
 }
 
 impl KeyQueues {
-    pub(super) async fn wait<'a>(&'a self, key: &'a Bytes, deadline: Instant) -> Result<Turn<'a>> {
+    /// Takes the keys in order, so that waits form no cycle.
+    pub(super) async fn wait_all<'a>(&'a self, keys: BTreeSet<&'a Bytes>, deadline: Instant) -> Result<Vec<Turn<'a>>> {
+        let mut turns = Vec::with_capacity(keys.len());
+        for key in keys {
+            turns.push(self.wait(key, deadline).await?);
+        }
+        Ok(turns)
+    }
+
+    async fn wait<'a>(&'a self, key: &'a Bytes, deadline: Instant) -> Result<Turn<'a>> {
         let head = {
             let mut queues = self.0.lock();
             let queue = queues.entry(key.clone()).or_default();

@@ -1,9 +1,12 @@
-//! Reads a range at one revision. The responses have no header yet.
+//! Reads a range at one revision. The responses have no header yet, and may have placeholders for [`Deferred`] rows.
 
-use drover_etcdtypes::row::stored_range;
+use bytes::Bytes;
+use drover_etcdtypes::row::{stored_key, stored_range};
 use drover_keys::{End, Interval};
 
-use super::select::{Selection, has_filters, memory_bytes, owned};
+use super::Deferred;
+use super::scan::{Found, Scan, Values};
+use super::select::{Selection, has_filters};
 use super::state::Row;
 use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::{Result, View, pb};
@@ -14,8 +17,7 @@ pub(super) async fn read(view: View<'_>, request: &pb::RangeRequest, changes: &[
     if !changes.is_empty() {
         Box::pin(whole(view, request, &keys, changes)).await
     } else if request.range_end.is_empty() {
-        let found = view.get(keys.start().clone()).await?;
-        one(view, request, found.map(|version| view.call.store.key_value(keys.start(), version)).transpose()?)
+        get(view, request, keys.start()).await
     } else if request.count_only {
         Ok(pb::RangeResponse { count: Box::pin(view.count(&keys)).await?.cast_signed(), ..Default::default() })
     } else if request.sort_target() == SortTarget::Key && !has_filters(request) {
@@ -28,56 +30,117 @@ pub(super) async fn read(view: View<'_>, request: &pb::RangeRequest, changes: &[
 /// The response for a single key that has been read.
 pub(super) fn one(view: View<'_>, request: &pb::RangeRequest, kv: Option<pb::KeyValue>) -> Result<pb::RangeResponse> {
     let mut selection = Selection::new(request);
-    view.call.hold(kv.map_or(0, |kv| selection.add(kv)))?;
-    Ok(selection.finish())
+    view.call.hold(kv.map_or(0, |kv| selection.add(kv.into())))?;
+    let (response, rows) = selection.finish();
+    Ok(pb::RangeResponse { kvs: rows.into_iter().map(|row| row.kv).collect(), ..response })
 }
 
-/// Reads every row, because any of them may belong in the response.
+async fn get(view: View<'_>, request: &pb::RangeRequest, key: &Bytes) -> Result<pb::RangeResponse> {
+    let mut selection = Selection::new(request);
+    if let Some(version) = view.get(key.clone()).await? {
+        selection.add(view.call.store.key_value(key, version)?.into());
+    }
+    let (mut response, rows) = selection.finish();
+    for row in rows {
+        let is_kept = request.keys_only || view.call.keep(row.memory_bytes())?;
+        response.kvs.push(if is_kept { row.kv } else { view.call.defer(Deferred::of_rows(view.at, &[row]))? });
+    }
+    Ok(response)
+}
+
+/// Visits every row, because any of them may belong in the response. Reads long values only for those that do.
 async fn whole(
     view: View<'_>,
     request: &pb::RangeRequest,
     keys: &Interval,
     changes: &[Row<'_>],
 ) -> Result<pb::RangeResponse> {
-    let mut selection = Selection::new(request);
-    let scan = view.scan(keys, false, 0, |mut entries| {
-        entries.retain(|entry| changes.binary_search_by_key(&&entry.key, |(key, _)| key).is_err());
-        entries
-            .into_iter()
-            .try_for_each(|entry| view.call.hold(selection.add(view.call.store.key_value(&entry.key, entry.version)?)))
-    });
-    scan.await?;
-    changes.iter().filter_map(|(_, kv)| kv.as_ref()).try_for_each(|kv| view.call.hold(selection.add(kv.clone())))?;
-    Ok(selection.finish())
+    let values = if request.sort_target() == SortTarget::Value { Values::Whole } else { Values::Sizes };
+    let (call, mut scan, mut selection) = (view.call, Scan::new(view, keys, values), Selection::new(request));
+    let is_stored = |row: &Found| changes.binary_search_by_key(&&stored_key(&row.kv.key), |(key, _)| key).is_err();
+    while let Some(rows) = scan.next(call).await? {
+        call.hold(rows.into_iter().filter(is_stored).map(|row| selection.add(row)).sum())?;
+    }
+    call.hold(changes.iter().filter_map(|(_, kv)| kv.as_ref()).map(|kv| selection.add(kv.clone().into())).sum())?;
+
+    let (mut response, rows) = selection.finish();
+    for run in rows.chunk_by(|a, b| is_stored(a) && is_stored(b)) {
+        if run.iter().all(|row| row.unread_bytes == 0) {
+            response.kvs.extend(run.iter().map(|row| row.kv.clone()));
+            continue;
+        }
+        let mut unread = Deferred::of_rows(view.at, run);
+        if call.keep(unread.bytes)? {
+            while let Some(kvs) = unread.next(call).await? {
+                response.kvs.extend(kvs);
+            }
+        } else {
+            response.kvs.push(call.defer(unread)?);
+        }
+    }
+    Ok(response)
 }
 
 /// Reads rows up to the limit, and only counts the others.
 async fn page(view: View<'_>, request: &pb::RangeRequest, keys: &Interval) -> Result<pb::RangeResponse> {
-    let (store, reverse) = (&view.call.store, request.sort_order() == SortOrder::Descend);
-    let (mut kvs, mut last) = (Vec::new(), None);
-    let scan = view.scan(keys, reverse, request.limit.max(0).cast_unsigned(), |entries| {
-        let first = kvs.len();
-        kvs.reserve(entries.len());
-        for entry in entries {
-            let kv = store.key_value(&entry.key, entry.version)?;
-            kvs.push(if request.keys_only { owned(kv, false) } else { kv });
-            last = Some(entry.key);
-        }
-        view.call.hold(kvs[first..].iter().map(memory_bytes).sum())
-    });
-    let may_have_more = scan.await?;
-    let rest = last.filter(|_| may_have_more).and_then(|last| match reverse {
+    let (counts, reverse) = (&view.call.store.counts, request.sort_order() == SortOrder::Descend);
+    let values = if request.keys_only { Values::Omitted } else { Values::Whole };
+    let scan = Scan::new(view, keys, values).limited(reverse, request.limit.max(0).cast_unsigned());
+    let Listed { kvs, read, stopped_at } = match list(view, scan.clone()).await? {
+        Some(listed) => listed,
+        None => defer(view, scan).await?,
+    };
+    let rest = stopped_at.as_ref().map(stored_key).and_then(|last| match reverse {
         true => Interval::new(keys.start().clone(), End::Key(last)).ok(),
         false => Interval::new([&last[..], &[0]].concat(), keys.end().clone()).ok(),
     });
-    let (read, mut left) = (kvs.len() as u64, 0);
+    let mut left = 0;
     if let Some(rest) = rest {
-        left = match store.counts.get(view.at, keys) {
+        left = match counts.get(view.at, keys) {
             Some(count) => count - read,
             None => view.count(&rest).await?,
         };
-        store.counts.insert(view.at, keys, read + left);
-        store.counts.insert(view.at, &rest, left);
+        counts.insert(view.at, keys, read + left);
+        counts.insert(view.at, &rest, left);
     }
     Ok(pb::RangeResponse { header: None, kvs, more: left > 0, count: (read + left).cast_signed() })
+}
+
+struct Listed {
+    kvs: Vec<pb::KeyValue>,
+    read: u64,
+    /// The last key, if more may follow it.
+    stopped_at: Option<Bytes>,
+}
+
+/// Returns `None` if the rows should not stay in memory.
+async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
+    let (mut kvs, mut kept_bytes) = (Vec::new(), 0);
+    while let Some(rows) = scan.next(view.call).await? {
+        let bytes = rows.iter().map(Found::memory_bytes).sum();
+        if bytes > 0 && !view.call.keep(bytes)? {
+            view.call.release(kept_bytes);
+            return Ok(None);
+        }
+        kept_bytes += bytes;
+        kvs.extend(rows.into_iter().map(|row| row.kv));
+    }
+    let stopped_at = kvs.last().filter(|_| scan.may_have_more()).map(|last| last.key.clone());
+    Ok(Some(Listed { read: kvs.len() as u64, kvs, stopped_at }))
+}
+
+/// Sizes the rows, which takes none of their values.
+async fn defer(view: View<'_>, scan: Scan) -> Result<Listed> {
+    let (mut sizing, mut read, mut bytes, mut last) = (scan.clone(), 0, 0, None);
+    if scan.values == Values::Whole {
+        sizing.values = Values::Sizes;
+    }
+    while let Some(mut rows) = sizing.next(view.call).await? {
+        read += rows.len() as u64;
+        bytes += rows.iter().map(Found::encoded_bytes).sum::<usize>();
+        last = rows.pop().map(|row| row.detached().kv.key).or(last);
+        view.call.check_response(bytes)?;
+    }
+    let kvs = vec![view.call.defer(Deferred::of_scan(scan, bytes))?];
+    Ok(Listed { kvs, read, stopped_at: last.filter(|_| sizing.may_have_more()) })
 }

@@ -44,8 +44,11 @@ async fn replay(Plan { path, rows, past, .. }: Plan<'_>, before: View<'_>, revis
                 Response::ResponsePut(pb::PutResponse { header: header(&state), prev_kv })
             }
             Operation::Delete(delete) => {
-                let rows = state.delete(delete);
-                let (deleted, prev_kvs) = (rows.len() as i64, if delete.prev_kv { rows } else { Vec::new() });
+                let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+                let range = pb::RangeRequest { key, range_end, ..Default::default() };
+                let prev_kvs =
+                    if delete.prev_kv { Box::pin(read(before, &state, &range)).await?.kvs } else { Vec::new() };
+                let deleted = state.delete(delete);
                 Response::ResponseDeleteRange(pb::DeleteRangeResponse { header: header(&state), deleted, prev_kvs })
             }
             Operation::Range(request) => {

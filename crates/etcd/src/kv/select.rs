@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::scan::Found;
 use crate::pb;
 use crate::pb::range_request::{SortOrder, SortTarget};
 
@@ -9,6 +10,7 @@ pub(super) struct Selection<'a> {
     request: &'a pb::RangeRequest,
     limit: usize,
     response: pb::RangeResponse,
+    rows: Vec<Found>,
     bytes: usize,
     peak_bytes: usize,
 }
@@ -16,12 +18,12 @@ pub(super) struct Selection<'a> {
 impl<'a> Selection<'a> {
     pub fn new(request: &'a pb::RangeRequest) -> Self {
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        Self { request, limit, response: Default::default(), bytes: 0, peak_bytes: 0 }
+        Self { request, limit, response: Default::default(), rows: Vec::new(), bytes: 0, peak_bytes: 0 }
     }
 
     /// Adds a row, in any order. Returns how many bytes more the selection needs than it did at any time before.
-    pub fn add(&mut self, kv: pb::KeyValue) -> usize {
-        let request = self.request;
+    pub fn add(&mut self, row: Found) -> usize {
+        let (request, kv) = (self.request, &row.kv);
         self.response.count += 1;
         let is_within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         if request.count_only
@@ -30,30 +32,30 @@ impl<'a> Selection<'a> {
         {
             return 0;
         }
-        if self.response.kvs.len() / 2 >= self.limit {
+        if self.rows.len() / 2 >= self.limit {
             self.truncate();
         }
-        let needs_value = !request.keys_only || request.sort_target() == SortTarget::Value;
-        let kv = if request.range_end.is_empty() { kv } else { owned(kv, needs_value) };
-        self.bytes += memory_bytes(&kv);
-        self.response.kvs.push(kv);
+        let row = if request.range_end.is_empty() { row } else { row.detached() };
+        self.bytes += row.memory_bytes();
+        self.rows.push(row);
         let grown = self.bytes.saturating_sub(self.peak_bytes);
         self.peak_bytes += grown;
         grown
     }
 
-    pub fn finish(mut self) -> pb::RangeResponse {
+    /// Returns the response without its rows, and those.
+    pub fn finish(mut self) -> (pb::RangeResponse, Vec<Found>) {
         self.truncate();
         if self.request.keys_only {
-            self.response.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
+            self.rows.iter_mut().for_each(|row| (row.kv.value, row.unread_bytes) = (Bytes::new(), 0));
         }
-        self.response
+        (self.response, self.rows)
     }
 
     /// Sorts, with ties in ascending key order, and keeps the first rows.
     fn truncate(&mut self) {
-        let (target, order, kvs) = (self.request.sort_target(), self.request.sort_order(), &mut self.response.kvs);
-        kvs.sort_unstable_by(|a, b| {
+        let (target, order, rows) = (self.request.sort_target(), self.request.sort_order(), &mut self.rows);
+        rows.sort_unstable_by(|Found { kv: a, .. }, Found { kv: b, .. }| {
             let ascending = match target {
                 SortTarget::Key => a.key.cmp(&b.key),
                 SortTarget::Version => a.version.cmp(&b.version),
@@ -63,23 +65,13 @@ impl<'a> Selection<'a> {
             };
             if order == SortOrder::Descend { ascending.reverse() } else { ascending }.then_with(|| a.key.cmp(&b.key))
         });
-        self.response.more |= kvs.len() > self.limit;
-        kvs.truncate(self.limit);
-        self.bytes = kvs.iter().map(memory_bytes).sum();
+        self.response.more |= rows.len() > self.limit;
+        rows.truncate(self.limit);
+        self.bytes = rows.iter().map(Found::memory_bytes).sum();
     }
 }
 
 pub(super) fn has_filters(request: &pb::RangeRequest) -> bool {
     [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision]
         != [0; 4]
-}
-
-/// Copies a row, so that it does not keep its whole page in memory.
-pub(super) fn owned(kv: pb::KeyValue, with_value: bool) -> pb::KeyValue {
-    let value = if with_value { Bytes::copy_from_slice(&kv.value) } else { Bytes::new() };
-    pb::KeyValue { key: Bytes::copy_from_slice(&kv.key), value, ..kv }
-}
-
-pub(super) fn memory_bytes(kv: &pb::KeyValue) -> usize {
-    size_of_val(kv) + kv.key.len() + kv.value.len()
 }

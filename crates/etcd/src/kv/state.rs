@@ -54,13 +54,13 @@ impl<'a> State<'a> {
         Ok(previous)
     }
 
-    /// Returns the deleted rows, in key order.
-    pub fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> Vec<pb::KeyValue> {
-        let Some(keys) = stored_range(&delete.key, &delete.range_end) else { return Vec::new() };
-        let mut deleted = Vec::new();
+    /// Returns the number of deleted keys.
+    pub fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> i64 {
+        let Some(keys) = stored_range(&delete.key, &delete.range_end) else { return 0 };
+        let mut deleted = 0;
         for (key, _) in within(self.before, &keys) {
-            if let Some(kv) = self.get(key).cloned().flatten() {
-                deleted.push(kv);
+            if self.get(key).is_some_and(Option::is_some) {
+                deleted += 1;
                 self.changes.insert(key.clone(), None);
             }
         }
@@ -74,7 +74,7 @@ pub(super) fn mutations(path: &Path<'_>, before: &Rows, open_leases: &[i64]) -> 
     for operation in &path.operations {
         match operation {
             Operation::Range(_) => {}
-            Operation::Delete(delete) => drop(state.delete(delete)),
+            Operation::Delete(delete) => _ = state.delete(delete),
             Operation::Put(put) => {
                 state.put(put)?;
                 if put.lease != 0 && !open_leases.contains(&put.lease) {

@@ -4,13 +4,19 @@ use drover_etcdtypes::row::{Envelope, index_key};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Update;
+use prost::Message;
 
 use super::path::Path;
-use super::select::{Selection, memory_bytes};
+use super::scan::Found;
+use super::select::Selection;
 use super::state::{Rows, mutations};
 use super::{Counts, validate};
 use crate::pb::range_request::SortTarget;
 use crate::{Error, pb};
+
+fn validate(request: &pb::TxnRequest) -> Result<validate::Access, Error> {
+    validate::txn(request, 128)
+}
 
 fn put(key: &'static str, lease: i64) -> pb::RequestOp {
     pb::PutRequest { key: key.into(), lease, ..Default::default() }.into()
@@ -32,26 +38,29 @@ fn always(success: Vec<pb::RequestOp>) -> pb::TxnRequest {
 #[test]
 fn a_key_may_be_written_twice_only_in_branches_that_exclude_each_other() {
     let either = || pb::RequestOp::from(if_absent("a", vec![put("b", 0)], vec![put("b", 0)]));
-    let error = |operations| validate::txn(&always(operations)).err();
+    let error = |operations| validate(&always(operations)).err();
     assert_eq!(error(vec![either(), delete("a", "b"), delete("a", "")]), None);
     for other in [either(), put("b", 0), delete("a", "c")] {
         assert_eq!(error(vec![either(), other.clone()]), Some(Error::DUPLICATE_KEY));
         assert_eq!(error(vec![other, either()]), Some(Error::DUPLICATE_KEY));
+    }
+    for [first, second] in [[delete("a", "z"), delete("b", "")], [delete("b", ""), delete("a", "z")]] {
+        assert_eq!(error(vec![first, second, put("c", 0)]), Some(Error::DUPLICATE_KEY));
     }
 }
 
 #[test]
 fn nesting_does_not_multiply_the_limit_on_operations() {
     let wide = |operation: pb::RequestOp| always(vec![operation; 40]);
-    assert!(validate::txn(&wide(wide(delete("a", "")).into())).is_ok());
-    assert_eq!(validate::txn(&wide(wide(wide(delete("a", "")).into()).into())).err(), Some(Error::TOO_MANY_OPS));
+    assert!(validate(&wide(wide(delete("a", "")).into())).is_ok());
+    assert_eq!(validate(&wide(wide(wide(delete("a", "")).into()).into())).err(), Some(Error::TOO_MANY_OPS));
 }
 
 #[test]
 fn the_rights_cover_nested_branches_that_do_not_run() {
     let reveal = pb::PutRequest { key: "c".into(), prev_kv: true, ..Default::default() };
     let nested = if_absent("b", vec![reveal.into()], vec![delete("d", "")]);
-    let access = validate::txn(&if_absent("a", vec![], vec![nested.into()])).unwrap();
+    let access = validate(&if_absent("a", vec![], vec![nested.into()])).unwrap();
     assert_eq!(access.reads, ["a", "b", "c"].map(Interval::point));
     assert_eq!(access.writes, ["c", "d"].map(Interval::point));
     assert_eq!(access.only_key(), None);
@@ -84,11 +93,23 @@ fn a_sorted_range_counts_all_rows_but_keeps_only_twice_its_limit() {
         (SortTarget::Mod.into(), |mod_revision| pb::KeyValue { mod_revision, ..Default::default() });
     let request = pb::RangeRequest { limit: 2, sort_target, min_mod_revision: 10, ..Default::default() };
     let mut selection = Selection::new(&request);
-    assert_eq!((0..101).map(|index| selection.add(row(index * 37 % 101))).sum::<usize>(), 4 * memory_bytes(&row(0)));
-    assert_eq!(
-        selection.finish(),
-        pb::RangeResponse { header: None, kvs: vec![row(10), row(11)], more: true, count: 101 }
-    );
+    let grown: usize = (0..101).map(|index| selection.add(row(index * 37 % 101).into())).sum();
+    assert_eq!(grown, 4 * Found::from(row(0)).memory_bytes());
+    let (response, rows) = selection.finish();
+    assert_eq!((response.more, response.count), (true, 101));
+    assert!(rows.into_iter().map(|row| row.kv).eq([row(10), row(11)]));
+}
+
+#[test]
+fn a_row_has_the_same_size_without_its_value() {
+    for unread_bytes in (0..140).chain(16_370..16_390) {
+        let kv = pb::KeyValue { key: "k".into(), version: 1, ..Default::default() };
+        let kvs = vec![pb::KeyValue { value: vec![0; unread_bytes].into(), ..kv.clone() }];
+        assert_eq!(
+            Found { kv, unread_bytes }.encoded_bytes(),
+            pb::RangeResponse { kvs, ..Default::default() }.encoded_len()
+        );
+    }
 }
 
 #[test]

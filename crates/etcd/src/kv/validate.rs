@@ -1,6 +1,6 @@
 //! Checks a request without reading anything, and finds the keys that any of its branches may touch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{stored_key, stored_range};
@@ -11,10 +11,8 @@ use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::pb::request_op::Request;
 use crate::{Error, Result, pb};
 
-/// etcd's limit on the compares, and on the operations of a branch. A nested Txn gets what its parents leave.
-const MAX_OPS: usize = 128;
-/// The limit on all compares and operations of a request, since nesting multiplies the other one.
-const MAX_TOTAL_OPS: usize = 4_096;
+/// Nesting multiplies `etcd.max_txn_ops`. A request may have this many compares and operations, or as many as fit one level.
+const MAX_NESTED_OPS: usize = 4_096;
 
 /// The stored keys of all branches.
 #[derive(Debug, Default)]
@@ -23,8 +21,8 @@ pub(super) struct Access {
     pub reads: Vec<Interval>,
     pub writes: Vec<Interval>,
     pub compared: Vec<Interval>,
-    /// Whether the old value of a compared or written key can matter.
-    pub needs_values: bool,
+    pub compares_values: bool,
+    pub deletes_range: bool,
     /// Whether anything names a range or a past revision.
     is_wide: bool,
     operations: usize,
@@ -35,9 +33,11 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<()> {
     require(!request.key.is_empty(), Error::EMPTY_KEY).and(require(is_known, Error::INVALID_SORT))
 }
 
-pub(super) fn txn(request: &pb::TxnRequest) -> Result<Access> {
+/// `max_ops` limits the compares, and the operations of a branch. A nested Txn gets what its parents leave.
+pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<Access> {
     let mut access = Access::default();
-    access.add_txn(request, MAX_OPS)?;
+    access.add_txn(request, max_ops)?;
+    require(access.operations <= MAX_NESTED_OPS.max(3 * max_ops), Error::TOO_MANY_OPS)?;
     if access.writes.len() > 1 {
         Written::by_txn(request)?;
     }
@@ -54,10 +54,10 @@ impl Access {
     fn add_txn(&mut self, txn: &pb::TxnRequest, allowed: usize) -> Result<()> {
         let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
         self.operations += txn.compare.len() + txn.success.len() + txn.failure.len();
-        require(widest <= allowed && self.operations <= MAX_TOTAL_OPS, Error::TOO_MANY_OPS)?;
+        require(widest <= allowed, Error::TOO_MANY_OPS)?;
         for compare in &txn.compare {
             let keys = self.keys(&compare.key, &compare.range_end)?;
-            self.needs_values |= compare.target() == CompareTarget::Value;
+            self.compares_values |= compare.target() == CompareTarget::Value;
             self.compared.extend(keys.clone());
             self.reads.extend(keys);
         }
@@ -77,12 +77,12 @@ impl Access {
                 let keys = self.keys(&put.key, &Bytes::new())?;
                 require(!put.ignore_value || put.value.is_empty(), Error::VALUE_PROVIDED)?;
                 require(!put.ignore_lease || put.lease == 0, Error::LEASE_PROVIDED)?;
-                self.needs_values |= put.ignore_value;
                 (keys, put.prev_kv, true)
             }
             Request::RequestDeleteRange(delete) => (self.keys(&delete.key, &delete.range_end)?, delete.prev_kv, true),
         };
-        self.needs_values |= reads;
+        let is_range = keys.as_ref().is_some_and(|keys| *keys != Interval::point(keys.start().clone()));
+        self.deletes_range |= writes && is_range;
         self.reads.extend(keys.iter().filter(|_| reads).cloned());
         self.writes.extend(keys.filter(|_| writes));
         Ok(())
@@ -98,7 +98,8 @@ impl Access {
 #[derive(Default)]
 struct Written {
     puts: BTreeSet<Bytes>,
-    deletes: Vec<Interval>,
+    /// By their starts. None covers another, so their ends ascend too.
+    deletes: BTreeMap<Bytes, Interval>,
 }
 
 impl Written {
@@ -114,24 +115,46 @@ impl Written {
                 Some(Request::RequestPut(put)) => next.puts = [stored_key(&put.key)].into(),
                 // etcd lets a Txn delete all keys from one on, and also put some of them.
                 Some(Request::RequestDeleteRange(delete)) if delete.range_end != "\0" => {
-                    next.deletes.extend(stored_range(&delete.key, &delete.range_end));
+                    stored_range(&delete.key, &delete.range_end).into_iter().for_each(|keys| next.add_delete(keys));
                 }
                 _ => {}
             }
-            let overlaps =
-                !next.puts.is_disjoint(&earlier.puts) || next.deletes_from(&earlier) || earlier.deletes_from(&next);
-            require(!overlaps, Error::DUPLICATE_KEY).map(|()| earlier.union(next))
+            require(!earlier.overlaps(&next), Error::DUPLICATE_KEY).map(|()| earlier.union(next))
         })
     }
 
-    fn deletes_from(&self, other: &Self) -> bool {
-        let first_put = |keys: &Interval| other.puts.range::<Bytes, _>(keys.start()..).next();
-        self.deletes.iter().any(|keys| first_put(keys).is_some_and(|key| keys.contains(key)))
+    /// Takes time in proportion to `next` alone.
+    fn overlaps(&self, next: &Self) -> bool {
+        let has_put =
+            |keys: &Interval| self.puts.range::<Bytes, _>(keys.start()..).next().is_some_and(|key| keys.contains(key));
+        next.deletes.values().any(has_put)
+            || next
+                .puts
+                .iter()
+                .any(|key| self.puts.contains(key) || self.last_delete(key).is_some_and(|keys| keys.contains(key)))
+    }
+
+    /// The deleted range that reaches furthest, of those that start at or before `key`.
+    fn last_delete(&self, key: &Bytes) -> Option<&Interval> {
+        self.deletes.range::<Bytes, _>(..=key).next_back().map(|(_, keys)| keys)
+    }
+
+    fn add_delete(&mut self, keys: Interval) {
+        if self.last_delete(keys.start()).is_some_and(|outer| outer.covers(&keys)) {
+            return;
+        }
+        while let Some((start, inner)) = self.deletes.range::<Bytes, _>(keys.start()..).next()
+            && keys.covers(inner)
+        {
+            let start = start.clone();
+            self.deletes.remove(&start);
+        }
+        self.deletes.insert(keys.start().clone(), keys);
     }
 
     fn union(mut self, other: Self) -> Self {
         self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
+        other.deletes.into_values().for_each(|keys| self.add_delete(keys));
         self
     }
 }

@@ -16,6 +16,10 @@ const CAUSE_CHARS: usize = 1 << 10;
 pub(super) fn respond(flow: &Arc<Flow>, reply: Result<Reply>) -> Response<Outbound> {
     match reply {
         Ok(Reply::One(message, charge)) => grpc::unary(flow.charge(message, charge)),
+        Ok(Reply::Long(long)) => {
+            let parts = super::splice::parts(&long);
+            grpc::streamed(long.send(flow, parts).map_err(status))
+        }
         Ok(Reply::Stream(messages)) => {
             let flow = Arc::clone(flow);
             grpc::streamed(messages.map_ok(move |message| flow.charge(message, None)).map_err(status))

@@ -5,8 +5,8 @@ use crate::{Error, Result};
 
 /// The depth of an operation's request inside 32 Txns.
 pub(crate) const MAX_DEPTH: usize = 64;
-/// Maximum nested messages and list items. A full Txn of full Txns has 41,280.
-pub(crate) const MAX_ELEMENTS: usize = 1 << 16;
+/// Maximum nested messages and list items. A full Txn has 81,920 at the highest `etcd.max_txn_ops`.
+pub(crate) const MAX_ELEMENTS: usize = 96 << 10;
 /// The memory of one element, with the spare capacity of its list.
 const ELEMENT_BYTES: usize = 512;
 

@@ -7,6 +7,7 @@ use drover_testkit::cluster::TIMEOUT;
 use futures::future::try_join_all;
 
 use super::{Etcd, put, range};
+use crate::watch_service::metric;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn puts_with_and_without_a_lease_form_one_chain_of_versions() {
@@ -30,6 +31,44 @@ async fn puts_with_and_without_a_lease_form_one_chain_of_versions() {
     clients[1].call(put("k", "detached")).await.unwrap();
     clients[2].call(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
     assert_eq!(clients[0].call(range("k")).await.unwrap().kvs[0].version, 62);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn txns_that_share_a_key_do_not_conflict_and_keep_their_own_revisions() {
+    let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2)).await;
+    let (client, churn) = (etcd.client(1), etcd.churn().await);
+    churn.place(b"a", churn.groups[0]).await.unwrap();
+    churn.place(b"z", churn.groups[1]).await.unwrap();
+    let requests = async || metric(&etcd.cluster, "drover_request_seconds_count").await;
+    // In one group a Txn is one commit. Across groups that is refused, and a read and another commit follow.
+    for (shared, requests_each) in [("b", 1.0), ("z", 3.0)] {
+        let before = requests().await;
+        let txns = (0..128).map(|number| {
+            let success = vec![put(format!("a{number}"), shared).into(), put(shared, vec![number; 4_000]).into()];
+            client.call(pb::TxnRequest { success, ..Default::default() })
+        });
+        let responses = try_join_all(txns).await.unwrap();
+        assert!(requests().await - before < 128.0 * (requests_each + 0.5));
+        let mut chain: Vec<_> = responses.iter().map(|txn| txn.header.unwrap().revision).zip(0..).collect();
+        chain.sort_unstable();
+        for (version, (revision, number)) in (1..).zip(chain.clone()) {
+            let kv = client.call(pb::RangeRequest { revision, ..range(shared) }).await.unwrap().kvs.remove(0);
+            assert_eq!(
+                (kv.create_revision, kv.mod_revision, kv.version, kv.value[0]),
+                (chain[0].0, revision, version, number)
+            );
+        }
+    }
+
+    // Apply cannot detach a key from its lease, and must then write neither key.
+    let lease = client.call(pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await.unwrap().id;
+    client.call(pb::PutRequest { lease, ..put("d", "attached") }).await.unwrap();
+    let success = vec![put("c", "new").into(), put("d", "detached").into()];
+    client.call(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
+    client.call(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
+    for (key, version) in [("c", 1), ("d", 2)] {
+        assert_eq!(client.call(range(key)).await.unwrap().kvs[0].version, version);
+    }
 }
 
 /// Hazard H81.

@@ -1,0 +1,110 @@
+//! Reads users' rows page by page, with their values or only with the sizes of those.
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::{Entry, ScanLimits};
+use drover_wire::ScanPageRequest;
+use prost::{Message, length_delimiter_len};
+
+use crate::{Call, Result, View, pb};
+
+/// A row whose value may have been left unread.
+pub(super) struct Found {
+    pub kv: pb::KeyValue,
+    /// The length of the value if `kv` lacks it, and otherwise zero.
+    pub unread_bytes: usize,
+}
+
+impl From<pb::KeyValue> for Found {
+    fn from(kv: pb::KeyValue) -> Self {
+        Self { kv, unread_bytes: 0 }
+    }
+}
+
+impl Found {
+    /// The size of the whole row as an item of a response's list.
+    pub fn encoded_bytes(&self) -> usize {
+        let field_bytes = |length| if length == 0 { 0 } else { 1 + length_delimiter_len(length) + length };
+        field_bytes(self.kv.encoded_len() + field_bytes(self.unread_bytes))
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(self) + self.kv.key.len() + self.kv.value.len()
+    }
+
+    /// Copies the row, so that it does not keep its whole page in memory.
+    pub fn detached(mut self) -> Self {
+        [self.kv.key, self.kv.value] = [&self.kv.key, &self.kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
+        self
+    }
+}
+
+/// What a scan reads of each value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Values {
+    Whole,
+    /// Short values, and the lengths of the others.
+    Sizes,
+    /// Nothing, as for `keys_only`.
+    Omitted,
+}
+
+#[derive(Clone)]
+pub(super) struct Scan {
+    pub values: Values,
+    at: Timestamp,
+    request: ScanPageRequest,
+    has_ended: bool,
+}
+
+impl Scan {
+    pub fn new(view: View<'_>, keys: &Interval, values: Values) -> Self {
+        Self { values, at: view.at, request: view.call.reader().at(view.at).scan(keys.clone()), has_ended: false }
+    }
+
+    /// Reads only `rows` rows (zero for all) from one end.
+    pub fn limited(mut self, reverse: bool, rows: u64) -> Self {
+        (self.request.reverse, self.request.limits) = (reverse, ScanLimits { rows, bytes: 0 });
+        self
+    }
+
+    pub fn with_page_bytes(mut self, bytes: usize) -> Self {
+        self.request.limits.bytes = bytes as u64;
+        self
+    }
+
+    /// Whether the scan has stopped at its limit, before the end of its range.
+    pub fn may_have_more(&self) -> bool {
+        self.request.cursor.is_some()
+    }
+
+    /// The next page, which may be empty and is not charged. A failed read can be repeated.
+    pub async fn next(&mut self, call: &Call) -> Result<Option<Vec<Found>>> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let reader = call.reader().at(self.at);
+        let (page, lengths) = match self.values {
+            Values::Whole => (reader.page(&mut self.request).await?, Vec::new()),
+            Values::Sizes | Values::Omitted => reader.heads(&mut self.request).await?,
+        };
+        let rows = &mut self.request.limits.rows;
+        self.has_ended = self.request.cursor.is_none() || (1..=page.count).contains(rows);
+        *rows = rows.saturating_sub(page.count);
+
+        let mut lengths = lengths.into_iter();
+        let decode = |Entry { key, version }| {
+            let cut_bytes = lengths.next().map_or(0, |length| length - version.value.len());
+            let mut kv = call.store.key_value(&key, version)?;
+            let unread_bytes = match (self.values, cut_bytes) {
+                (Values::Omitted, _) => 0,
+                (_, 0) => return Ok(Found::from(kv)),
+                _ => kv.value.len() + cut_bytes,
+            };
+            kv.value = Bytes::new();
+            Ok(Found { kv, unread_bytes }.detached())
+        };
+        page.entries.into_iter().map(decode).collect::<Result<_>>().map(Some)
+    }
+}
