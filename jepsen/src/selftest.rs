@@ -729,6 +729,9 @@ mod tests {
         Guard::WatchWaitsForLocks,
         Guard::WatchWaitsForAllParts,
         Guard::WatchIndexComplete,
+        Guard::UnlistedWritesWalked,
+        // No mutant counts large values.
+        Guard::HeadsCatchUp,
     ];
 
     #[test]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId};
-use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
+use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest, heads};
 use drover_wire::{ReadOptions, ScanPageRequest};
 
 use crate::answer::{Answer, Hold, entries_bytes};
@@ -94,9 +94,10 @@ impl Coordinator {
         hold: Hold<'_>,
     ) -> Result<ScanPage, Error> {
         let mut page = ScanPage::default();
+        let (limits, heads_only) = heads::unmark(scan.limits);
         let mut left = ScanLimits {
-            rows: within(scan.limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
-            bytes: within(scan.limits.bytes, self.options().scan_bytes),
+            rows: within(limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
+            bytes: within(limits.bytes, self.options().scan_bytes),
         };
         let (mut attempts, mut backoff, mut is_confirmed) = (Attempts::default(), Backoff::default(), false);
         let mut rest = remaining(&scan.interval, start, scan.reverse)?;
@@ -112,7 +113,7 @@ impl Coordinator {
                 reverse: scan.reverse,
                 keys_only: scan.keys_only,
                 count_only: scan.count_only,
-                limits: left,
+                limits: heads::mark(left, heads_only),
             };
             let mut reader = self.reader(&routes, &mut attempts, deadline);
             let (found, part) = match reader.scan_next(scope, &scan.interval, request).await {
@@ -226,6 +227,7 @@ impl Reader<'_> {
 
 /// Ends a page before the row that would exceed `limits`. Always keeps the first row.
 fn truncate(page: &mut ScanPage, limits: ScanLimits, row_overhead_bytes: u64, reverse: bool) {
+    let (limits, _) = heads::unmark(limits);
     let rows = merge::fitting(page.entries.iter().map(|entry| size(entry) + row_overhead_bytes), limits);
     if let Some(next) = page.entries.get(rows) {
         page.cursor = Some(ScanCursor::before(next.key.clone(), reverse));

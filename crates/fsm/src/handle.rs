@@ -20,6 +20,7 @@ use crate::codec::applied::Applied;
 use crate::codec::table;
 use crate::digest::{self, DigestCache};
 use crate::group_dir::GroupDir;
+use crate::moving::TableChunk;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
 
@@ -209,7 +210,7 @@ impl Shared {
     ///
     /// The file is durable at once, so after a crash, earlier entries replay on top of its rows. Since the start
     /// of the import, only a digest can have read them. A flush after each of those two is therefore enough.
-    pub(crate) fn ingest(&self, table: TableId) -> Result<(), ApplyError> {
+    pub(crate) fn ingest(&self, table: &TableChunk, interval: &Interval) -> Result<(), ApplyError> {
         let current = self.cell.load();
         let imports: Vec<_> = current.state.moves.imports.iter().map(|import| (import.job, import.shard)).collect();
         let mut durable = self.durable_imports.lock();
@@ -217,7 +218,8 @@ impl Shared {
             self.flush()?;
             *durable = imports;
         }
-        Ok(self.tables.ingest(table, current.home.store())?)
+        let cursors = (&table.from[..], (!table.to.done).then_some(&table.to.cursor[..]));
+        Ok(self.tables.ingest_between(table.file, current.home.store(), &table.rows, interval, cursors)?)
     }
 
     /// Reports the error in `done`, if any, before it stops Raft.

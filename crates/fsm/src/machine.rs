@@ -1,5 +1,6 @@
 //! The apply driver, which implements openraft's state machine.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_keys::{GroupId, JobId};
-use drover_mvcc::{CheckpointInfo, GroupStore, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
+use drover_mvcc::{CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -15,12 +16,12 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::watch;
 
 use crate::ApplyError;
-use crate::apply::{Body, DecodedEntry, apply_batch};
+use crate::apply::{Body, DecodedEntry, apply_keeping};
 use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::row;
 use crate::codec::command::Command;
-use crate::codec::{command, state, table};
+use crate::codec::{command, kept, state, table};
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
@@ -73,9 +74,11 @@ impl FsmStateMachine {
         let current = shared.cell.load();
         let store = current.home.store();
         pending.trigger_crash_points();
-        let mut prepared = apply_batch(store, &current.state, &current.catalog, &current.applied, &pending.entries)?;
-        if let Some(table) = prepared.take_table() {
-            shared.ingest(table)?;
+        let kept = store.kept();
+        let mut prepared =
+            apply_keeping(store, &current.state, &current.catalog, &current.applied, &pending.entries, &pending.kept)?;
+        if let Some((table, interval)) = prepared.table.take() {
+            shared.ingest(&table, &interval)?;
         }
         // Log before publishing, so that these lines precede those of any task that acts on the change.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
@@ -86,7 +89,10 @@ impl FsmStateMachine {
             drover_seams::blocking::here(|| store.wait_until_writable())?;
         }
         let committed = shared.cell.commit(prepared)?;
-        if committed.state.owned != current.state.owned || !pinned(&committed.state).eq(pinned(&current.state)) {
+        if committed.state.owned != current.state.owned
+            || !pinned(&committed.state).eq(pinned(&current.state))
+            || store.kept() != kept
+        {
             store.set_gc(gc_rules(&committed.state));
         }
         if let Some(last) = pending.entries.last().filter(|entry| entry.takes_digest()) {
@@ -147,17 +153,23 @@ fn pinned(state: &GroupState) -> impl Iterator<Item = JobId> {
 #[derive(Default)]
 struct Pending {
     entries: Vec<DecodedEntry>,
+    kept: BTreeMap<u64, KeptHistory>,
     responders: Vec<Option<Responder>>,
     cost: Cost,
 }
 
 impl Pending {
     async fn push(&mut self, entry: Entry, responder: Option<Responder>) -> io::Result<()> {
-        let bytes = if let drover_rafttypes::Payload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
+        let encoded = match &entry.payload {
+            drover_rafttypes::Payload::Normal(command) => command.0.clone(),
+            _ => bytes::Bytes::new(),
+        };
+        let bytes = encoded.len();
         let entry = match bytes > SHORT_BYTES {
             true => blocking(move || DecodedEntry::decode(entry)).await?,
             false => DecodedEntry::decode(entry)?,
         };
+        self.kept.extend(kept::decode(&entry, &encoded)?.map(|kept| (entry.log_id.index, kept)));
         self.cost.add(&entry, bytes);
         self.entries.push(entry);
         self.responders.push(responder);
@@ -229,6 +241,7 @@ fn load(group: GroupId, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
     let applied = Applied::decode(group, store.applied_state()?.as_deref())?;
     let state = state::decode(store.meta(MetaKey::GroupState)?.as_deref())?;
     store.set_gc(gc_rules(&state));
+    store.set_opened_at(state.max_commit_ts);
     let rows = store.catalog_rows()?.into_iter().map(|(name, value)| row::decode(&name, value));
     let catalog = Catalog::from_rows(rows.collect::<Result<Vec<_>, _>>()?)
         .map_err(|error| ApplyError::Corrupt { what: "catalog", why: error.to_string() })?;

@@ -13,6 +13,8 @@ mod changes;
 mod denial;
 mod error;
 mod expiry;
+#[doc(hidden)]
+pub mod heads;
 mod keyspace;
 mod limits;
 #[doc(hidden)]

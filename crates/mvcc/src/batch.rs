@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -14,9 +15,10 @@ use crate::bounds::PhysicalRange;
 use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
 use crate::engine::{self, Family, handle};
 use crate::error::StoreError;
+use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, visit_lock};
-use crate::meta::{APPLIED_KEY, MetaKey, catalog_key};
-use crate::record::{RecordKind, record_key};
+use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey, catalog_key};
+use crate::record::{RecordKind, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::store::GroupStore;
@@ -53,6 +55,8 @@ pub struct Batch<'a> {
     /// Key of the last record that a lookup did not find in the committed state. That record is usually written next,
     /// so this saves a second lookup.
     absent_record: Mutex<Vec<u8>>,
+    /// Set if the batch changes the kept history.
+    kept: Option<Arc<KeptHistory>>,
     changes: Changes,
     bytes: usize,
 }
@@ -85,6 +89,7 @@ impl<'a> Batch<'a> {
             tracking: Vec::new(),
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
+            kept: None,
             changes: Changes::default(),
             bytes: 0,
         }
@@ -410,6 +415,40 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
+    /// Returns the history that is kept below the safe points.
+    pub fn kept(&self) -> Arc<KeptHistory> {
+        self.kept.clone().unwrap_or_else(|| self.store.kept())
+    }
+
+    /// Replaces the kept history. Garbage collection follows with the next [`GroupStore::set_gc`].
+    pub fn set_kept(&mut self, kept: KeptHistory) {
+        if *self.kept() != kept {
+            self.meta.insert(KEPT_KEY.to_vec(), (!kept.is_empty()).then(|| kept.encode()));
+            self.kept = Some(Arc::new(kept));
+        }
+    }
+
+    /// Stores the interval's part of the kept history, if it has any, among the records that `job` will copy. The write
+    /// is not tracked, so it belongs in the entry that starts the tracker.
+    pub fn pack_kept(&mut self, shard: ShardId, interval: &Interval, job: JobId) {
+        let part: KeptHistory = self.kept().within(interval).collect();
+        if !part.is_empty() {
+            self.records.insert(kept_key(shard, interval.start(), job), Some(part.encode()));
+        }
+    }
+
+    /// Deletes the record of [`Batch::pack_kept`], and adds it to the kept history.
+    pub fn unpack_kept(&mut self, shard: ShardId, interval: &Interval, job: JobId) -> Result<(), StoreError> {
+        let key = kept_key(shard, interval.start(), job);
+        let Some(value) = self.stored(RowKind::Record, &key)? else { return Ok(()) };
+        let part = KeptHistory::decode(&value).map_err(|why| StoreError::bad_row(Family::Records.name(), &key, why))?;
+        let mut kept = KeptHistory::clone(&self.kept());
+        kept.extend(part.within(interval));
+        self.set_kept(kept);
+        self.records.insert(key, None);
+        Ok(())
+    }
+
     /// Returns a control row.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.get(Family::Meta, &self.meta, key.as_bytes())
@@ -474,7 +513,17 @@ impl<'a> Batch<'a> {
                 }
             }
         }
+        let mut derived = self.store.derived();
         self.store.write(batch)?;
+        if let Some(kept) = &self.kept {
+            self.store.publish_kept(Arc::clone(kept));
+        }
+        let sequence = self.base.sequence();
+        for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
+            derived.deleted(range, sequence);
+        }
+        derived.written(&self.data, sequence);
+        drop(derived);
         self.store.schedule_sweep(&self.changes, earliest_garbage);
         Ok(())
     }

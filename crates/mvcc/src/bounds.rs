@@ -39,6 +39,23 @@ impl PhysicalRange {
         self.upper.clone().unwrap_or_else(|| vec![u8::MAX; HIGHEST_KEY_BYTES])
     }
 
+    /// The keys in both ranges, if there are any.
+    pub fn intersection(&self, other: &Self) -> Option<Self> {
+        let (lower, upper) = ((&self.lower).max(&other.lower), self.upper.iter().chain(&other.upper).min());
+        upper.is_none_or(|upper| lower < upper).then(|| Self { lower: lower.clone(), upper: upper.cloned() })
+    }
+
+    /// The keys below `edge`, and the others.
+    pub fn split_at(self, edge: Vec<u8>) -> (Self, Self) {
+        (Self { lower: self.lower, upper: Some(edge.clone()) }, Self { lower: edge, upper: self.upper })
+    }
+
+    /// The keys below and above `part`, where there are any.
+    pub fn around(&self, part: &Self) -> (Option<Self>, Option<Self>) {
+        let below = self.intersection(&Self { lower: Vec::new(), upper: Some(part.lower.clone()) });
+        (below, part.upper.clone().and_then(|lower| self.intersection(&Self { lower, upper: None })))
+    }
+
     /// Whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.lower.as_slice() <= key && self.ends_after(key)

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{Cache, Env, LruCacheOptions, Options, WriteBufferManager};
 
+use crate::derived::Pools;
 use crate::error::StoreError;
 use crate::install;
 use crate::store::GroupStore;
@@ -15,7 +16,8 @@ use crate::store::GroupStore;
 /// Resource limits. Each applies to all of a node's stores combined, unless stated otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEnvOptions {
-    /// Memory for cached data, index and filter blocks, and for memtables.
+    /// Memory for cached data, index and filter blocks, and for memtables. The heads of large values may take another
+    /// half of this, and the keys of recent writes an eighth.
     pub block_cache_bytes: usize,
     /// The share of the block cache that memtables may use. Above it, a write triggers a flush of its store.
     pub write_buffer_bytes: usize,
@@ -49,6 +51,7 @@ pub(crate) struct EnvResources {
     pub options: StoreEnvOptions,
     pub block_cache: Cache,
     pub write_buffers: WriteBufferManager,
+    pub derived: Pools,
     pub env: Env,
     /// Every store's options start as a copy of these, so all stores share one background write rate limiter.
     pub common: Options,
@@ -89,6 +92,7 @@ impl EnvResources {
                 block_cache.clone(),
             ),
             block_cache,
+            derived: Pools::new(options.block_cache_bytes),
             env: Env::new()?,
             common,
             options,

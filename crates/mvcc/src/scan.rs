@@ -13,7 +13,7 @@ use crate::bounds::PhysicalRange;
 use crate::cursor::Cursor;
 use crate::engine::{Family, RawIter};
 use crate::error::StoreError;
-use crate::value::{Stored, unframed};
+use crate::value::Stored;
 
 /// Rows to step over before seeking.
 const STEPS: usize = 4;
@@ -96,15 +96,7 @@ pub(crate) fn decode_value(key: &[u8], value: &[u8]) -> Result<Stored, StoreErro
     Stored::decode(value).map_err(|reason| StoreError::bad_row(Family::Data.name(), key, reason))
 }
 
-/// Like [`decode_value`], but leaves the client's bytes out and returns their length.
-pub(crate) fn decode_header(key: &[u8], value: &[u8]) -> Result<(Stored, usize), StoreError> {
-    Ok(match unframed(value).map_err(|reason| StoreError::bad_row(Family::Data.name(), key, reason))? {
-        Some((value, expire_at)) => (Stored::Put { value: Bytes::new(), expire_at }, value.len()),
-        None => (Stored::Tombstone, 0),
-    })
-}
-
-/// [`decode_value`] or [`decode_header`].
+/// Decodes a stored value, like [`decode_value`].
 pub(crate) type Decode<V> = fn(&[u8], &[u8]) -> Result<V, StoreError>;
 
 /// Returns the current row's timestamp if the cursor is on a version of `prefix`.

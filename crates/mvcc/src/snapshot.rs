@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_keys::{Interval, JobId, LogicalKey, ShardId, key_prefix};
+use drover_keys::{Interval, JobId, KeyFamily, LogicalKey, ShardId, key_prefix};
 use self_cell::self_cell;
 
 use crate::bounds::PhysicalRange;
+use crate::derived::{HeadScan, VisitHead};
 use crate::digest::{self, Digest, DigestScope};
 use crate::engine::Family;
 use crate::error::StoreError;
 use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
+use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, visit_lock};
 use crate::marks::CopyMarks;
-use crate::meta::{APPLIED_KEY, MetaKey};
-use crate::record::{RecordKind, RecordPosition, RecordRow, decode_record_key, record_key};
+use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey};
+use crate::record::{RecordKind, RecordPosition, RecordRow, decode_kept_key, decode_record_key, record_key};
 use crate::row::{RowChecksum, RowKind};
 use crate::scan::{self, Visit, VisitKey, VisitRow};
 use crate::store::GroupStore;
@@ -39,6 +41,7 @@ self_cell!(
 /// All methods may block on disk I/O, and may fail with [`StoreError::Corruption`] or a disk error.
 pub struct StoreSnapshot {
     view: OwnedView,
+    kept: Arc<KeptHistory>,
 }
 
 impl std::fmt::Debug for StoreSnapshot {
@@ -49,7 +52,21 @@ impl std::fmt::Debug for StoreSnapshot {
 
 impl StoreSnapshot {
     pub(crate) fn new(store: Arc<GroupStore>) -> Self {
-        Self { view: OwnedView::new(store, |store| View::frozen(store.db())) }
+        Self { kept: store.kept(), view: OwnedView::new(store, |store| View::frozen(store.db())) }
+    }
+
+    /// The history that is kept below the safe points. Exports, checksums and digests include it.
+    pub fn kept(&self) -> &KeptHistory {
+        &self.kept
+    }
+
+    /// Reads the kept history from the snapshot itself. If that was taken during a commit, the list lags by one batch.
+    pub fn with_stored_kept(self) -> Result<Self, StoreError> {
+        let kept = KeptHistory::decode(&self.view(|view| view.get(Family::Meta, KEPT_KEY))?.unwrap_or_default());
+        Ok(Self {
+            kept: Arc::new(kept.map_err(|why| StoreError::bad_row(Family::Meta.name(), KEPT_KEY, why))?),
+            ..self
+        })
     }
 
     fn view<R>(&self, read: impl for<'a> FnOnce(&View<'a>) -> R) -> R {
@@ -94,7 +111,15 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
-        self.scan_decoded(shard, interval, at, reverse, scan::decode_value, visit)
+        let range = PhysicalRange::new(shard, interval);
+        self.view(|view| {
+            let mut rows = view.rows(Family::Data, &range, Caching::Fill);
+            if reverse {
+                scan::reverse(&mut rows, at, scan::decode_value, visit)
+            } else {
+                scan::forward(&mut rows, &range, at, scan::decode_value, visit)
+            }
+        })
     }
 
     /// Like [`StoreSnapshot::scan_keys`], but copies no values. Each version has an empty value, and comes with the
@@ -107,27 +132,76 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_, (Stored, usize)>,
     ) -> Result<(), StoreError> {
-        self.scan_decoded(shard, interval, at, reverse, scan::decode_header, visit)
+        self.scan_heads(shard, interval, at, reverse, &mut |key, version, _| {
+            visit(
+                key,
+                version.map(|(commit_ts, head)| (commit_ts, (head.with_value(Bytes::new()), head.value_bytes()))),
+            )
+        })
     }
 
-    fn scan_decoded<V>(
+    /// Like [`StoreSnapshot::scan_keys`], with the head of each version. The store caches the heads of large values, so
+    /// later scans read only the keys that were written after `at`. Newer keys may appear, with `None`.
+    pub fn scan_heads(
         &self,
         shard: ShardId,
         interval: &Interval,
         at: Timestamp,
         reverse: bool,
-        decode: scan::Decode<V>,
-        visit: &mut VisitKey<'_, V>,
+        visit: &mut VisitHead<'_>,
     ) -> Result<(), StoreError> {
-        let range = PhysicalRange::new(shard, interval);
-        self.view(|view| {
-            let mut rows = view.rows(Family::Data, &range, Caching::Fill);
-            if reverse {
-                scan::reverse(&mut rows, at, decode, visit)
-            } else {
-                scan::forward(&mut rows, &range, at, decode, visit)
+        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        self.view(|view| HeadScan { store, view, shard, at, reverse }.run(range, visit))
+    }
+
+    /// Visits the versions above `after` of the plain keys in `interval` that the store lists, in any order and
+    /// possibly twice. Returns false if the snapshot is too old for that list.
+    pub fn list_recent(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        after: Timestamp,
+        visit: &mut dyn FnMut(Bytes, Timestamp),
+    ) -> Result<bool, StoreError> {
+        let (range, own) = (PhysicalRange::new(shard, interval), self.view(|view| view.sequence()));
+        let blocks = match &self.view.borrow_owner().derived().recent {
+            recent if recent.reaches(own) => recent.blocks(after),
+            _ => return Ok(false),
+        };
+        for (key, sequence) in blocks.iter().flat_map(|block| block.iter()) {
+            let (prefix, commit_ts) = scan::split(key)?;
+            if commit_ts > after && sequence <= own && range.contains(key) {
+                let row = scan::RowPrefix::decode(prefix)?;
+                if row.family == KeyFamily::PLAIN {
+                    visit(row.route_key.into(), commit_ts);
+                }
             }
-        })
+        }
+        Ok(true)
+    }
+
+    /// Like [`StoreSnapshot::scan_versions`], but skips the ranges in which an earlier, successful
+    /// [`StoreSnapshot::list_recent`] has found all versions of its snapshot above `after`.
+    pub fn scan_unlisted(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        (after, through): (Timestamp, Timestamp),
+        resume: Option<(&Bytes, Timestamp)>,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), StoreError> {
+        let parts = self.view.borrow_owner().derived().recent.unlisted(PhysicalRange::new(shard, interval), after);
+        let mut flow = ControlFlow::Continue(());
+        for part in parts {
+            self.versions(shard, part, (after, through), resume, false, &mut |key, commit_ts, bytes, version| {
+                flow = visit(key, commit_ts, bytes, version);
+                flow
+            })?;
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Visits the versions in `(after, through]` of the plain keys in `interval`, in key order and newest first, until
@@ -141,7 +215,7 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, interval, (after, through), resume, false, visit)
+        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, false, visit)
     }
 
     /// Like [`StoreSnapshot::scan_versions`], but also passes each key's newest version at or below `after`. `resume`
@@ -154,19 +228,18 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, interval, (after, through), resume, true, visit)
+        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, true, visit)
     }
 
     fn versions(
         &self,
         shard: ShardId,
-        interval: &Interval,
+        range: PhysicalRange,
         (after, through): (Timestamp, Timestamp),
         resume: Option<(&Bytes, Timestamp)>,
         with_base: bool,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        let range = PhysicalRange::new(shard, interval);
         let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
             let mut done = scan::version_key(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts);
             done.push(0);
@@ -217,6 +290,9 @@ impl StoreSnapshot {
         }
         self.view(|view| {
             view.each(Family::Records, &range, Caching::Bypass, |key, value| {
+                if decode_kept_key(key).is_some() {
+                    return Ok(ControlFlow::Continue(()));
+                }
                 let (route_key, kind, name) =
                     decode_record_key(key).map_err(|e| StoreError::bad_row(Family::Records.name(), key, e))?;
                 Ok(visit(RecordRow {
@@ -242,7 +318,7 @@ impl StoreSnapshot {
         after: &[u8],
         budget: ExportBudget,
     ) -> Result<ExportChunk, StoreError> {
-        self.view(|view| export::chunk(view, kind, shard, interval, safe_point, after, budget))
+        self.view(|view| export::chunk(view, kind, shard, interval, (safe_point, &self.kept), after, budget))
     }
 
     /// Exports the current values of the rows written since a job's tracker was armed, starting at tracker entry
@@ -280,7 +356,7 @@ impl StoreSnapshot {
         checksum_scan: &mut ChecksumScan,
         bytes: usize,
     ) -> Result<Option<RowChecksum>, StoreError> {
-        self.view(|view| checksum_scan.advance(view, bytes))
+        self.view(|view| checksum_scan.advance(view, &self.kept, bytes))
     }
 
     /// Returns a control row.
@@ -309,6 +385,6 @@ impl StoreSnapshot {
     /// # Panics
     /// If intervals of `scopes` overlap.
     pub fn digest(&self, scopes: &[DigestScope], meta: &[MetaKey]) -> Result<Digest, StoreError> {
-        self.view(|view| digest::compute(view, scopes, meta))
+        self.view(|view| digest::compute(view, scopes, &self.kept, meta))
     }
 }

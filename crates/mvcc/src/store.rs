@@ -9,19 +9,21 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{FlushOptions, WriteBatch, properties};
 
 use crate::batch::Batch;
 use crate::bounds::PhysicalRange;
 use crate::checkpoint;
+use crate::derived::Derived;
 use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
 use crate::format::{self, Contents};
 use crate::gc::{GcRules, GcState};
 use crate::install::{parent, sync_dir};
-use crate::meta::{APPLIED_KEY, FORMAT_KEY, MetaKey};
+use crate::kept::KeptHistory;
+use crate::meta::{APPLIED_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
 use crate::stats::{IntervalSize, StoreStats};
 use crate::sweep::{Changes, SweepProgress, Sweeper};
@@ -34,6 +36,7 @@ pub struct GroupStore {
     db: Arc<Db>,
     gc: Arc<GcState>,
     sweeper: Sweeper,
+    derived: Mutex<Derived>,
     /// The applied state as of the last explicit flush.
     durable: Mutex<Option<Bytes>>,
     /// Number of committed batches, and how many of them are known to be flushed.
@@ -73,6 +76,7 @@ impl GroupStore {
             db: Arc::new(db),
             gc,
             sweeper: Sweeper::default(),
+            derived: Mutex::new(Derived::new(&resources.derived)),
             durable: Mutex::new(None),
             commits: AtomicU64::new(0),
             durable_commits: AtomicU64::new(0),
@@ -82,6 +86,8 @@ impl GroupStore {
             dir,
         };
         store.check_stored_format()?;
+        let kept = KeptHistory::decode(&store.meta_row(KEPT_KEY)?.unwrap_or_default());
+        store.publish_kept(Arc::new(kept.map_err(|why| StoreError::bad_row(Family::Meta.name(), KEPT_KEY, why))?));
         *store.durable.lock() = store.applied_state()?;
         Ok(Arc::new(store))
     }
@@ -107,6 +113,12 @@ impl GroupStore {
         self.dir.path()
     }
 
+    /// Declares that the store had no version above `max_commit_ts` when it was opened. Without this,
+    /// [`StoreSnapshot::scan_unlisted`] skips nothing.
+    pub fn set_opened_at(&self, max_commit_ts: Timestamp) {
+        self.derived().recent.inherited = max_commit_ts;
+    }
+
     /// Takes a snapshot of the committed state. This is cheap, but a long-lived snapshot keeps old files on disk.
     pub fn snapshot(self: &Arc<Self>) -> StoreSnapshot {
         StoreSnapshot::new(self.clone())
@@ -127,6 +139,15 @@ impl GroupStore {
     /// If the read from disk fails.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.meta_row(key.as_bytes())
+    }
+
+    /// Returns the history that the committed state keeps below the safe points.
+    pub fn kept(&self) -> Arc<KeptHistory> {
+        self.gc.kept.load_full()
+    }
+
+    pub(crate) fn publish_kept(&self, kept: Arc<KeptHistory>) {
+        self.gc.kept.store(kept);
     }
 
     /// Returns all committed catalog rows as `(name, value)` pairs, sorted by name.
@@ -250,6 +271,7 @@ impl GroupStore {
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
     pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
+        self.derived().trim(&self.gc.effective());
         self.sweeper.advance(self, &self.gc, bytes)
     }
 
@@ -291,6 +313,10 @@ impl GroupStore {
     /// See [`crate::StoreEnvOptions::in_step`].
     pub(crate) fn is_deterministic(&self) -> bool {
         self.resources.options.in_step
+    }
+
+    pub(crate) fn derived(&self) -> MutexGuard<'_, Derived> {
+        self.derived.lock()
     }
 
     pub(crate) fn db(&self) -> &Arc<Db> {

@@ -8,9 +8,10 @@ use rocksdb::{DBPinnableSlice, ReadOptions};
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::Cursor;
+use crate::derived::Sequence;
 use crate::engine::{Db, Family, RawIter, Snapshot, handle};
 use crate::error::StoreError;
-use crate::scan::{decode_value, version_key};
+use crate::scan::{Decode, decode_value, version_key};
 use crate::value::Stored;
 
 /// Whether a scan adds the blocks it reads to the block cache.
@@ -42,6 +43,11 @@ impl<'a> View<'a> {
         Self { point: Mutex::new(None), snapshot: None, db }
     }
 
+    /// The last write that the view contains.
+    pub fn sequence(&self) -> Sequence {
+        Sequence(self.snapshot.as_ref().map_or_else(|| self.db.latest_sequence_number(), Snapshot::sequence_number))
+    }
+
     fn read_options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         if let Some(snapshot) = &self.snapshot {
@@ -70,6 +76,16 @@ impl<'a> View<'a> {
 
     /// The newest version at or below `at` of the row whose versions start with `prefix`.
     pub fn version(&self, prefix: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Stored)>, StoreError> {
+        self.decoded_version(prefix, at, decode_value)
+    }
+
+    /// Like [`View::version`], with any decoder.
+    pub fn decoded_version<V>(
+        &self,
+        prefix: &[u8],
+        at: Timestamp,
+        decode: Decode<V>,
+    ) -> Result<Option<(Timestamp, V)>, StoreError> {
         let kept = self.point.lock().take();
         let mut rows = kept.unwrap_or_else(|| self.point_iterator());
         let target = version_key(prefix, at);
@@ -77,7 +93,7 @@ impl<'a> View<'a> {
         let found = match rows.item() {
             Some((key, value)) if key.len() == target.len() && key.starts_with(prefix) => {
                 let (_, commit_ts) = crate::scan::split(key)?;
-                Some((commit_ts, decode_value(key, value)?))
+                Some((commit_ts, decode(key, value)?))
             }
             Some(_) => None,
             None => {

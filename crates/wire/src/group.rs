@@ -4,7 +4,7 @@ use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
-use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp};
+use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp, heads};
 
 use crate::atomic::AtomicOutcome;
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
@@ -365,14 +365,16 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
 }
 
 fn encode_scan(scan: &ScanRequest) -> v1::GroupScan {
+    let (limits, heads) = heads::unmark(scan.limits);
     v1::GroupScan {
         range: Some(encode_range(&scan.interval)),
         read_ts: scan.read_ts.raw(),
         reverse: scan.reverse,
         keys_only: scan.keys_only,
         count_only: scan.count_only,
-        limit_rows: scan.limits.rows,
-        limit_bytes: scan.limits.bytes,
+        limit_rows: limits.rows,
+        limit_bytes: limits.bytes,
+        heads,
     }
 }
 
@@ -383,7 +385,7 @@ fn decode_scan(scan: v1::GroupScan) -> Result<ScanRequest, WireError> {
         reverse: scan.reverse,
         keys_only: scan.keys_only,
         count_only: scan.count_only,
-        limits: ScanLimits { rows: scan.limit_rows, bytes: scan.limit_bytes },
+        limits: heads::mark(ScanLimits { rows: scan.limit_rows, bytes: scan.limit_bytes }, scan.heads),
     })
 }
 

@@ -81,7 +81,7 @@ async fn events_of_any_size_arrive_once_and_in_order() {
     let before = walks();
     let mut late = watch(&hub, Interval::new("a", drover_keys::End::Key("zz".into())).unwrap(), Some(start)).await;
     assert!(until(&mut late, end).await == events);
-    assert_eq!(walks() - before, 2, "one walk per group serves all pages");
+    assert_eq!(walks() - before, 0, "the stores list their recent writes");
 }
 
 /// Hazard H67.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Entry, Error, Reason, Versioned};
+use drover_kv::{Entry, Error, Reason, Versioned, heads};
 use drover_wire::{ReadOptions, ScanPageRequest};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -14,6 +15,8 @@ use crate::{Answer, Request, Session};
 
 /// The most keys that one request of [`Reader::get_many`] names.
 const BATCH_KEYS: usize = 4096;
+/// The release whose leaders can cut the values of a scan.
+const HEADS_SINCE: Version = Version::new(0, 5);
 
 /// One item for each key, and the snapshot.
 type Versions = (Vec<Option<Versioned>>, Timestamp);
@@ -93,6 +96,20 @@ impl<'a> Reader<'a> {
         };
         scan.cursor = cursor;
         Ok(Page { entries, count, read_ts })
+    }
+
+    /// Like [`Reader::page`], but may cut each value to no fewer than 64 bytes. Also returns the values' full lengths.
+    /// The byte limit applies to the values as they are returned, and `keys_only` has no effect.
+    pub async fn heads(&self, scan: &mut ScanPageRequest) -> Result<(Page, Vec<usize>), Error> {
+        let is_cut = self.session.front()?.has_version(HEADS_SINCE).await.map_err(Error::for_read)?;
+        let limits = heads::mark(scan.limits, is_cut);
+        let mut request = ScanPageRequest { keys_only: false, limits, ..scan.clone() };
+        let mut page = self.page(&mut request).await?;
+        let values = page.entries.iter_mut().map(|entry| &mut entry.version.value);
+        let lengths = values.map(|value| if is_cut { heads::take_length(value) } else { Some(value.len()) });
+        let lengths = lengths.collect::<Option<_>>().ok_or_else(unexpected)?;
+        scan.cursor = request.cursor;
+        Ok((page, lengths))
     }
 
     /// Counts the keys of a range.

@@ -14,6 +14,7 @@
 
 mod catalog;
 mod control;
+mod kept;
 mod keyspace;
 mod moving;
 mod txn;
@@ -22,18 +23,20 @@ mod write;
 pub use control::advance_safe_point;
 pub use keyspace::check_keyspace_step;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError, TableId};
+use drover_keys::Interval;
+use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, StoreError, TableId};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 
 use crate::ApplyError;
 use crate::codec::applied::Applied;
 use crate::codec::command::Command;
 use crate::codec::state;
-use crate::moving::MoveStep;
+use crate::moving::{MoveStep, TableChunk};
 use crate::ownership::OwnershipChange;
 use crate::state::GroupState;
 
@@ -91,7 +94,8 @@ impl DecodedEntry {
 #[must_use = "nothing has been written yet"]
 pub struct Prepared<'a> {
     pub(crate) batch: Batch<'a>,
-    table: Option<TableId>,
+    /// The table file to ingest, and the range of its move.
+    pub(crate) table: Option<(TableChunk, Interval)>,
     /// The state after the batch.
     pub state: GroupState,
     /// The catalog after the batch; empty in every group but the default one.
@@ -107,7 +111,7 @@ pub struct Prepared<'a> {
 impl Prepared<'_> {
     /// Takes the table file that the caller must ingest before it commits.
     pub fn take_table(&mut self) -> Option<TableId> {
-        self.table.take()
+        self.table.take().map(|(table, _)| table.file)
     }
 
     /// Atomically writes the effects, the state and the applied log id.
@@ -139,7 +143,8 @@ pub struct Committed {
 }
 
 /// Applies `entries`, which follow `applied` in the log, to `state` and the data in `store`. Each operation sees the
-/// effects of all earlier ones. Batch boundaries change neither effects nor replies.
+/// effects of all earlier ones. Batch boundaries change neither effects nor replies. A decoded entry lacks the list of
+/// [`Command::encode_keeping`], which only [`crate::FsmStateMachine`] applies.
 ///
 /// # Errors
 /// All errors are fatal, and nothing is written.
@@ -152,6 +157,18 @@ pub fn apply_batch<'a>(
     catalog: &Arc<Catalog>,
     applied: &Applied,
     entries: &[DecodedEntry],
+) -> Result<Prepared<'a>, ApplyError> {
+    apply_keeping(store, state, catalog, applied, entries, &BTreeMap::new())
+}
+
+/// Like [`apply_batch`], with the entries' lists of kept history by log index.
+pub(crate) fn apply_keeping<'a>(
+    store: &'a GroupStore,
+    state: &GroupState,
+    catalog: &Arc<Catalog>,
+    applied: &Applied,
+    entries: &[DecodedEntry],
+    kept: &BTreeMap<u64, KeptHistory>,
 ) -> Result<Prepared<'a>, ApplyError> {
     assert!(entries.len() == 1 || !entries.iter().any(DecodedEntry::names_table), "a table is a batch of its own");
     let mut work = Prepared {
@@ -166,7 +183,7 @@ pub fn apply_batch<'a>(
     work.batch.set_max_commit_ts(state.max_commit_ts);
     work.track();
     for entry in entries {
-        let reply = work.apply(entry)?;
+        let reply = work.apply(entry, kept.get(&entry.log_id.index))?;
         work.note_tracked();
         work.replies.push(reply);
         work.applied.log_id = Some(entry.log_id);
@@ -182,7 +199,7 @@ pub fn apply_batch<'a>(
 }
 
 impl Prepared<'_> {
-    fn apply(&mut self, entry: &DecodedEntry) -> Result<ApplyReply, ApplyError> {
+    fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<ApplyReply, ApplyError> {
         let entry_term = *entry.log_id.leader_id;
         match &entry.body {
             Body::Blank => Ok(ApplyReply::None),
@@ -205,6 +222,9 @@ impl Prepared<'_> {
                 self.move_step(entry.log_id.index, command).map(ApplyReply::Control)
             }
             Body::Command { command, .. } => {
+                if let Some(wanted) = kept {
+                    self.keep(wanted);
+                }
                 let reply = self.control(command, entry.log_id.index, entry_term)?;
                 if let (Command::GrantRange(grants), ControlReply::Done) = (command, &reply) {
                     let granted = grants.iter().map(|grant| OwnershipChange::granted(entry.log_id.index, grant));

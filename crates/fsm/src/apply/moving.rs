@@ -50,10 +50,13 @@ impl Prepared<'_> {
         match apply_step(&mut self.state, &mut self.batch, index, command) {
             Ok(true) => {
                 if let MoveStep::ImportTable(table) = &command.step {
-                    self.table = Some(table.file);
+                    let import = self.state.moves.imports.iter().find(|import| import.job == command.job);
+                    self.table = Some((table.clone(), import.expect("an import took the table").interval.clone()));
                 }
-                let change = before.and_then(|before| OwnershipChange::moved(index, command, &before, &self.state));
-                self.changes.extend(change);
+                if let Some(before) = before {
+                    self.changes.extend(OwnershipChange::moved(index, command, &before, &self.state));
+                    self.move_kept(command.job, &before)?;
+                }
                 Ok(ControlReply::Done)
             }
             Ok(false) => Ok(ControlReply::AlreadyDone),

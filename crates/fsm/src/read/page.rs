@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest};
-use drover_mvcc::Stored;
+use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest, heads};
+use drover_mvcc::{Head, Stored};
 
 use super::Visibility;
 use crate::gate::conditions::live;
@@ -51,7 +51,7 @@ impl<'a> PageBuilder<'a> {
         let Some(mut version) = (self.visibility)(version, self.request.read_ts) else {
             return ControlFlow::Continue(());
         };
-        let limits = self.request.limits;
+        let (limits, _) = heads::unmark(self.request.limits);
         if limits.rows > 0 && self.page.count >= limits.rows {
             return self.stop_before(key);
         }
@@ -71,12 +71,18 @@ impl<'a> PageBuilder<'a> {
         ControlFlow::Continue(())
     }
 
-    /// Like [`PageBuilder::visit`], for a version without its value. The store has read the value, so its length still
-    /// counts against the budget.
-    pub(super) fn visit_header(&mut self, key: Bytes, header: Option<(Timestamp, (Stored, usize))>) -> ControlFlow<()> {
-        let (version, length) = header.map(|(commit_ts, (stored, length))| ((commit_ts, stored), length)).unzip();
-        self.visit(key, version)?;
-        self.scanned_bytes += length.unwrap_or(0) as u64;
+    /// Like [`PageBuilder::visit`], for the head of a version. What the store has read counts against the budget.
+    pub(super) fn visit_head(
+        &mut self,
+        key: Bytes,
+        version: Option<(Timestamp, Head)>,
+        read_bytes: usize,
+    ) -> ControlFlow<()> {
+        let is_omitted = self.request.keys_only || self.request.count_only;
+        let value =
+            |head: &Head| if is_omitted { Bytes::new() } else { heads::encode(head.first(), head.value_bytes()) };
+        self.visit(key, version.map(|(commit_ts, head)| (commit_ts, head.with_value(value(&head)))))?;
+        self.scanned_bytes += read_bytes as u64;
         ControlFlow::Continue(())
     }
 

@@ -2,7 +2,7 @@
 
 use drover_guards::Place;
 use drover_keys::CatalogVersion;
-use drover_kv::{ScanPage, ScanRequest};
+use drover_kv::{ScanPage, ScanRequest, heads};
 
 use super::page::PageBuilder;
 use super::{Admitted, Visibility};
@@ -47,9 +47,9 @@ impl FsmHandle {
         let mut page = PageBuilder::new(request);
         page.visibility = visibility;
         for (owned, part) in parts {
-            if request.keys_only || request.count_only {
-                let mut visit = |key, header| page.visit_header(key, header);
-                view.snapshot.scan_headers(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+            if request.keys_only || request.count_only || heads::unmark(request.limits).1 {
+                let mut visit = |key, version, read_bytes| page.visit_head(key, version, read_bytes);
+                view.snapshot.scan_heads(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
             } else {
                 let mut visit = |key, version| page.visit(key, version);
                 view.snapshot.scan_keys(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;

@@ -1,9 +1,10 @@
-//! Finds the positions that the watch index does not list, by walking a span in key order.
+//! Finds the positions that the watch index does not list, in the store's list of recent writes and by walking the
+//! parts of a span for which that is incomplete.
 //!
 //! A walk keeps the lowest positions that fit its memory, so every walk advances its reader. Its upper timestamp is
 //! resolved before it starts. The versions below that never change, so each step may use a new view and ignore locks.
 
-use std::collections::BinaryHeap;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 use drover_kv::watch::{Position, SpanRead};
+use drover_mvcc::StoreSnapshot;
 
 use super::{Admitted, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
 use crate::cell::View;
@@ -26,11 +28,13 @@ pub struct Walk {
     from: Position,
     /// The exclusive upper bound, which falls when memory runs out.
     end: Position,
-    lowest: BinaryHeap<Position>,
+    lowest: BTreeSet<Position>,
     bytes: usize,
     max_bytes: usize,
     /// The walk continues with the versions of this key below this timestamp.
     resume: Option<(Bytes, Timestamp)>,
+    /// Whether the walk has taken the positions of recent writes.
+    is_listed: bool,
 }
 
 impl Walk {
@@ -40,10 +44,11 @@ impl Walk {
             observed: read.observed,
             from: read.from.detached(),
             end: Position::after(read.through),
-            lowest: BinaryHeap::new(),
+            lowest: BTreeSet::new(),
             bytes: 0,
             max_bytes,
             resume: None,
+            is_listed: false,
         }
     }
 
@@ -57,7 +62,22 @@ impl Walk {
     /// # Errors
     /// If the group has lost the span, or the safe point has passed the lower bound.
     pub fn step(&mut self, fsm: &FsmHandle) -> Result<Option<Segment>, ReadError> {
-        self.step_in(fsm, &fsm.view(), SCAN_BUDGET_ROWS, SCAN_BUDGET_BYTES)
+        let view = fsm.view();
+        if !self.is_listed {
+            self.list_recent(&view)?;
+        }
+        self.step_in(fsm, &view, SCAN_BUDGET_ROWS, SCAN_BUDGET_BYTES)
+    }
+
+    /// Takes the positions of recent writes, so that further steps can skip what has not changed otherwise.
+    pub(super) fn list_recent(&mut self, view: &View) -> Result<(), ReadError> {
+        let (interval, after, mut is_listed) = (self.interval.clone(), self.from.resolved(), true);
+        for (owned, part) in Admitted::check(view, &interval, Some(self.observed), None)?.parts() {
+            let mut offer = |key, ts| self.offer(Position { ts, key });
+            is_listed &= view.snapshot.list_recent(owned.shard, &part, after, &mut offer)?;
+        }
+        self.is_listed = is_listed;
+        Ok(())
     }
 
     pub(super) fn step_in(
@@ -69,9 +89,10 @@ impl Walk {
     ) -> Result<Option<Segment>, ReadError> {
         let (interval, resume, after) = (self.interval.clone(), self.resume.take(), self.from.resolved());
         let oldest = if guards::on(Guard::ChangesKeptFromStart) { after } else { self.end.ts };
+        let scan = if self.is_listed { StoreSnapshot::scan_unlisted } else { StoreSnapshot::scan_versions };
         for (owned, part) in Admitted::check(view, &interval, Some(self.observed), Some(oldest))?.parts() {
             let (between, resume) = ((after, self.end.ts), resume.as_ref().map(|(key, ts)| (key, *ts)));
-            view.snapshot.scan_versions(owned.shard, &part, between, resume, &mut |key, ts, size, _| {
+            scan(&view.snapshot, owned.shard, &part, between, resume, &mut |key, ts, size, _| {
                 if rows == 0 || bytes == 0 {
                     self.resume = Some((key, ts.next().unwrap_or(Timestamp::MAX)));
                     return ControlFlow::Break(());
@@ -88,7 +109,7 @@ impl Walk {
         Ok(self.resume.is_none().then(|| Segment {
             from: self.from.clone(),
             end: self.end.clone(),
-            positions: std::mem::take(&mut self.lowest).into_sorted_vec(),
+            positions: std::mem::take(&mut self.lowest).into_iter().collect(),
         }))
     }
 
@@ -96,11 +117,13 @@ impl Walk {
         if position < self.from || position >= self.end {
             return;
         }
-        self.bytes += position_bytes(&position);
-        self.lowest.push(position);
+        let bytes = position_bytes(&position);
+        if self.lowest.insert(position) {
+            self.bytes += bytes;
+        }
         while self.bytes > self.max_bytes
             && self.lowest.len() > 1
-            && let Some(highest) = self.lowest.pop()
+            && let Some(highest) = self.lowest.pop_last()
         {
             self.bytes -= position_bytes(&highest);
             self.end = highest;

@@ -6,14 +6,17 @@ use drover_keys::{LogicalKey, NodeId};
 use drover_kv::watch::{Event, Position, SpanPage, SpanRead};
 use drover_kv::{Error, Reason};
 
-use super::{Admitted, Walk, not_too_old};
+use super::{Admitted, Walk};
 use crate::cell::View;
 use crate::error::ReadError;
 use crate::gate::conditions::live;
 use crate::handle::FsmHandle;
 use crate::watch::{Listing, Segment};
 
-/// A span within these limits is walked as part of the read.
+/// A span within these limits is faster to walk than to find among all recent writes.
+const TINY_SPAN_ROWS: u64 = 16;
+const TINY_SPAN_BYTES: u64 = 64 << 10;
+/// A walk within these limits is part of the read.
 const SHORT_WALK_ROWS: u64 = 256;
 const SHORT_WALK_BYTES: u64 = 1 << 20;
 
@@ -78,23 +81,36 @@ impl WatchRead<'_> {
         let segment = match listing {
             Listing::Known(segment) => segment,
             Listing::Walking => return Ok(SpanOutcome::Walking),
-            Listing::Unknown => {
-                let mut walk = Walk::new(read, walk_bytes);
-                match walk.step_in(self.fsm, &self.view, SHORT_WALK_ROWS, SHORT_WALK_BYTES)? {
-                    Some(segment) => segment,
-                    // Start over, so that a queued walk holds no positions.
-                    None => return Ok(SpanOutcome::NeedWalk(Walk::new(read, walk_bytes))),
-                }
-            }
+            Listing::Unknown => match self.short_walk(read, walk_bytes)? {
+                Some(segment) => segment,
+                // Start over, so that a queued walk holds no positions.
+                None => return Ok(SpanOutcome::NeedWalk(Walk::new(read, walk_bytes))),
+            },
         };
         // The list is complete, so only its versions must still be kept. An idle watch survives any safe point.
         let oldest = segment.positions.first().map(Position::resolved);
         let page = fetch(&admitted, read, segment, newest);
         if let Some(oldest) = oldest {
-            admitted.owned.iter().try_for_each(|owned| not_too_old(oldest, owned.history_start))?;
+            admitted.retains(oldest, |owned| owned.history_start)?;
             self.fsm.recheck_snapshot(&read.interval, oldest)?;
         }
         page.map(SpanOutcome::Page)
+    }
+
+    fn short_walk(&self, read: &SpanRead, walk_bytes: usize) -> Result<Option<Segment>, ReadError> {
+        let mut walk = Walk::new(read, walk_bytes.min(SHORT_WALK_BYTES as usize));
+        if let Some(segment) = walk.step_in(self.fsm, &self.view, TINY_SPAN_ROWS, TINY_SPAN_BYTES)? {
+            return Ok(Some(segment));
+        }
+        walk.list_recent(&self.view)?;
+        let segment = walk.step_in(self.fsm, &self.view, SHORT_WALK_ROWS, SHORT_WALK_BYTES)?;
+        // The events may take many pages.
+        if let Some(segment) = segment.as_ref().filter(|segment| segment.positions.len() as u64 > TINY_SPAN_ROWS)
+            && self.fsm.watch_index().begin_walk(&read.interval)
+        {
+            self.fsm.watch_index().end_walk(&read.interval, Some(segment.clone()));
+        }
+        Ok(segment)
     }
 }
 

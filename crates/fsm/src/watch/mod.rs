@@ -4,7 +4,7 @@
 //!
 //! The store is ordered by key, and a watch needs the order of time. For each span that a node has read recently, the
 //! index lists the positions of new versions, and collects hints for the nodes that subscribe to it. Older positions
-//! come from a walk of the span (`read/walk.rs`).
+//! come from the store's list of recent writes, or from a walk of the span (`read/walk.rs`).
 //!
 //! # Invariants
 //!

@@ -27,7 +27,7 @@ pub(crate) fn position_bytes(position: &Position) -> usize {
 }
 
 /// All positions of a span in `[from, end)`, in order.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Segment {
     pub(crate) from: Position,
     pub(crate) end: Position,

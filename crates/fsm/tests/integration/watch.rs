@@ -63,6 +63,11 @@ async fn fill(machine: &mut Machine, timestamps: std::ops::Range<u64>) {
     machine.command(Command::Write(writes.collect())).await;
 }
 
+/// Makes the store treat its versions as those from before a restart, which only a walk finds.
+fn forget_recent_writes(fsm: &FsmHandle) {
+    fsm.store().set_opened_at(fsm.state().max_commit_ts);
+}
+
 fn is_too_old<T>(result: Result<T, ReadError>) -> bool {
     matches!(result, Err(ReadError::Failed(error)) if error.reason == Reason::SnapshotTooOld)
 }
@@ -75,11 +80,14 @@ async fn the_index_agrees_with_the_store_through_arming_and_eviction() {
     let fsm = machine.handle.clone();
     fill(&mut machine, 1..601).await;
     fsm.watch_index().set_limit(2 * WALK_BYTES);
+    assert_eq!(check(&fsm, span("b", "", 0, 600)), 0, "the store lists recent writes");
+    forget_recent_writes(&fsm);
     assert_eq!(check(&fsm, span("a", "", 0, 600)), 4, "each walk advances as far as its memory allows");
     fill(&mut machine, 601..701).await;
     assert_eq!(check(&fsm, span("a", "", 600, 690)), 0);
     // One timestamp has more versions than the index or a walk holds.
     machine.write(701, delete_range("a", "m")).await;
+    forget_recent_writes(&fsm);
     assert!(check(&fsm, span("a", "", 690, 701)) > 1);
     assert!(fsm.watch_index().bytes() < 2 * WALK_BYTES + 2_000);
     assert_eq!(check(&fsm, span("l7", "l7\0", 0, 701)), 0, "one key needs no long walk");
@@ -115,10 +123,10 @@ async fn versions_that_arrive_in_a_snapshot_are_found() {
     let mut ahead = Machine::bootstrapped(&env, dirs[0].path()).await;
     let mut behind = Machine::bootstrapped(&env, dirs[1].path()).await;
     read(&behind.handle, &span("a", "", 0, 0)).unwrap();
-    fill(&mut ahead, 1..10).await;
+    fill(&mut ahead, 1..100).await;
     let snapshot = ahead.latest_snapshot().await;
     behind.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
-    check(&behind.handle, span("a", "", 0, 10));
+    check(&behind.handle, span("a", "", 0, 100));
 }
 
 /// Hazard H58.
@@ -131,6 +139,7 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
     let spans = [span("b", "c", 0, 900), span("y", "z", 0, 900)];
     drop(fsm.watch(NODE, &spans));
     fill(&mut machine, 1..400).await;
+    forget_recent_writes(&fsm);
     let Ok(SpanOutcome::NeedWalk(mut walk)) = read(&fsm, &span("a", "", 0, 900)) else { panic!("the span is short") };
     let overtaken = fsm.watch(NODE, &spans);
     machine.command(Command::AdvanceSafePoint(ts(800))).await;

@@ -19,16 +19,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_hlc::Timestamp;
+use drover_keys::Interval;
 use parking_lot::Mutex;
 use rocksdb::IngestExternalFileOptions;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{TableId, file};
+use super::{TableId, TableSummary, file};
+use crate::bounds::PhysicalRange;
 use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::install::parent;
+use crate::row::with_shard;
 use crate::store::GroupStore;
 use crate::sweep::Changes;
+use crate::view::View;
 
 const PART: &str = "part";
 
@@ -171,6 +175,35 @@ impl TableDir {
     /// # Errors
     /// [`StoreError::Corruption`] if the file is missing or damaged, or a disk error.
     pub fn ingest(&self, id: TableId, store: &GroupStore) -> Result<(), StoreError> {
+        self.ingest_range(id, store, PhysicalRange::ALL, Timestamp::MAX)
+    }
+
+    /// Like [`TableDir::ingest`], for the rows of `interval` between two cursors of an export; `to` is `None` at its
+    /// end. [`crate::StoreSnapshot::scan_unlisted`] can then skip the file.
+    ///
+    /// # Errors
+    /// See [`TableDir::ingest`].
+    pub fn ingest_between(
+        &self,
+        id: TableId,
+        store: &GroupStore,
+        rows: &TableSummary,
+        interval: &Interval,
+        (from, to): (&[u8], Option<&[u8]>),
+    ) -> Result<(), StoreError> {
+        let whole = PhysicalRange::new(rows.shard, interval);
+        let upper = to.map(|to| with_shard(rows.shard, &[to, &[0]].concat()));
+        let range = whole.intersection(&PhysicalRange { lower: with_shard(rows.shard, from), upper });
+        self.ingest_range(id, store, range.unwrap_or(whole), rows.highest)
+    }
+
+    fn ingest_range(
+        &self,
+        id: TableId,
+        store: &GroupStore,
+        range: PhysicalRange,
+        highest: Timestamp,
+    ) -> Result<(), StoreError> {
         let (path, link) = (self.path_of(id), self.path.join("ingest").with_extension(PART));
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::InvalidData => {
@@ -186,6 +219,8 @@ impl TableDir {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         store.db().ingest_external_file_cf_opts(handle(store.db(), Family::Data), &options, vec![&link])?;
+        // No client reads the range before a later entry activates it, so the ingestion need not hold the lock.
+        store.derived().ingested(range, highest, View::latest(store.db()).sequence());
         store.schedule_sweep(&Changes { imported: true, ..Changes::default() }, Timestamp::MAX);
         crash_point(Place::TableIngested);
         Ok(())

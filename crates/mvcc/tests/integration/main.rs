@@ -4,6 +4,7 @@
 
 mod collection;
 mod corruption;
+mod derived;
 mod durability;
 mod footprint;
 mod kill;
