@@ -28,6 +28,7 @@ pub fn cases() -> Vec<Case> {
         count_only: false,
         limits: ScanLimits::default(),
     };
+    let heads = ScanRequest { keys_only: false, limits: drover_kv::heads::mark(scan.limits, true), ..scan.clone() };
     let idempotency = Idempotency { key: "i".into(), not_after: ts(9) };
     let summary = ReadReply::Summary { value: 3, cursor: Some(ChangesCursor::new("k", ts(4))) };
 
@@ -47,6 +48,7 @@ pub fn cases() -> Vec<Case> {
         call("GroupRequest/purge", step(KeyspaceStep::Purge(range()))),
         call("GroupRequest/primary_get", read(ReadOp::PrimaryGet { keys: vec!["k".into()], read_ts: ts(5) })),
         call("GroupRequest/primary_scan", read(ReadOp::PrimaryScan(scan))),
+        call("GroupRequest/scan_heads", read(ReadOp::Scan(heads))),
         call("GroupRequest/has_outcome", read(ReadOp::HasOutcome { key: "k".into(), idempotency })),
         call("GroupRequest/export", read(ReadOp::Export(query()))),
         call("GroupRequest/checksum", summarize(Summary::Checksum { prefix_bytes: 0 })),
