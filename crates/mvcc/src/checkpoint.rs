@@ -14,7 +14,7 @@ use crate::env::{EnvResources, StoreEnvOptions};
 use crate::error::StoreError;
 use crate::format::{self, Contents};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY};
-use crate::record::decode_record_key;
+use crate::record::{decode_kept_key, decode_record_key};
 use crate::scan::decode_value;
 use crate::view::{Caching, View};
 
@@ -73,6 +73,7 @@ fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError>
             DataKey::decode(key).map_err(|e| StoreError::bad_row(family.name(), key, e))?;
             decode_value(key, value).map(|_| ())
         }
+        Family::Records if decode_kept_key(key).is_some() => Ok(()),
         Family::Records => decode_record_key(key).map(|_| ()).map_err(|e| StoreError::bad_row(family.name(), key, e)),
         Family::Locks | Family::Meta | Family::Tracker => Ok(()),
     }

@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::meta::MetaKey;
+use crate::kept::KeptHistory;
+use crate::meta::{KEPT_KEY, MetaKey};
 use crate::retention::{Rank, Ranker, SafePoints};
 use crate::scan::split;
 use crate::value::is_absent_at;
@@ -66,9 +67,14 @@ const RECORDS: u8 = 3;
 const META: u8 = 4;
 const TRACKER: u8 = 5;
 
-pub(crate) fn compute(view: &View<'_>, scopes: &[DigestScope], meta: &[MetaKey]) -> Result<Digest, StoreError> {
+pub(crate) fn compute(
+    view: &View<'_>,
+    scopes: &[DigestScope],
+    kept: &KeptHistory,
+    meta: &[MetaKey],
+) -> Result<Digest, StoreError> {
     let everything = PhysicalRange { lower: Vec::new(), upper: None };
-    let safe_points = SafePoints::new(scopes.iter().map(|s| (s.shard, &s.interval, s.safe_point)));
+    let safe_points = SafePoints::new(scopes.iter().map(|s| (s.shard, &s.interval, s.safe_point)), kept);
     let mut ranker = Ranker::default();
     let mut builder = DigestBuilder::default();
     view.each(Family::Data, &everything, Caching::Bypass, |key, value| {
@@ -93,9 +99,9 @@ pub(crate) fn compute(view: &View<'_>, scopes: &[DigestScope], meta: &[MetaKey])
         builder.add(META, key, value);
         Ok(ControlFlow::<()>::Continue(()))
     })?;
-    for key in meta {
-        if let Some(value) = view.get(Family::Meta, key.as_bytes())? {
-            builder.add(META, key.as_bytes(), &value);
+    for key in meta.iter().map(|key| key.as_bytes()).chain([KEPT_KEY]) {
+        if let Some(value) = view.get(Family::Meta, key)? {
+            builder.add(META, key, &value);
         }
     }
     Ok(builder.digest)

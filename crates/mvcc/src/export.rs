@@ -12,8 +12,9 @@ use crate::bounds::PhysicalRange;
 use crate::cursor::{Cursor, OverlayCursor};
 use crate::engine::Family;
 use crate::error::StoreError;
+use crate::kept::KeptHistory;
 use crate::marks::CopyMarks;
-use crate::retention::{Rank, Ranker};
+use crate::retention::{Rank, Ranker, SafePoints};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::split;
 use crate::tracker::{decode_entry, tracker_range};
@@ -56,24 +57,25 @@ pub struct TrackedChunk {
 /// regardless of their garbage collection progress.
 struct VersionSelector {
     ranker: Ranker,
-    safe_point: Timestamp,
+    safe_points: SafePoints,
 }
 
 impl VersionSelector {
-    fn new(safe_point: Timestamp) -> Self {
-        Self { ranker: Ranker::default(), safe_point }
+    fn new(shard: ShardId, safe_point: Timestamp, kept: &KeptHistory) -> Self {
+        let safe_points = SafePoints::new([(shard, &Interval::all(), safe_point)].into_iter(), kept);
+        Self { ranker: Ranker::default(), safe_points }
     }
 
     /// Resumes after the version that ended the previous chunk. That version may no longer exist.
     fn resume_after(&mut self, physical: &[u8]) -> Result<(), StoreError> {
         let (prefix, commit_ts) = split(physical)?;
-        self.ranker.rank(prefix, commit_ts, |_| Some(self.safe_point));
+        self.ranker.rank(prefix, commit_ts, |prefix| self.safe_points.of(prefix));
         Ok(())
     }
 
     fn selects(&mut self, physical: &[u8], value: &[u8]) -> Result<bool, StoreError> {
         let (prefix, commit_ts) = split(physical)?;
-        Ok(match self.ranker.rank(prefix, commit_ts, |_| Some(self.safe_point)) {
+        Ok(match self.ranker.rank(prefix, commit_ts, |prefix| self.safe_points.of(prefix)) {
             Rank::Live => guards::on(Guard::TombstonesTravel) || !is_tombstone(value),
             Rank::Base(safe_point) => !is_absent_at(value, safe_point),
             Rank::Superseded => false,
@@ -87,12 +89,13 @@ pub(crate) fn chunk(
     kind: RowKind,
     shard: ShardId,
     interval: &Interval,
-    safe_point: Timestamp,
+    (safe_point, kept): (Timestamp, &KeptHistory),
     after: &[u8],
     budget: ExportBudget,
 ) -> Result<ExportChunk, StoreError> {
     let range = PhysicalRange::new(shard, interval);
-    read_chunk(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, safe_point, after, budget)
+    let selector = VersionSelector::new(shard, safe_point, kept);
+    read_chunk(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, selector, after, budget)
 }
 
 impl ExportChunk {
@@ -111,7 +114,8 @@ impl ExportChunk {
         let shard = ShardId(0);
         let rows: BTreeMap<_, _> =
             rows.into_iter().map(|(key, value)| (with_shard(shard, key), value.to_vec())).collect();
-        read_chunk(OverlayCursor::new(&rows), kind, shard, &[], safe_point, after, budget)
+        let selector = VersionSelector::new(shard, safe_point, &KeptHistory::default());
+        read_chunk(OverlayCursor::new(&rows), kind, shard, &[], selector, after, budget)
     }
 }
 
@@ -121,11 +125,10 @@ fn read_chunk(
     kind: RowKind,
     shard: ShardId,
     lower: &[u8],
-    safe_point: Timestamp,
+    mut selector: VersionSelector,
     after: &[u8],
     budget: ExportBudget,
 ) -> Result<ExportChunk, StoreError> {
-    let mut selector = VersionSelector::new(safe_point);
     if after.is_empty() {
         rows.seek(lower);
     } else {
@@ -202,7 +205,10 @@ pub(crate) fn tracked(
 /// code, because its purpose is to verify that code's output.
 pub struct ChecksumScan {
     range: PhysicalRange,
-    selector: VersionSelector,
+    shard: ShardId,
+    safe_point: Timestamp,
+    /// Set by the first step, which knows the kept history.
+    selector: Option<VersionSelector>,
     kind: RowKind,
     /// Key of the next row to scan.
     next: Vec<u8>,
@@ -216,7 +222,9 @@ impl ChecksumScan {
         let next = range.lower.clone();
         Self {
             range,
-            selector: VersionSelector::new(safe_point),
+            shard,
+            safe_point,
+            selector: None,
             kind: RowKind::Version,
             next,
             checksum: RowChecksum::default(),
@@ -225,7 +233,13 @@ impl ChecksumScan {
 
     /// Scans another `bytes`, rounded up to a whole row, and returns the checksum if the scan is complete. Every call
     /// must pass the same view.
-    pub(crate) fn advance(&mut self, view: &View<'_>, bytes: usize) -> Result<Option<RowChecksum>, StoreError> {
+    pub(crate) fn advance(
+        &mut self,
+        view: &View<'_>,
+        kept: &KeptHistory,
+        bytes: usize,
+    ) -> Result<Option<RowChecksum>, StoreError> {
+        let selector = self.selector.get_or_insert_with(|| VersionSelector::new(self.shard, self.safe_point, kept));
         let mut remaining = bytes;
         loop {
             let mut rows = view.rows(self.kind.family(), &self.range, Caching::Bypass);
@@ -235,7 +249,7 @@ impl ChecksumScan {
                     self.next = key.to_vec();
                     return Ok(None);
                 }
-                if self.kind == RowKind::Record || self.selector.selects(key, value)? {
+                if self.kind == RowKind::Record || selector.selects(key, value)? {
                     self.checksum = self.checksum.plus(RowChecksum::of(self.kind, without_shard(key), value));
                 }
                 remaining = remaining.saturating_sub(key.len() + value.len());

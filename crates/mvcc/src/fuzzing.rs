@@ -7,8 +7,9 @@ use drover_hlc::Timestamp;
 use drover_keys::{DataKey, End, Interval, JobId, KeyFamily, LogicalKey, ShardId};
 
 use crate::format;
+use crate::kept::KeptHistory;
 use crate::lock::visit_lock;
-use crate::record::{RecordKind, decode_record_key, record_key};
+use crate::record::{RecordKind, decode_kept_key, decode_record_key, kept_key, record_key};
 use crate::row::{BadRow, RawRow, RowKind, with_shard, without_shard};
 use crate::scan::{RowPrefix, split};
 use crate::tracker::{decode_entry, encode_entry, tracker_key};
@@ -121,6 +122,7 @@ pub fn copied_row(bytes: &[u8]) -> bool {
             assert_eq!((commit_ts.map(Timestamp::raw), cursor.is_ok()), (Some(key.commit_ts), true));
             Some(key.key.route_key)
         }
+        (Ok(_), RowKind::Record) if decode_kept_key(&physical).is_some() => decode_kept_key(&physical).map(Bytes::from),
         (Ok(commit_ts), RowKind::Record) => {
             let (route_key, kind, name) = decode_record_key(&physical).expect("the row passed validation");
             assert_eq!((record_key(ShardId(0), &route_key, kind, name), *commit_ts), (physical.clone(), None));
@@ -154,10 +156,12 @@ pub fn copied_rows() -> Vec<Vec<u8>> {
     let version = |key: &'static str| DataKey { shard: ShardId(3), key: LogicalKey::plain(key), commit_ts: 9 }.encode();
     let record = || record_key(ShardId(3), b"c", RecordKind::TxnMarker, b"n");
     let put = Stored::Put { value: "value".into(), expire_at: None }.encode();
+    let kept = KeptHistory::from_iter([(Interval::prefix("c"), Timestamp::from_raw(9))]);
     vec![
         row(1, version("a"), &put),
         row(1, version("c\0"), &Stored::Tombstone.encode()),
         row(2, record(), b"x"),
         row(0x82, record(), b""),
+        row(2, kept_key(ShardId(3), b"c", JobId(4)), &kept.encode()),
     ]
 }

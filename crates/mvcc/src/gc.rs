@@ -24,6 +24,7 @@ use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 
 use crate::bounds::PhysicalRange;
+use crate::kept::KeptHistory;
 use crate::retention::{Rank, Ranker, SafePoints};
 use crate::value::{ABSENT, is_absent_at};
 
@@ -46,14 +47,16 @@ pub struct GcRule {
 pub struct GcRules(pub Vec<GcRule>);
 
 impl GcRules {
-    fn safe_points(&self) -> SafePoints {
-        SafePoints::new(self.0.iter().filter(|r| !r.pinned).map(|r| (r.shard, &r.interval, r.safe_point)))
+    fn safe_points(&self, kept: &KeptHistory) -> SafePoints {
+        SafePoints::new(self.0.iter().filter(|r| !r.pinned).map(|r| (r.shard, &r.interval, r.safe_point)), kept)
     }
 }
 
 /// The published and active rules of one store.
 #[derive(Debug, Default)]
 pub(crate) struct GcState {
+    /// The committed exceptions to the rules.
+    pub kept: ArcSwap<KeptHistory>,
     /// The most recently published rules.
     latest: ArcSwap<SafePoints>,
     /// The rules as of the last flush.
@@ -63,7 +66,7 @@ pub(crate) struct GcState {
 impl GcState {
     /// Publishes new rules. `durable` means that the state they derive from is already on disk.
     pub fn publish(&self, rules: &GcRules, durable: bool) {
-        let points = Arc::new(rules.safe_points());
+        let points = Arc::new(rules.safe_points(&self.kept.load()));
         if durable {
             self.active.store(points.clone());
         }
@@ -106,6 +109,11 @@ impl EffectiveRules {
             true => Some(self.active.of(prefix)?.min(self.latest.of(prefix)?)),
             false => self.active.of(prefix),
         }
+    }
+
+    /// See [`SafePoints::kept_range`].
+    pub fn kept_range(&self, prefix: &[u8]) -> Option<&PhysicalRange> {
+        self.active.kept_range(prefix)
     }
 
     /// Returns an upper bound on all effective safe points.

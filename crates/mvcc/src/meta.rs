@@ -3,6 +3,7 @@
 //! ```text
 //! 0x01 store format: u32, BE      0x02 applied state      0x03 group state
 //! 0x04 | name                     one row of the catalog, in the default group
+//! 0x06 kept history, if there is any
 //! ```
 //!
 //! Retired tags are never reused.
@@ -11,6 +12,8 @@
 pub(crate) const FORMAT_KEY: &[u8] = &[0x01];
 /// The encoded `drover.storage.v1.AppliedState`.
 pub(crate) const APPLIED_KEY: &[u8] = &[0x02];
+/// The encoded [`crate::KeptHistory`].
+pub(crate) const KEPT_KEY: &[u8] = &[0x06];
 
 /// Key prefix of the catalog rows.
 pub(crate) const CATALOG_TAG: u8 = 0x04;
@@ -42,6 +45,7 @@ mod tests {
     #[test]
     fn meta_tags_match_golden_bytes() {
         assert_eq!(catalog_key(b"n"), [4, b'n']);
+        assert_eq!(KEPT_KEY, [6]);
         assert_eq!((FORMAT_KEY, APPLIED_KEY, MetaKey::GroupState.as_bytes()), (&[1u8][..], &[2u8][..], &[3u8][..]));
     }
 }

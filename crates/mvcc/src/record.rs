@@ -9,9 +9,11 @@
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_keys::{DecodeError, ShardId, memcomparable, shard_prefix};
+use drover_keys::{DecodeError, JobId, ShardId, memcomparable, shard_prefix};
 
 const SHARD_BYTES: usize = 8;
+/// The kind of the record that carries a moving range's [`crate::KeptHistory`]. Scans skip it.
+const KEPT_TAG: u8 = 4;
 
 /// The kind of a record, stored as one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,6 +86,17 @@ pub(crate) fn record_key(shard: ShardId, route_key: &[u8], kind: RecordKind, nam
     out
 }
 
+/// Encodes the key of the kept history that `job` moves. `start` is the first key of its range.
+pub(crate) fn kept_key(shard: ShardId, start: &[u8], job: JobId) -> Vec<u8> {
+    [&shard_prefix(shard, start)[..], &[KEPT_TAG], &job.0.to_be_bytes()].concat()
+}
+
+/// Returns the route key, if `bytes` are a [`kept_key`].
+pub(crate) fn decode_kept_key(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (encoded, [KEPT_TAG, ..]) = bytes.get(SHARD_BYTES..)?.split_last_chunk::<9>()? else { return None };
+    memcomparable::decode(encoded).ok().filter(|(_, used)| *used == encoded.len()).map(|(route_key, _)| route_key)
+}
+
 /// Decodes a record's physical key into route key, kind and name.
 pub(crate) fn decode_record_key(bytes: &[u8]) -> Result<(Vec<u8>, RecordKind, &[u8]), DecodeError> {
     let truncated = |field| DecodeError::Truncated { field, at: bytes.len() };
@@ -105,6 +118,9 @@ mod tests {
     fn golden_bytes() {
         let key = record_key(ShardId(0x0203), b"a\0b", RecordKind::Idempotency, b"n\0");
         assert_eq!(key, b"\0\0\0\0\0\0\x02\x03a\0\xffb\0\x01\x01n\0");
+        let kept = kept_key(ShardId(2), b"a", JobId(3));
+        assert_eq!(kept, b"\0\0\0\0\0\0\0\x02a\0\x01\x04\0\0\0\0\0\0\0\x03");
+        assert_eq!([decode_kept_key(&kept), decode_kept_key(&key)], [Some(b"a".to_vec()), None]);
         for (kind, byte) in [(RecordKind::Idempotency, 1), (RecordKind::TxnOutcome, 2), (RecordKind::TxnMarker, 3)] {
             assert_eq!(record_key(ShardId(0), b"", kind, b"")[10], byte);
         }

@@ -8,6 +8,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
 
 use crate::bounds::PhysicalRange;
+use crate::kept::KeptHistory;
 
 /// A version's rank among the versions of its key, which are scanned newest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,36 +25,56 @@ pub(crate) enum Rank {
 #[derive(Debug, Default)]
 pub(crate) struct SafePoints {
     /// Sorted by lower bound, disjoint.
-    spans: Vec<(PhysicalRange, Timestamp)>,
+    spans: Vec<Span>,
+}
+
+#[derive(Debug)]
+struct Span {
+    range: PhysicalRange,
+    safe_point: Timestamp,
+    /// The rule's safe point, which is higher if the range keeps history.
+    of_rule: Timestamp,
 }
 
 impl SafePoints {
     /// # Panics
     /// If two intervals of one shard overlap: ownership is disjoint by construction.
-    pub fn new<'a>(rules: impl Iterator<Item = (ShardId, &'a Interval, Timestamp)>) -> Self {
-        let mut spans: Vec<_> = rules.map(|(shard, interval, at)| (PhysicalRange::new(shard, interval), at)).collect();
-        spans.sort_by(|(a, _), (b, _)| a.lower.cmp(&b.lower));
+    pub fn new<'a>(rules: impl Iterator<Item = (ShardId, &'a Interval, Timestamp)>, kept: &KeptHistory) -> Self {
+        let mut spans = Vec::new();
+        for (shard, interval, of_rule) in rules {
+            let span = |(piece, safe_point)| Span { range: PhysicalRange::new(shard, &piece), safe_point, of_rule };
+            spans.extend(kept.pieces(interval, of_rule).into_iter().map(span));
+        }
+        spans.sort_by(|a, b| a.range.lower.cmp(&b.range.lower));
         for pair in spans.windows(2) {
-            assert!(!pair[0].0.ends_after(&pair[1].0.lower), "intervals with safe points overlap: {pair:?}");
+            assert!(!pair[0].range.ends_after(&pair[1].range.lower), "intervals with safe points overlap: {pair:?}");
         }
         Self { spans }
     }
 
-    /// Returns the highest safe point.
+    /// Returns the highest safe point of a rule.
     pub fn highest(&self) -> Option<Timestamp> {
-        self.spans.iter().map(|(_, safe_point)| *safe_point).max()
+        self.spans.iter().map(|span| span.of_rule).max()
     }
 
     /// Returns the ranges that have safe points.
     pub fn ranges(&self) -> impl Iterator<Item = &PhysicalRange> {
-        self.spans.iter().map(|(range, _)| range)
+        self.spans.iter().map(|span| &span.range)
     }
 
     /// The safe point of the rows whose keys start with `prefix`.
     pub fn of(&self, prefix: &[u8]) -> Option<Timestamp> {
-        let after = self.spans.partition_point(|(range, _)| range.lower.as_slice() <= prefix);
-        let (range, safe_point) = self.spans.get(after.checked_sub(1)?)?;
-        range.ends_after(prefix).then_some(*safe_point)
+        self.span(prefix).map(|span| span.safe_point)
+    }
+
+    /// The range around those rows, if kept history lowers its safe point.
+    pub fn kept_range(&self, prefix: &[u8]) -> Option<&PhysicalRange> {
+        self.span(prefix).filter(|span| span.safe_point < span.of_rule).map(|span| &span.range)
+    }
+
+    fn span(&self, prefix: &[u8]) -> Option<&Span> {
+        let after = self.spans.partition_point(|span| span.range.lower.as_slice() <= prefix);
+        self.spans.get(after.checked_sub(1)?).filter(|span| span.range.ends_after(prefix))
     }
 }
 
@@ -136,7 +157,8 @@ mod tests {
     fn safe_point_applies_only_to_its_shard_and_interval() {
         let interval = Interval::new("b", End::Key("d".into())).unwrap();
         let tail = Interval::new("d", End::Unbounded).unwrap();
-        let points = SafePoints::new([(ShardId(2), &tail, ts(9)), (ShardId(2), &interval, ts(5))].into_iter());
+        let rules = [(ShardId(2), &tail, ts(9)), (ShardId(2), &interval, ts(5))];
+        let points = SafePoints::new(rules.into_iter(), &KeptHistory::default());
         let of = |shard, key: &str| {
             points.of(&drover_keys::key_prefix(ShardId(shard), &drover_keys::LogicalKey::plain(key.to_owned())))
         };

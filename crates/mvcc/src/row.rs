@@ -6,7 +6,8 @@ use drover_keys::{DataKey, Interval, ShardId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::engine::Family;
-use crate::record::decode_record_key;
+use crate::kept::KeptHistory;
+use crate::record::{decode_kept_key, decode_record_key};
 use crate::value::unframed;
 
 const SHARD_BYTES: usize = 8;
@@ -92,7 +93,13 @@ impl RawRow {
                 (key.route_key, Some(Timestamp::from_raw(commit_ts)))
             }
             RowKind::Record => {
-                let (route_key, _, _) = decode_record_key(&physical).map_err(|e| malformed(&e))?;
+                let route_key = match decode_kept_key(&physical) {
+                    Some(route_key) => {
+                        KeptHistory::decode(self.value.as_deref().unwrap_or_default()).map_err(|e| malformed(&e))?;
+                        route_key
+                    }
+                    None => decode_record_key(&physical).map_err(|e| malformed(&e))?.0,
+                };
                 (Bytes::from(route_key), None)
             }
         };

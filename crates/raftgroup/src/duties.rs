@@ -322,8 +322,10 @@ impl Group {
         // Coalescing must not wait out a retention period that has since been increased.
         let coalesce_at = state.coalesces_at();
         let safe_point = coalesce_at.map_or(safe_point, |at| at.max(safe_point));
-        if coalesce_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
-            self.command(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
+        // Kept history is released even while a hold stops the safe point.
+        let keeps_history = !self.fsm.store().kept().is_empty();
+        if coalesce_at.is_some() || keeps_history || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
+            self.raise_safe_points(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
         }
         Ok(())
     }

@@ -83,6 +83,7 @@ pub struct Group {
     pub(crate) held_requests: Semaphore,
     /// The indexes of the logged entries that lack their table files.
     pub(crate) incomplete: Mutex<Vec<u64>>,
+    pub(crate) history_source: tokio::sync::Mutex<Option<crate::HistorySource>>,
     proposer: Proposer,
     proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
@@ -156,6 +157,7 @@ impl Group {
             options,
             stats,
             sending,
+            history_source: tokio::sync::Mutex::default(),
             streams,
             contact,
             log,

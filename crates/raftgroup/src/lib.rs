@@ -34,6 +34,7 @@ mod duties;
 mod group;
 mod horizon;
 mod incomplete;
+mod kept;
 mod keyspace;
 mod leadership;
 mod linger;
@@ -62,6 +63,7 @@ mod write_queue;
 
 pub use duties::{FloorSource, GrantSource, granted};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
+pub use kept::HistorySource;
 pub use leadership::Leadership;
 pub use link::AnyLink;
 pub use load::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample};

@@ -75,7 +75,7 @@ impl Group {
     /// As for [`Group::move_step`].
     pub async fn join_intervals(&self, interval: Interval, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
-        self.move_command(&leadership, &Command::JoinIntervals(interval), None, deadline).await
+        Self::changed(self.raise_safe_points(&leadership, &Command::JoinIntervals(interval), deadline).await?)
     }
 
     async fn move_command(
@@ -87,6 +87,10 @@ impl Group {
     ) -> Result<bool, Error> {
         let (command, on_queued) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
         let (_, reply) = propose_control(self.raft(), leadership, command, deadline, on_queued).await?;
+        Self::changed(reply)
+    }
+
+    fn changed(reply: ControlReply) -> Result<bool, Error> {
         match reply {
             ControlReply::Done => Ok(true),
             ControlReply::AlreadyDone => Ok(false),

@@ -105,14 +105,14 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
 }
 
 fn encode_served(served: &Served) -> pb::ServedKeyspace {
-    let Served { protocol, attached, epoch, importing, revisions, history_ms, .. } = served.clone();
+    let Served { protocol, attached, epoch, importing, revisions, history_ms, has_own_history, .. } = served.clone();
     let revisions = revisions.map(|Revisions { base, origin, step, floor, .. }| pb::served_keyspace::Revisions {
         base,
         origin: origin.raw(),
         step,
         floor,
     });
-    pb::ServedKeyspace { protocol, attached, epoch, importing, revisions, history_ms }
+    pb::ServedKeyspace { protocol, attached, epoch, importing, revisions, history_ms, has_own_history }
 }
 
 fn decode_served(message: pb::ServedKeyspace) -> Served {
@@ -120,6 +120,7 @@ fn decode_served(message: pb::ServedKeyspace) -> Served {
         message.revisions.map(|it| Revisions::new(it.base, Timestamp::from_raw(it.origin), it.step, it.floor));
     let mut served = Served::new(message.protocol, message.attached, revisions);
     (served.epoch, served.importing, served.history_ms) = (message.epoch, message.importing, message.history_ms);
+    served.has_own_history = message.has_own_history;
     served
 }
 

@@ -25,6 +25,7 @@ pub mod catalog;
 pub mod client;
 pub mod ghost;
 pub mod group;
+pub mod history;
 pub mod liveness;
 pub mod merge;
 pub mod migrator;

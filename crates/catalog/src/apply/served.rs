@@ -4,8 +4,11 @@ use drover_hlc::Timestamp;
 
 use super::Evaluator;
 use super::keyspaces::{Evaluated, check_not_dropping, note, refuse, stale};
-use crate::CatalogRefusal;
 use crate::keyspace::{KeyspaceRecord, Registry, Revisions, Served, ServedCommand};
+use crate::{CatalogRefusal, Version};
+
+/// From this version on, a new keyspace with revisions keeps its own history.
+const OWN_HISTORY_SINCE: Version = Version::new(0, 5);
 
 impl Evaluator<'_> {
     pub(super) fn served(&self, registry: Registry, command: &ServedCommand) -> Evaluated {
@@ -22,7 +25,8 @@ impl Evaluator<'_> {
             }
             ServedCommand::SetHistory { name, history_ms } => {
                 let (record, served) = self.served_keyspace(name)?;
-                self.put_served(registry, record, Served { history_ms: *history_ms, ..served }, "keyspace-history")
+                let (history_ms, has_own_history) = (*history_ms, served.has_own_history && *history_ms > 0);
+                self.put_served(registry, record, Served { history_ms, has_own_history, ..served }, "keyspace-history")
             }
             ServedCommand::Compacted { id, before } => {
                 let mut record = KeyspaceRecord::clone(self.contents.keyspaces.records.get(id).ok_or_else(stale)?);
@@ -32,7 +36,8 @@ impl Evaluator<'_> {
         }
     }
 
-    fn create_served(&self, mut registry: Registry, name: &str, wanted: Served) -> Evaluated {
+    fn create_served(&self, mut registry: Registry, name: &str, mut wanted: Served) -> Evaluated {
+        wanted.has_own_history = wanted.revisions.is_some() && self.contents.at_least(OWN_HISTORY_SINCE);
         if self.named_keyspace(name).is_err() {
             let record = self.new_keyspace(&mut registry, name, None)?;
             return self.put_served(registry, record, wanted, "create-keyspace");

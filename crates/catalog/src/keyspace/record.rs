@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use drover_hlc::{PhysicalMs, Timestamp};
+use drover_keys::{Interval, KeyspaceId, Marker};
 
-use super::{Keyspace, KeyspaceEvent, KeyspaceState};
+use super::{Keyspace, KeyspaceEvent, KeyspaceState, Registry};
 use crate::job::JobOptions;
 
+const OWN_HISTORY_MS: u64 = 24 * 3_600_000;
 /// A switch cannot project its pause as a move does, so its limit must also suit a slow cluster.
 const DEFAULT_PAUSE_MS: u32 = 1_000;
 
@@ -90,10 +92,24 @@ impl KeyspaceRecord {
         self.holds_gc && now >= self.progressed_at.saturating_add_ms(Self::STALLED_AFTER_MS)
     }
 
-    /// The oldest snapshot that the option `history` keeps at `now`, if it is on.
+    /// Where the option `history` holds the floor at `now`, if it does.
     pub(crate) fn history_held(&self, now: PhysicalMs) -> Option<Timestamp> {
         let served = self.keyspace.served.as_ref().filter(|served| served.history_ms > 0)?;
-        Some(Timestamp::new(now.saturating_sub_ms(served.history_ms), 0).max(self.compacted_before))
+        Some(self.history_from(now, served.history_ms))
+    }
+
+    /// The route keys whose history the groups keep for this keyspace, and its oldest snapshot at `now`. They exclude
+    /// the protocol's internal rows, which start with `00 00`.
+    pub fn own_history(&self, registry: &Registry, now: PhysicalMs) -> Option<(Interval, Timestamp)> {
+        self.keyspace.served.as_ref().filter(|served| served.has_own_history)?;
+        let all =
+            Interval::prefix(Marker::from_bytes(registry.marker.as_ref()?)?.prefix_of(KeyspaceId(self.keyspace.id)));
+        let from = self.history_held(now).unwrap_or(self.history_from(now, OWN_HISTORY_MS));
+        Interval::new([&all.start()[..], b"\0\x01"].concat(), all.end().clone()).ok().map(|keys| (keys, from))
+    }
+
+    fn history_from(&self, now: PhysicalMs, age_ms: u64) -> Timestamp {
+        Timestamp::new(now.saturating_sub_ms(age_ms), 0).max(self.compacted_before)
     }
 
     /// Creates a record without an adoption.

@@ -26,14 +26,16 @@ pub struct Served {
     pub importing: bool,
     /// `None` if the protocol has no revisions. Constant within an epoch.
     pub revisions: Option<Revisions>,
-    /// How long uncompacted versions are kept from garbage collection. Zero keeps none.
+    /// How long uncompacted versions are kept from garbage collection in the whole cluster. Zero keeps none.
     pub history_ms: u64,
+    /// Whether the groups keep this keyspace's uncompacted versions, for a day unless `history_ms` is set.
+    pub has_own_history: bool,
 }
 
 impl Served {
     /// Creates the parameters of a keyspace that holds no history.
     pub fn new(protocol: String, attached: bool, revisions: Option<Revisions>) -> Self {
-        Self { protocol, attached, epoch: 0, importing: false, revisions, history_ms: 0 }
+        Self { protocol, attached, epoch: 0, importing: false, revisions, history_ms: 0, has_own_history: false }
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
@@ -58,7 +60,7 @@ pub enum ServedCommand {
     Attach { name: String, restart: Option<(i64, Timestamp)>, force: bool },
     /// Gives the keyspace to native clients.
     Detach { name: String },
-    /// Sets [`Served::history_ms`].
+    /// Sets [`Served::history_ms`]. Zero also clears [`Served::has_own_history`].
     SetHistory { name: String, history_ms: u64 },
     /// Records that the protocol reads no snapshot below `before`.
     Compacted { id: u32, before: Timestamp },

@@ -1,6 +1,7 @@
 //! Completes a client's request with what has to be read for it.
 
 use drover_etcdtypes::row::stored_range;
+use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
 use tonic::Code;
 
@@ -26,6 +27,9 @@ pub(super) async fn prepare(call: Call, request: RequestUnion) -> Result<Input> 
 
 async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input> {
     let (revision, start) = (now.revision(), request.start_revision);
+    if start < 0 {
+        return Err(Error::COMPACTED);
+    }
     let Some(keys) = stored_range(&request.key, &request.range_end) else {
         return Ok(Input::Refuse { reason: "mvcc: watcher range is empty".into(), revision });
     };
@@ -33,6 +37,8 @@ async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input>
     let mark = if start == 0 || start > revision { 0 } else { now.mark().await? };
     let source = if start < mark {
         Source::Compacted(compact_revision(now, &keys, mark.max(1)).await?)
+    } else if let Some(events) = unchanged(now, &keys, &request).await? {
+        Source::Unchanged { keys, previous: request.prev_kv, events }
     } else {
         Source::Keys { keys, previous: request.prev_kv }
     };
@@ -46,6 +52,23 @@ async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input>
         fragments: request.fragment,
     };
     Ok(Input::Create { options, source, revision })
+}
+
+/// All past events of a watch of one key, if its current version proves that it has not changed after the start. An
+/// absent key proves nothing, because garbage collection removes tombstones.
+async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequest) -> Result<Option<Vec<pb::Event>>> {
+    let (store, start) = (&now.call.store, request.start_revision);
+    if !request.range_end.is_empty() || !(1..=now.revision()).contains(&start) {
+        return Ok(None);
+    }
+    let Some(version) = now.get(keys.start().clone()).await? else { return Ok(None) };
+    let written = store.revisions.revision(version.commit_ts);
+    if written != start {
+        return Ok((written < start || !guards::on(Guard::WatchedKeyUnchanged)).then(Vec::new));
+    }
+    let kv = store.key_value(keys.start(), version)?;
+    let needs_previous = request.prev_kv && kv.version > 1 && kv.mod_revision == start;
+    Ok((!needs_previous).then(|| vec![pb::Event { kv: Some(kv), ..Default::default() }]))
 }
 
 /// The mark, or the current revision if garbage collection has passed it. Clients start a new watch there.

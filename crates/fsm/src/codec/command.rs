@@ -157,7 +157,7 @@ impl Command {
                 Body::Catalog(catalog::command::encode(command))
             }
         };
-        let command = pb::Command { format: FORMAT, admitted_term, body: Some(body) };
+        let command = pb::Command { format: FORMAT, admitted_term, body: Some(body), kept_history: None };
         Ok(CommandBytes(command.encode_to_vec().into()))
     }
 

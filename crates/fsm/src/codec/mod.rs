@@ -13,6 +13,7 @@ pub mod applied;
 pub mod catalog;
 pub mod command;
 pub mod export;
+pub(crate) mod kept;
 pub mod moving;
 pub mod record;
 pub mod state;

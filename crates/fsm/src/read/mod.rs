@@ -69,8 +69,19 @@ impl<'a> Admitted<'a> {
         observed: Option<CatalogVersion>,
         at: Option<Timestamp>,
     ) -> Result<Self, ReadError> {
-        let owned = admit(&view.state, interval, observed, at)?;
-        Ok(Self { view, interval, owned })
+        let admitted = Self { view, interval, owned: admit(&view.state, interval, observed, None)? };
+        if let Some(at) = at.filter(|_| guards::on(Guard::HistoryStart)) {
+            admitted.retains(at, |owned| owned.history_start.max(owned.safe_point))?;
+        }
+        Ok(admitted)
+    }
+
+    /// Refuses a snapshot below the `bound` of an owned part, unless its history is kept.
+    fn retains(&self, at: Timestamp, bound: fn(&OwnedInterval) -> Timestamp) -> Result<(), ReadError> {
+        let passed = self.owned.iter().filter(|owned| at < bound(owned));
+        let parts = passed.filter_map(|owned| Some((self.interval.intersection(&owned.interval)?, bound(owned))));
+        let pieces = parts.flat_map(|(part, bound)| self.view.snapshot.kept().pieces(&part, bound));
+        not_too_old(at, pieces.map(|(_, oldest)| oldest).max().unwrap_or_default())
     }
 
     /// Returns the owned parts of the interval, in ascending order.
@@ -149,7 +160,12 @@ impl FsmHandle {
     }
 
     fn recheck_snapshot(&self, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
-        recheck_snapshot(&self.state(), interval, at)
+        recheck_snapshot(&self.state(), interval, at).or_else(|_| {
+            // Only a view pairs the safe points with the history that is kept below them.
+            let view = &self.view();
+            let owned = owner::check(&view.state, interval)?;
+            Admitted { view, interval, owned }.retains(at, |owned| owned.safe_point)
+        })
     }
 }
 

@@ -8,6 +8,7 @@ mod catalog;
 mod changes;
 mod determinism;
 mod driver;
+mod kept;
 mod keyspace;
 mod moving;
 mod moving_job;

@@ -31,7 +31,7 @@ use self::schedule::Schedule;
 use crate::bounds::PhysicalRange;
 use crate::engine::{Db, Family};
 use crate::error::StoreError;
-use crate::gc::GcState;
+use crate::gc::{EffectiveRules, GcState};
 use crate::stats::TableTotals;
 use crate::store::GroupStore;
 
@@ -81,8 +81,7 @@ impl Sweeper {
             // A new pin keeps the compaction from removing what the pass has counted.
             self.schedule.lock().repeat_if_changed(&gc.effective().ranges());
         }
-        let progress =
-            if work.is_compacting() { work.compact(store) } else { self.scan(&mut work, store.db(), gc, bytes) };
+        let progress = if work.is_compacting() { work.compact(store) } else { self.scan(&mut work, store, gc, bytes) };
         if progress.is_err() {
             *work = Work::default();
             self.schedule.lock().at(Timestamp::ZERO);
@@ -90,17 +89,29 @@ impl Sweeper {
         Ok(SweepProgress { more: work.pass.is_some() || work.is_compacting(), ..progress? })
     }
 
-    fn scan(&self, work: &mut Work, db: &Db, gc: &GcState, bytes: usize) -> Result<SweepProgress, StoreError> {
-        let rules = gc.effective();
+    fn start(&self, rules: &EffectiveRules, highest: Timestamp) -> bool {
+        let mut schedule = self.schedule.lock();
+        schedule.check_kept(|prefix| rules.of(prefix));
+        schedule.start(highest, rules.ranges())
+    }
+
+    fn scan(
+        &self,
+        work: &mut Work,
+        store: &GroupStore,
+        gc: &GcState,
+        bytes: usize,
+    ) -> Result<SweepProgress, StoreError> {
+        let (db, rules) = (store.db(), gc.effective());
         let highest = rules.highest().unwrap_or(Timestamp::ZERO);
         if work.pass.is_some() {
             self.schedule.lock().resume(&rules.ranges());
-        } else if !self.schedule.lock().start(highest, rules.ranges()) {
+        } else if !self.start(&rules, highest) {
             work.families = families_to_compact(db, false);
             return Ok(SweepProgress::default());
         }
         let mut pass = work.pass.take().unwrap_or_else(|| Pass::start(db));
-        let progress = pass.step(db, &rules, &self.schedule, bytes)?;
+        let progress = pass.step(store, &rules, &self.schedule, bytes)?;
         if progress.more {
             work.pass = Some(pass);
         } else {

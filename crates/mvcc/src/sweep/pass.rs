@@ -16,6 +16,7 @@ use crate::gc::EffectiveRules;
 use crate::retention::{Rank, Ranker};
 use crate::scan::split;
 use crate::stats::TableTotals;
+use crate::store::GroupStore;
 use crate::value::{absent_from, is_absent_at};
 use crate::view::{Caching, View};
 
@@ -41,11 +42,12 @@ impl Pass {
     /// Scans the next `bytes` of rows, or slightly more.
     pub fn step(
         &mut self,
-        db: &Db,
+        store: &GroupStore,
         rules: &EffectiveRules,
         schedule: &Mutex<Schedule>,
         bytes: usize,
     ) -> Result<SweepProgress, StoreError> {
+        let db = store.db();
         let Self { next, census, .. } = self;
         let mut progress = SweepProgress::default();
         let (mut ranker, mut dead, mut batch) = (Ranker::default(), DeadVersions::default(), WriteBatch::default());
@@ -66,21 +68,23 @@ impl Pass {
                 break;
             }
             progress.bytes += key.len() + value.len();
+            let kept = rules.kept_range(prefix);
             match ranker.rank(prefix, commit_ts, |prefix| rules.of(prefix)) {
                 Rank::Base(safe_point) if is_absent_at(value, safe_point) => dead.rows.push(key.to_vec()),
                 Rank::Superseded if !dead.rows.is_empty() => dead.rows.push(key.to_vec()),
                 // The compaction filter removes this version.
                 Rank::Superseded => {}
                 Rank::Live | Rank::Base(_) => match absent_from(value) {
-                    Some(absent_from) if ranker.safe_point().is_some() => {
-                        schedule.lock().at(absent_from.max(commit_ts))
-                    }
+                    Some(absent_from) if ranker.safe_point().is_some() => match kept {
+                        Some(range) => census.expect_garbage(range, key.len() as u64, absent_from.max(commit_ts)),
+                        None => schedule.lock().at(absent_from.max(commit_ts)),
+                    },
                     Some(_) => schedule.lock().at_new_rules(),
                     None => {}
                 },
             }
             if dead.rows.is_empty() {
-                census.count(prefix, commit_ts, key.len() + value.len(), ranker.safe_point());
+                census.count(prefix, commit_ts, key.len() + value.len(), ranker.safe_point(), kept);
             }
             rows.next();
         }
@@ -89,6 +93,8 @@ impl Pass {
         progress.more = !next.is_empty();
         progress.removed = batch.len() as u64;
         if !batch.is_empty() {
+            // A commit reads its sequence number after its write, so no other write may come between.
+            let _commits = store.derived();
             db.write_opt(batch, &without_wal())?;
         }
         self.cut_span(db);

@@ -28,13 +28,15 @@ pub(crate) struct Changes {
 pub(super) struct Schedule {
     /// A sweep is due when a safe point reaches this timestamp.
     due: Timestamp,
+    /// Or when the safe point of a range that keeps history, named by its lower bound, reaches its timestamp.
+    kept_due: Vec<(Vec<u8>, Timestamp)>,
     /// The ranges that had a safe point when the last sweep started, or `None` if they changed while it ran.
     gc_ranges: Option<Vec<PhysicalRange>>,
     /// Whether there may be garbage without a safe point. It may gain one, for example after a move.
     awaits_rules: bool,
     /// Estimated bytes overwritten since the last sweep started.
     overwritten: u64,
-    /// Total and average size of the newest versions, as of the last sweep.
+    /// Total size of the newest and the kept versions, and average size of the newest, as of the last sweep.
     live_bytes: u64,
     average_bytes: u64,
     pub limits: SpaceLimits,
@@ -76,6 +78,13 @@ impl Schedule {
         }
     }
 
+    /// Makes a sweep due if enough kept history has been released.
+    pub fn check_kept(&mut self, safe_point_of: impl Fn(&[u8]) -> Option<Timestamp>) {
+        if self.kept_due.iter().any(|(lower, due)| safe_point_of(lower) >= Some(*due)) {
+            self.at(Timestamp::ZERO);
+        }
+    }
+
     /// Starts a sweep if one is due, given the highest safe point and the ranges that have one.
     pub fn start(&mut self, highest: Timestamp, ranges: Vec<PhysicalRange>) -> bool {
         let is_due = highest >= self.due || (self.awaits_rules && self.gc_ranges.as_ref() != Some(&ranges));
@@ -99,10 +108,12 @@ impl Schedule {
     /// Ends a scan that leaves `garbage` bytes in the tables, and schedules another if more is to come. The census
     /// includes `unflushed` bytes that are not in the tables, which may mask as much garbage.
     pub fn finish(&mut self, census: &Census, garbage: u64, unflushed: u64, highest: Timestamp) {
-        (self.live_bytes, self.average_bytes) = (census.newest, census.newest / census.keys.max(1));
+        (self.live_bytes, self.average_bytes) = (census.newest + census.kept, census.newest / census.keys.max(1));
+        self.kept_due = census.kept_ranges.iter().map(|(lower, garbage)| (lower.clone(), garbage.due())).collect();
+        self.awaits_rules |= !self.kept_due.is_empty();
         // Even an empty memtable has a size, which must not keep an idle store scanning.
         let expected = garbage + census.history + if unflushed < MIN_GARBAGE_BYTES { 0 } else { unflushed };
-        if is_worth_compacting(expected, self.limits.weigh(census.newest + census.pinned)) {
+        if is_worth_compacting(expected, self.limits.weigh(census.newest + census.pinned + census.kept)) {
             self.at(census.history_until.max(highest.next().unwrap_or(Timestamp::MAX)));
         }
         let newest = self.limits.weigh(census.newest);

@@ -62,6 +62,29 @@ fn overwritten_values_are_freed_once_the_safe_point_passes_them() {
 }
 
 #[test]
+fn kept_history_causes_no_scans_and_is_freed_once_it_is_released() {
+    let Fixture { store, .. } = &Fixture::new();
+    let keep = |from: Option<u64>| {
+        let mut batch = store.batch();
+        batch.set_kept(from.map(|from| (Interval::prefix("00000"), ts(from))).into_iter().collect());
+        batch.commit().unwrap();
+    };
+    keep(Some(0));
+    (1..=8).for_each(|at| write(store, 0..2, at, MIB));
+    write(store, 0..2, 9, 0);
+    advance(store, 20);
+    assert_eq!((table_mib(store), versions(store, "00000").len(), versions(store, "00001").len()), (8, 9, 0));
+    keep(Some(1));
+    assert_eq!(advance(store, 30), 0);
+    keep(Some(6));
+    advance(store, 31);
+    assert_eq!((table_mib(store), versions(store, "00000").len()), (3, 4));
+    keep(None);
+    advance(store, 32);
+    assert_eq!((table_mib(store), versions(store, "00000").len()), (0, 0));
+}
+
+#[test]
 fn gradual_deletions_beside_a_light_writer_add_up_across_restarts() {
     let mut fixture = filled();
     for n in 0..3 {

@@ -52,6 +52,7 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     }
 
     let mut batch = replica.store.batch();
+    forget_kept_history(&mut batch, &replica.state).map_err(io::Error::other)?;
     drop_other_copies(&mut batch, &replica.state, plan, group.id);
     if group.id == GroupId::DEFAULT {
         state.oracle_ceiling = OracleCeiling { physical: plan.ceiling.physical(), term: *log_id.leader_id };
@@ -107,6 +108,14 @@ fn next_state(old: &GroupState, plan: &Plan, group: &Group) -> io::Result<GroupS
         moves: Moves { horizon: plan.next.job, ..Moves::default() },
         ..old.clone()
     })
+}
+
+/// The survivors may lack versions that a keyspace kept, and all of its earlier revisions count as compacted.
+fn forget_kept_history(batch: &mut Batch<'_>, old: &GroupState) -> Result<(), drover_mvcc::StoreError> {
+    old.moves.sources.iter().try_for_each(|source| batch.unpack_kept(source.shard, &source.interval, source.job))?;
+    old.moves.imports.iter().try_for_each(|import| batch.unpack_kept(import.shard, &import.interval, import.job))?;
+    batch.set_kept(drover_mvcc::KeptHistory::default());
+    Ok(())
 }
 
 /// Deletes by interval, because a merge shares its neighbour's shard.

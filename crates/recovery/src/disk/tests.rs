@@ -157,6 +157,21 @@ fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     assert_eq!(replayed(), (2, true, rows), "the log and its files replace a lost store");
 }
 
+#[test]
+fn a_recovery_forgets_kept_history() {
+    let dir = stopped_node();
+    let env = drover_mvcc::StoreEnv::new(drover_mvcc::StoreEnvOptions::default()).unwrap();
+    let home = dir.path().join(offline::GROUPS).join(GROUP.to_string());
+    let store = drover_fsm::FsmStateMachine::open(env, &home, GROUP).unwrap().1.store();
+    let mut batch = store.batch();
+    batch.set_kept([(Interval::all(), at(1))].into_iter().collect());
+    batch.commit().and_then(|()| store.flush()).unwrap();
+    drop(store);
+    assert!(!open(dir.path(), GROUP).store.kept().is_empty());
+    apply(&plan_for(dir.path()), dir.path()).unwrap();
+    assert!(open(dir.path(), GROUP).store.kept().is_empty());
+}
+
 /// Hazard H65.
 #[test]
 fn the_ceiling_and_horizons_exceed_all_stored_times() {

@@ -22,6 +22,7 @@ mod full_disk;
 mod gc_floor;
 mod health;
 mod identities;
+mod kept_history;
 mod leftovers;
 mod locks;
 mod member;

@@ -4,6 +4,7 @@
 
 mod adoption;
 mod guards;
+mod history;
 mod move_model;
 mod recovery;
 mod rows;

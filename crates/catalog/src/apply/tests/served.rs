@@ -34,7 +34,7 @@ fn served(world: &World) -> Served {
 #[test]
 fn a_late_listener_neither_changes_the_revisions_nor_attaches() {
     let mut world = reserved([create("a", "etcd", 1, false)]);
-    assert_eq!(served(&world), Served::new("etcd".to_owned(), true, Some(Revisions::new(1, at(1), 512, 0))));
+    assert_eq!((served(&world).attached, served(&world).revisions), (true, Some(Revisions::new(1, at(1), 512, 0))));
     for next in [detach("a"), create("a", "etcd", 3, true), attach("a", Some((0, at(4))))] {
         let before = (served(&world), world.version(), world.audited());
         world.keyspace(create("a", "etcd", 2, false)).unwrap();
@@ -104,7 +104,12 @@ fn no_revision_repeats_after_an_import_or_a_drop() {
 
 #[test]
 fn history_is_held_until_it_is_compacted_too_old_or_turned_off() {
-    let mut world = reserved([create("a", "etcd", 1, false), history(60_000)]);
+    let mut world = World::new();
+    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 4))).unwrap()));
+    world.stabilize();
+    world.keyspace(create("a", "etcd", 1, false)).unwrap();
+    assert_eq!((served(&world).history_ms, served(&world).has_own_history), (0, false));
+    world.keyspace(history(60_000)).unwrap();
     let compacted = |ms| Command::Served(ServedCommand::Compacted { id: 1, before: at(ms) });
     let start = world.now;
     for (now, command, floor) in [
@@ -118,6 +123,29 @@ fn history_is_held_until_it_is_compacted_too_old_or_turned_off() {
         world.keyspace(command).unwrap();
         world.run(Kind::Hold(HoldCommand::AdvanceFloor { to: at(now) })).unwrap();
         assert_eq!(world.catalog.gc_floor(), Some(at(floor)));
+    }
+}
+
+#[test]
+fn a_new_keyspace_keeps_a_day_of_its_own_history_and_holds_the_floor_only_on_request() {
+    const DAY: u64 = 86_400_000;
+    let mut world = reserved([create("a", "etcd", 1, false)]);
+    let compacted = |ms| Command::Served(ServedCommand::Compacted { id: 1, before: at(ms) });
+    let all = world.catalog.routes().unwrap().keyspaces().primary(1).unwrap();
+    for (now, command, from, floor) in [
+        (DAY + 5, compacted(0), Some(5), DAY + 5),
+        (DAY + 6, compacted(900), Some(900), DAY + 6),
+        (DAY + 20, history(7), Some(DAY + 13), DAY + 13),
+        (DAY + 21, history(0), None, DAY + 21),
+    ] {
+        world.now = now;
+        world.keyspace(command).unwrap();
+        world.run(Kind::Hold(HoldCommand::AdvanceFloor { to: at(now) })).unwrap();
+        assert_eq!(world.catalog.gc_floor(), Some(at(floor)));
+        let kept = world.keyspace_record(1).own_history(world.catalog.keyspace_registry().unwrap(), at(now).physical());
+        assert_eq!(kept.as_ref().map(|(_, from)| *from), from.map(at));
+        let keeps = |key: &[u8]| kept.iter().any(|(keys, _)| keys.contains(&[&all.start()[..], key].concat()));
+        assert_eq!([keeps(b"\0\0r"), keeps(b"\0\x01"), keeps(b"\xff")], [false, from.is_some(), from.is_some()]);
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Options {
 pub(crate) enum Source {
     /// Stored keys, and whether their events have `prev_kv`.
     Keys { keys: Interval, previous: bool },
+    /// Likewise, and `events` are all that happened from the start to the current revision. It needs no history.
+    Unchanged { keys: Interval, previous: bool, events: Vec<pb::Event> },
     /// Only a watch from this revision on can succeed.
     Compacted(i64),
 }

@@ -44,6 +44,8 @@ struct Starting {
     native: NativeId,
     options: Options,
     revision: i64,
+    /// The events that precede the native watch.
+    events: Vec<pb::Event>,
 }
 
 struct Watch {
@@ -118,29 +120,31 @@ impl Watches {
 
     fn create(&mut self, options: Options, source: Source, revision: i64) {
         assert!(self.starting.is_none(), "requests take effect one at a time");
-        match source {
+        let (keys, previous, after, events) = match source {
             _ if options.id != 0 && self.by_id.contains_key(&options.id) => {
-                self.refuse("mvcc: duplicate watch ID provided on the WatchStream".into(), revision);
+                return self.refuse("mvcc: duplicate watch ID provided on the WatchStream".into(), revision);
             }
             Source::Compacted(at) => {
                 let id = self.acknowledge(options.id, revision);
-                self.compacted(id, at);
+                return self.compacted(id, at);
             }
             Source::Keys { keys, previous } => {
-                self.last_native.0 += 1;
                 // A future start may have passed by the time that a watch "from now" begins.
-                let (native, after) = (self.last_native, (options.start > 0).then(|| revision.min(options.start - 1)));
-                self.starting = Some(Starting { native, options, revision });
-                self.commands.push(Command::Create { native, keys, previous, after });
+                (keys, previous, (options.start > 0).then(|| revision.min(options.start - 1)), Vec::new())
             }
-        }
+            Source::Unchanged { keys, previous, events } => (keys, previous, Some(revision), events),
+        };
+        self.last_native.0 += 1;
+        self.starting = Some(Starting { native: self.last_native, options, revision, events });
+        self.commands.push(Command::Create { native: self.last_native, keys, previous, after });
     }
 
-    fn start(&mut self, Starting { native, options, revision }: Starting, resolved: i64, now: Instant) {
+    fn start(&mut self, Starting { native, options, revision, events }: Starting, resolved: i64, now: Instant) {
         let id = self.acknowledge(options.id, revision.max(resolved));
         self.announced = self.announced.max(resolved);
         self.by_id.insert(id, native);
         self.running.insert(native, Watch { options: Options { id, ..options }, resolved, sent_at: now });
+        self.deliver(Update { native, events, resolved }, now);
     }
 
     /// Sends `created`, and returns the watch's id.

@@ -205,6 +205,7 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         let [oldest, until, ..] = n.map(Timestamp::from_raw);
         let mut served = Served::new("p".to_owned(), flags[0], Some(Revisions::new(2, oldest, n[2], 3)));
         (served.importing, served.epoch, served.history_ms) = (flags[1], n[1], n[3]);
+        served.has_own_history = n[3] % 2 == 1;
         (record.keyspace.served, record.compacted_before) = (flags[2].then_some(served), until);
         registry.last_revision = n[2].cast_signed();
         registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));

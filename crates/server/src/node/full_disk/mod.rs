@@ -16,7 +16,7 @@ use crate::status::Nodes;
 /// Runs until it is dropped.
 pub async fn run(replicas: Arc<Replicas>, nodes: Arc<Nodes>, log: Arc<NodeLog>, disk: watch::Receiver<DiskState>) {
     tokio::join!(
-        peers::follow(&nodes, disk.clone()),
+        peers::follow(&nodes, &replicas.short_of_space, disk.clone()),
         leadership::shed(&replicas, &nodes, disk.clone()),
         reclaim::run(&nodes.view().directory, &log, disk),
     );

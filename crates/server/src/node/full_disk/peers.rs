@@ -1,5 +1,5 @@
 //! Polls the disks of the other nodes, so that the front refuses a protocol's producers before a majority stops
-//! accepting entries.
+//! accepting entries, and leaders give up kept history before that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use drover_wire::proto::v1;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::node::kept_history::ShortOfSpace;
 use crate::status::Nodes;
 
 /// The shortest and the longest time between two polls of the peers' disks.
@@ -21,11 +22,12 @@ const FILL_BYTES_PER_MS: u64 = 128 << 10;
 const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// Never returns.
-pub(super) async fn follow(nodes: &Nodes, mut disk: watch::Receiver<DiskState>) {
+pub(super) async fn follow(nodes: &Nodes, short: &ShortOfSpace, mut disk: watch::Receiver<DiskState>) {
     let (view, mut peers) = (nodes.view(), Peers::default());
     loop {
         view.front.set_peer_disks(view.node, peers.disks.clone());
         let own = *disk.borrow();
+        short.observe(peers.disks.clone().into_iter().chain([(view.node, own)]).collect());
         // The replicas of a group usually fill together.
         let filled = disk.wait_for(|state| state.full && !own.full);
         drop(tokio::time::timeout(peers.poll_interval(own), filled).await);
@@ -55,7 +57,8 @@ impl Peers {
             let known = before.disks.get(&node).copied();
             if status.error.is_empty() {
                 let state = DiskState::after(known, status.disk_free_bytes, status.disk_reserve_bytes);
-                self.disks.insert(node, DiskState { full: status.disk_full, ..state });
+                self.disks
+                    .insert(node, DiskState { full: status.disk_full, used_bytes: status.disk_used_bytes, ..state });
                 continue;
             }
             let since = *self.silent_since.entry(node).or_insert(*before.silent_since.get(&node).unwrap_or(&now));

@@ -118,6 +118,7 @@ pub struct Replicas {
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
+    pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
 }
 
 impl Replicas {
@@ -153,6 +154,7 @@ impl Replicas {
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
             opened: Mutex::default(),
+            short_of_space: Arc::default(),
         })
     }
 

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Opened, Replicas};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::membership::CatalogPlan;
-use crate::node::{catalog, gc_floor};
+use crate::node::{catalog, gc_floor, kept_history};
 
 impl Replicas {
     pub(super) async fn open(
@@ -83,6 +83,8 @@ impl Replicas {
             let caches = self.parts.caches.clone();
             tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
         }
+        let (coordinator, timestamps) = (Arc::clone(&self.parts.coordinator), Arc::clone(&self.parts.time.timestamps));
+        group.keep_history(kept_history::source(id, coordinator, timestamps, Arc::clone(&self.short_of_space))).await;
         group.run().await;
         if stop.is_cancelled() {
             group.shutdown().await;

@@ -77,6 +77,7 @@ async fn a_revision_that_is_too_large_cancels_only_its_watch() {
 async fn a_watch_of_collected_history_names_a_revision_that_can_be_watched() {
     let forgetful = Cluster::builder().set("storage.gc_retention_ms", "10s").set("limits.default_deadline_ms", "10s");
     let etcd = Etcd::start(forgetful.nodes(1)).await;
+    crate::cli::Cli::of(&etcd.cluster).text("keyspace history etcd off").await;
     let client = etcd.client(1);
     let mark = write(&client, &["k"], 1).await;
     compact(&client, mark).await;

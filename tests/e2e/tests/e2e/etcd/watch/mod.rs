@@ -1,5 +1,6 @@
 //! The Watch service.
 
+mod history;
 mod limits;
 mod order;
 mod protocol;

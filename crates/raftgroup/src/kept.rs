@@ -1,0 +1,40 @@
+//! Proposes the commands that raise safe points, together with the history that they must keep.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use drover_fsm::Command;
+use drover_kv::Error;
+use drover_mvcc::KeptHistory;
+use drover_rafttypes::ControlReply;
+use futures::future::BoxFuture;
+
+use crate::group::Group;
+use crate::leadership::Leadership;
+
+/// Reads, within a deadline, the history that the group should keep. It is empty below cluster version 0.5.
+pub type HistorySource = Arc<dyn Fn(Instant) -> BoxFuture<'static, Result<KeptHistory, Error>> + Send + Sync>;
+
+impl Group {
+    /// Makes the group keep the history that `source` asks for. Call it before the group runs.
+    pub async fn keep_history(&self, source: HistorySource) {
+        *self.history_source.lock().await = Some(source);
+    }
+
+    /// The caller has already chosen its safe point, so that lies below any keyspace that the source does not know yet.
+    pub(crate) async fn raise_safe_points(
+        &self,
+        leadership: &Leadership,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<ControlReply, Error> {
+        // Held until the entry is logged, so that an older list never follows a newer one.
+        let source = self.history_source.lock().await;
+        let wanted = match &*source {
+            Some(source) => source(deadline).await.map_err(Error::for_read)?,
+            None => KeptHistory::default(),
+        };
+        let is_needed = !wanted.is_empty() || !self.fsm.store().kept().is_empty();
+        self.propose(leadership, command.encode_keeping(leadership.term, is_needed.then_some(&wanted))?, deadline).await
+    }
+}
