@@ -16,12 +16,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
-use crate::Outbound;
 use crate::calls::{Call, Calls};
 use crate::cork::Cork;
+use crate::{AnyAuthority, Outbound};
 
 /// The bytes that open every HTTP/2 connection.
-const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Limits the head of an HTTP/1 request, which the memory budget does not see.
 const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 
@@ -115,14 +115,15 @@ pub fn serve_http(
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
     let (cork, calls) = (Cork::new(stream), Calls::default());
-    let (io, service) = (TokioIo::new(cork.clone()), Adapter { service, calls: calls.clone() });
+    let service = Adapter { service, calls: calls.clone() };
     match version {
         Version::Http1 => {
-            let mut http1 = http1::Builder::new();
+            let (mut http1, io) = (http1::Builder::new(), TokioIo::new(cork.clone()));
             http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(true);
             drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed()
         }
         Version::Http2(http2) => {
+            let io = TokioIo::new(AnyAuthority::new(cork.clone()));
             let connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
             calls.run_last(connection).boxed()

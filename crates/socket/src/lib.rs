@@ -15,6 +15,7 @@
 //! - Nothing here knows a method, or how a protocol reports an error.
 
 mod acceptor;
+mod authority;
 mod calls;
 mod cork;
 mod flow;
@@ -26,6 +27,10 @@ mod outbound;
 mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};
+pub use authority::AnyAuthority;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use authority::fuzzing;
 pub use flow::{Flow, MIN_PROGRESS_BYTES};
 pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};
 pub use inbound::{Inbound, ReadError};

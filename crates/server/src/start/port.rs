@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use drover_front::Connection;
 use drover_kv::Reason;
-use drover_socket::accept;
 use drover_socket::grpc::protocol_refusal;
+use drover_socket::{AnyAuthority, accept};
 use drover_tls::Protocol;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::{CLUSTER_HEADER, error_to_status};
@@ -71,7 +71,8 @@ async fn connection(
     let service = service_fn(|request: Request<hyper::body::Incoming>| {
         call(request.map(Body::new), Arc::clone(&slot), Arc::clone(&info), routes.clone(), Arc::clone(&waiting))
     });
-    let mut serving = pin!(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
+    let io = TokioIo::new(AnyAuthority::new(stream));
+    let mut serving = pin!(http2::Builder::new(TokioExecutor::new()).serve_connection(io, service));
     let result = tokio::select! {
         result = &mut serving => result,
         () = slot.replaced() => Ok(()),

@@ -6,6 +6,7 @@ mod admission;
 mod adoption_crashes;
 mod atomic;
 mod auth;
+mod authority;
 mod availability;
 mod aws;
 mod backup;

@@ -42,3 +42,19 @@ fn tooz_passes_its_tests_as_root() {
 fn python_etcd3_passes_its_tests_as_root() {
     confined(run_suite("python-etcd3", "python-etcd3", &["/doot/c", "/doot/range15"]));
 }
+
+#[test]
+#[ignore = "deep tier"]
+fn grpcio_reaches_both_grpc_ports_through_a_list_of_addresses_as_root() {
+    confined(async {
+        for builder in [Cluster::builder(), Cluster::builder().with_tls()] {
+            let etcd = Etcd::start(builder.nodes(1).data_groups(1)).await;
+            let native = etcd.cluster.endpoints().concat();
+            for call in [[&etcd.address(1), "/etcdserverpb.Auth/AuthStatus"], [&native, "/drover.v1.Auth/WhoAmI"]] {
+                let mut python = command(installed("python/bin/python"));
+                python.arg(script("targets.py")).args(call).args(etcd.cluster.certs_dir());
+                Process::start(python, etcd.cluster.dir().join("targets.log")).succeeds(3 * TIMEOUT).await;
+            }
+        }
+    });
+}
