@@ -1,28 +1,25 @@
 //! The clock on which TTLs are counted. Its protobuf encoding is the value of the clock row.
 //!
-//! The clock advances by the reaper's monotonic time between heartbeats. A *gap* is a period that it cannot vouch for: an
-//! outage, a change of reaper, or a jump of cluster time. The first gap after a renewal restarts the TTL, and later ones
-//! only pause it, so a lease expires however many there are.
+//! The reaper advances the clock at each heartbeat. A renewal has only a commit timestamp, and cluster time can jump,
+//! stand still, and run during an outage. The row therefore lists *periods* in which both ran at the same pace. From
+//! them the next reaper bounds the reading at each renewal, and continues the count.
+//!
+//! The fields 3 and 4 belong to the `legacy` form.
 
-use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::Versioned;
 use prost::Message;
 
+use super::legacy;
+use super::pace::{HEARTBEAT_MS, MAX_COUNTED_MS};
 use super::renewal::Renewal;
 
-/// The time between heartbeats.
-pub(super) const HEARTBEAT_MS: u64 = 250;
-/// A longer time between heartbeats is an outage. The shortest lease has more left when its client renews it.
-const OUTAGE_MS: u64 = 1_000;
 /// The most that a restart adds to what was left of a TTL.
 const GRACE_MS: u64 = 60_000;
-/// Cluster time has jumped if it has gained or lost this much since the last gap.
-const JUMP_MS: u64 = 10_000;
-const MAX_GAPS: usize = 32;
-
-// What was left of a TTL is measured in cluster time, and the grace must cover that error.
-const _: () = assert!(2 * JUMP_MS < GRACE_MS && 2 * HEARTBEAT_MS < OUTAGE_MS);
+/// How far the clock may drift from cluster time, in either direction, within one period.
+const DRIFT_MS: i64 = 100;
+/// At this number of periods, at least half are dropped or joined.
+const MAX_PERIODS: usize = 32;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Clock {
@@ -32,115 +29,158 @@ pub(super) struct Clock {
     /// The reading at the last heartbeat.
     #[prost(uint64, tag = "2")]
     pub now_ms: u64,
-    /// The commit timestamp of that heartbeat.
-    #[prost(uint64, tag = "3")]
-    heartbeat_ts: u64,
-    /// Oldest first.
-    #[prost(message, repeated, tag = "4")]
-    gaps: Vec<Gap>,
+    /// Oldest first. The last one ends at that heartbeat.
+    #[prost(message, repeated, tag = "5")]
+    pub periods: Vec<Period>,
+    /// Whether a lease is overdue because of a full disk.
+    #[prost(bool, tag = "6")]
+    pub waits_for_space: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-struct Gap {
-    /// The heartbeat before the gap.
+pub(super) struct Period {
+    /// The commit timestamp of its last heartbeat.
     #[prost(uint64, tag = "1")]
-    start_ts: u64,
-    /// The heartbeat after the gap.
-    #[prost(uint64, tag = "2")]
-    end_ts: u64,
+    pub end_ts: u64,
     /// The reading at that heartbeat.
-    #[prost(uint64, tag = "3")]
-    end_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub end_ms: u64,
+    /// The reading at a renewal is at most its cluster time plus this.
+    #[prost(sint64, tag = "3")]
+    pub offset_ms: i64,
+    /// The reading after the first long outage that followed.
+    #[prost(uint64, optional, tag = "4")]
+    pub restart_ms: Option<u64>,
 }
 
 impl Clock {
     /// Decodes the row. One that no reaper of this cluster can have written yields a new clock, which restarts all TTLs.
     pub fn of(row: &Versioned) -> Self {
-        Self::decode(&row.value[..]).ok().filter(|clock| clock.heartbeat_ts < row.commit_ts.raw()).unwrap_or_default()
+        let clock = legacy::decode(&row.value).or_else(|| Self::decode(&row.value[..]).ok());
+        clock.filter(|clock| clock.heartbeat_ts() < Some(row.commit_ts)).unwrap_or_default()
     }
 
-    /// Records the heartbeat at `at`, and returns whether it ends a gap. `elapsed_ms` is the time since this reaper's previous
-    /// heartbeat, and `renewals` are those of all open leases.
-    pub fn advance(&mut self, at: Timestamp, elapsed_ms: Option<u64>, renewals: impl Iterator<Item = Renewal>) -> bool {
-        let available_ms = elapsed_ms.filter(|ms| *ms <= OUTAGE_MS || !guards::on(Guard::OutageSparesLeases));
-        // A late heartbeat counts a little, so that leases also expire in a cluster that is always slow.
-        self.now_ms = self.now_ms.saturating_add(available_ms.or(elapsed_ms.map(|_| HEARTBEAT_MS)).unwrap_or(0));
-        let start_ts = std::mem::replace(&mut self.heartbeat_ts, at.raw());
-        let is_gap = available_ms.is_none() || self.has_jumped();
-        if is_gap {
-            self.forget_gaps(renewals);
-            self.gaps.push(Gap { start_ts, end_ts: at.raw(), end_ms: self.now_ms });
+    /// The clock from which a new reaper continues.
+    pub fn take_over(row: &Versioned) -> Self {
+        let mut clock = Self::of(row);
+        if legacy::decode(&row.value).is_some() {
+            clock.restart();
         }
-        is_gap
+        clock
     }
 
-    /// The reading at which a lease expires, if a gap has followed its renewal.
+    /// The cluster time from the last heartbeat until `now`, or zero if there was none.
+    pub fn silence_ms(&self, now: Timestamp) -> u64 {
+        self.heartbeat_ts().map_or(0, |last| unix_ms(now).saturating_sub(unix_ms(last)))
+    }
+
+    /// Records the heartbeat at `at`. `renewals` are those of all open leases.
+    pub fn advance(&mut self, at: Timestamp, by_ms: u64, renewals: impl Iterator<Item = Renewal>) {
+        self.now_ms = self.now_ms.saturating_add(by_ms);
+        // A renewal since the previous heartbeat has at least that one's cluster time, and at most this one's reading.
+        let offset_ms = self.now_ms.wrapping_sub(self.heartbeat_ts().map_or(0, unix_ms)).cast_signed();
+        let fits = |last: &mut Period| {
+            last.restart_ms.is_none() && (0..=2 * DRIFT_MS).contains(&last.offset_ms.saturating_sub(offset_ms))
+        };
+        let offset_ms = self.periods.pop_if(fits).map_or(offset_ms.saturating_add(DRIFT_MS), |last| last.offset_ms);
+        if self.periods.len() >= MAX_PERIODS {
+            self.shrink(renewals);
+        }
+        self.periods.push(Period { end_ts: at.raw(), end_ms: self.now_ms, offset_ms, restart_ms: None });
+    }
+
+    /// Restarts the TTLs, but each only once per renewal, so that a lease expires however many outages there are.
+    pub fn restart(&mut self) {
+        for period in &mut self.periods {
+            period.restart_ms.get_or_insert(self.now_ms);
+        }
+    }
+
+    /// A reading by which a lease has had its TTL, if a heartbeat has followed its renewal.
     pub fn deadline_ms(&self, renewal: Renewal) -> Option<u64> {
-        let gap = self.gaps[self.gap_after(renewal)?];
-        let extended_ms = renewal.remaining_ms(Timestamp::from_raw(gap.start_ts)).saturating_add(GRACE_MS);
-        Some(gap.end_ms.saturating_add(extended_ms.min(renewal.ttl_ms)))
+        let period = self.periods.get(self.period_of(renewal))?;
+        let renewed_ms = unix_ms(renewal.at).saturating_add_signed(period.offset_ms).min(period.end_ms);
+        let deadline_ms = renewed_ms.saturating_add(renewal.ttl_ms);
+        Some(period.restart_ms.map_or(deadline_ms, |restart_ms| {
+            let extended_ms = deadline_ms.saturating_sub(restart_ms).saturating_add(GRACE_MS);
+            restart_ms.saturating_add(extended_ms.min(renewal.ttl_ms))
+        }))
     }
 
     /// Estimates what is left of a TTL at the cluster time `now`.
     pub fn remaining_ms(&self, renewal: Renewal, now: Timestamp) -> u64 {
-        let now_ms = self.now_ms.saturating_add(ms_between(self.heartbeat_ts, now.raw()).min(OUTAGE_MS));
-        self.deadline_ms(renewal).map_or(renewal.remaining_ms(now), |deadline_ms| deadline_ms.saturating_sub(now_ms))
+        let Some(deadline_ms) = self.deadline_ms(renewal) else { return renewal.remaining_ms(now) };
+        let at_most_ms =
+            deadline_ms.saturating_sub(self.now_ms).saturating_sub(self.silence_ms(now).min(MAX_COUNTED_MS));
+        // Cluster time is more exact, as long as it agrees with the clock.
+        renewal.remaining_ms(now).clamp(at_most_ms.saturating_sub(2 * HEARTBEAT_MS), at_most_ms)
     }
 
-    fn gap_after(&self, renewal: Renewal) -> Option<usize> {
-        self.gaps.iter().position(|gap| renewal.at.raw() <= gap.end_ts)
+    fn heartbeat_ts(&self) -> Option<Timestamp> {
+        self.periods.last().map(|last| Timestamp::from_raw(last.end_ts))
     }
 
-    fn has_jumped(&self) -> bool {
-        self.gaps.last().is_none_or(|gap| {
-            ms_between(gap.end_ts, self.heartbeat_ts).abs_diff(self.now_ms.saturating_sub(gap.end_ms)) > JUMP_MS
-        })
+    fn period_of(&self, renewal: Renewal) -> usize {
+        self.periods.partition_point(|period| period.end_ts < renewal.at.raw())
     }
 
-    /// Drops the gaps that no deadline depends on. If too many remain, joins the closest two, which only delays expiries.
-    fn forget_gaps(&mut self, renewals: impl Iterator<Item = Renewal>) {
-        let mut needed = vec![None; self.gaps.len()];
-        for index in renewals.filter_map(|renewal| self.gap_after(renewal)) {
-            needed[index] = Some(self.gaps[index]);
+    /// Drops the periods without a renewal. If too many remain, joins those for which that delays expiries least.
+    fn shrink(&mut self, renewals: impl Iterator<Item = Renewal>) {
+        let mut needed = vec![None; self.periods.len() + 1];
+        for index in renewals.map(|renewal| self.period_of(renewal)) {
+            needed[index] = self.periods.get(index).copied();
         }
-        self.gaps = needed.into_iter().flatten().collect();
-        if self.gaps.len() >= MAX_GAPS {
-            let distance_ms = |index: &usize| self.gaps[index + 1].end_ms.abs_diff(self.gaps[*index].end_ms);
-            let index = (0..self.gaps.len() - 1).min_by_key(distance_ms).expect("there are several gaps");
-            self.gaps[index].start_ts = self.gaps.remove(index).start_ts;
+        self.periods = needed.into_iter().flatten().collect();
+        while self.periods.len() > MAX_PERIODS / 2 {
+            let delay_ms = |index: &usize| self.periods[*index].delay_if_joined_ms(self.periods[index + 1]);
+            let index = (0..self.periods.len() - 1).min_by_key(delay_ms).expect("there are several periods");
+            let older = self.periods.remove(index);
+            self.periods[index].offset_ms = self.periods[index].offset_ms.max(older.offset_ms);
         }
     }
 }
 
-fn ms_between(start_ts: u64, end_ts: u64) -> u64 {
-    let [start, end] = [start_ts, end_ts].map(|ts| Timestamp::from_raw(ts).physical().unix_ms());
-    end.saturating_sub(start)
+impl Period {
+    fn delay_if_joined_ms(self, next: Self) -> u64 {
+        let drift_ms = self.offset_ms.abs_diff(next.offset_ms).min(self.end_ms.abs_diff(next.end_ms));
+        // A restart must not be lost. Only one pair has it on one side alone.
+        let [own_ms, next_ms] = [self, next].map(|period| period.restart_ms.unwrap_or(u64::MAX));
+        drift_ms.max(own_ms.abs_diff(next_ms))
+    }
+}
+
+fn unix_ms(at: Timestamp) -> u64 {
+    at.physical().unix_ms()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn read(value: &'static str, ts: u64) -> Clock {
+        Clock::of(&Versioned { value: value.into(), commit_ts: Timestamp::from_raw(ts), expire_at: None })
+    }
+
     #[test]
     fn the_row_has_its_golden_bytes_and_a_foreign_one_resets_the_clock() {
-        let gaps = vec![Gap { start_ts: 4, end_ts: 5, end_ms: 1 }];
-        let clock = Clock { reaper: 7, now_ms: 2, heartbeat_ts: 6, gaps };
-        let golden = "\x08\x07\x10\x02\x18\x06\x22\x06\x08\x04\x10\x05\x18\x01";
-        let read = |value: &'static str, ts| {
-            Clock::of(&Versioned { value: value.into(), commit_ts: Timestamp::from_raw(ts), expire_at: None })
-        };
+        let periods = vec![Period { end_ts: 6, end_ms: 1, offset_ms: -2, restart_ms: Some(2) }];
+        let clock = Clock { reaper: 7, now_ms: 2, periods, waits_for_space: true };
+        let golden = "\x08\x07\x10\x02\x2a\x08\x08\x06\x10\x01\x18\x03\x20\x02\x30\x01";
         assert_eq!(clock.encode_to_vec(), golden.as_bytes());
         assert_eq!([read(golden, 7), read(golden, 6), read("\0", 7)], [clock, Clock::default(), Clock::default()]);
     }
 
     #[test]
-    fn the_gaps_are_bounded_and_no_deadline_gets_earlier() {
+    fn the_periods_are_bounded_and_no_deadline_gets_earlier() {
         let (mut clock, mut leases) = (Clock::default(), Vec::new());
-        for ts in (1..200).map(|n| n << 32) {
-            let renewal = Renewal { at: Timestamp::from_raw(ts), ttl_ms: 86_400_000 };
-            leases.push((renewal, None));
-            clock.advance(Timestamp::from_raw(ts + 1), Some(2_000), leases.iter().map(|lease| lease.0));
-            assert!(clock.gaps.len() <= MAX_GAPS);
+        for step in 1..200 {
+            let ts = step << 26;
+            leases.push((Renewal { at: Timestamp::from_raw(ts), ttl_ms: 86_400_000 }, None));
+            clock.advance(Timestamp::from_raw(ts + 1), step * 7 % 15 * 100, leases.iter().map(|lease| lease.0));
+            if step % 23 == 0 {
+                clock.restart();
+            }
+            assert!(clock.periods.len() <= MAX_PERIODS);
             for (renewal, deadline) in &mut leases {
                 assert!(deadline.replace(clock.deadline_ms(*renewal).unwrap()) <= *deadline);
             }

@@ -14,20 +14,24 @@ use drover_keys::escape;
 use drover_kv::{Expectation, Versioned};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::clock::{Clock, HEARTBEAT_MS};
+use super::clock::Clock;
 use super::keep_alive::try_renew;
+use super::pace::HEARTBEAT_MS;
 use super::reaper::{Reaper, Task};
 use super::repair::repair;
 use super::revoke::expire;
-use super::{finish_revocation, read_latest, swap};
+use super::{finish_revocation, legacy, read_latest, swap};
 use crate::{Call, Error, Result, Store};
 
 /// The time between a standby's reads of the clock row.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A standby takes over after this many reads without a new heartbeat.
-const TAKEOVER_POLLS: u32 = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_MS);
+/// A standby takes over after this many reads without a new heartbeat. A read waits for one that is in flight.
+const TAKEOVER_POLLS: u32 = 3;
+/// The same for a reaper that has yet to advance the clock. While watches lag, reapers would only depose each other.
+const NEW_REAPER_POLLS: u32 = 12;
 const CONCURRENT_TASKS: usize = 64;
 /// The timeout for reading all leases, and for revoking one. Either can be far larger than a request.
 const BULK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,23 +51,44 @@ async fn take_turns(store: Arc<Store>) {
     }
 }
 
-/// Waits until the clock row is absent, abandoned or this node's, and returns its version.
-async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Option<Timestamp>> {
-    let (mut version, mut polls) = (None, 0);
+/// A version of the clock row, and when this node first read it.
+#[derive(Clone, Copy)]
+struct Seen {
+    version: Option<Timestamp>,
+    at: Instant,
+}
+
+impl Seen {
+    fn now(version: Option<Timestamp>) -> Self {
+        Self { version, at: Instant::now() }
+    }
+
+    fn elapsed_ms(self) -> u64 {
+        u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+/// Waits until the clock row is absent, abandoned or this node's.
+async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Seen> {
+    let (mut seen, mut polls, mut first) = (Seen::now(None), 0, None);
     while let Some(row) = read_latest(&Call::background(store), CLOCK_KEY.into()).await? {
-        polls = if version.replace(row.commit_ts) == version { polls + 1 } else { 0 };
-        if polls == TAKEOVER_POLLS || Clock::of(&row).reaper == id {
-            return Ok(version);
+        let version = Some(row.commit_ts);
+        (seen, polls) = if seen.version == version { (seen, polls + 1) } else { (Seen::now(version), 0) };
+        let Clock { reaper, now_ms, .. } = Clock::of(&row);
+        first = first.filter(|(earlier, _)| *earlier == reaper).or(Some((reaper, now_ms)));
+        let max_polls = if first == Some((reaper, now_ms)) { NEW_REAPER_POLLS } else { TAKEOVER_POLLS };
+        if polls >= max_polls || reaper == id {
+            return Ok(seen);
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(None)
+    Ok(Seen::now(None))
 }
 
-/// Runs a reaper until it is deposed, unless the clock row has changed since `version`.
-async fn run(store: &Arc<Store>, id: u64, version: Option<Timestamp>) -> Result<()> {
-    let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, version).await? else { return Ok(()) };
-    let (origin, mut ticks) = (Instant::now(), interval(Duration::from_millis(HEARTBEAT_MS)));
+/// Runs a reaper until it is deposed, unless the clock row has changed since it was `seen`.
+async fn run(store: &Arc<Store>, id: u64, seen: Seen) -> Result<()> {
+    let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, seen).await? else { return Ok(()) };
+    let mut ticks = interval(Duration::from_millis(HEARTBEAT_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut heartbeats, mut tasks) = (FuturesUnordered::new(), FuturesUnordered::new());
     while !reaper.is_deposed() {
@@ -75,7 +100,7 @@ async fn run(store: &Arc<Store>, id: u64, version: Option<Timestamp>) -> Result<
         tokio::select! {
             update = updates.next() => {
                 let (update, _charge) = update.ok_or(Error::STOPPED)??;
-                let now_ms = u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let now_ms = seen.elapsed_ms();
                 for event in update.events {
                     observe(&mut reaper, &event.position.key, event.version, now_ms);
                 }
@@ -83,7 +108,12 @@ async fn run(store: &Arc<Store>, id: u64, version: Option<Timestamp>) -> Result<
             _ = ticks.tick(), if heartbeats.is_empty() => {
                 heartbeats.extend(reaper.heartbeat().map(|(expect, value)| send_heartbeat(store, expect, value)));
             }
-            Some(()) = heartbeats.next() => {}
+            Some(written) = heartbeats.next() => match written {
+                Ok(Some(at)) => reaper.wrote(at),
+                // The watch delivers the version that came first.
+                Ok(None) => {}
+                Err(error) => tracing::debug!(%error, "the clock of the etcd leases has stopped"),
+            },
             Some((lease, task, result)) = tasks.next() => if let Err(error) = result {
                 tracing::debug!(%error, lease, "an etcd lease was not revoked; retrying");
                 reaper.retry(lease, task, error == Error::NO_SPACE);
@@ -94,16 +124,16 @@ async fn run(store: &Arc<Store>, id: u64, version: Option<Timestamp>) -> Result<
 }
 
 /// Reads all leases at one snapshot, and watches their changes from there.
-async fn load(call: &Call, id: u64, version: Option<Timestamp>) -> Result<Option<(Reaper, WatchUpdates)>> {
+async fn load(call: &Call, id: u64, seen: Seen) -> Result<Option<(Reaper, WatchUpdates)>> {
     let view = call.now().await?;
     let clock = view.get(CLOCK_KEY.into()).await?;
-    if clock.as_ref().map(|row| row.commit_ts) != version {
+    if clock.as_ref().map(|row| row.commit_ts) != seen.version {
         return Ok(None);
     }
     let (mut reaper, keys) = (Reaper::new(id, clock.as_ref()), lease_range().hull(&renewal_range()));
     debug_assert!(keys.contains(CLOCK_KEY));
     view.scan(&keys, false, 0, |rows| {
-        rows.into_iter().for_each(|row| observe(&mut reaper, &row.key, Some(row.version), 0));
+        rows.into_iter().for_each(|row| observe(&mut reaper, &row.key, Some(row.version), seen.elapsed_ms()));
         Ok(())
     })
     .await?;
@@ -118,11 +148,17 @@ fn observe(reaper: &mut Reaper, key: &[u8], row: Option<Versioned>, now_ms: u64)
     }
 }
 
-/// The outcome does not matter, since the reaper counts only the heartbeats that its watch delivers.
-async fn send_heartbeat(store: &Arc<Store>, expect: Expectation, value: Option<Bytes>) {
-    if let Err(error) = swap(&Call::background(store), CLOCK_KEY.into(), expect, value).await {
-        tracing::debug!(%error, "the clock of the etcd leases has stopped");
+async fn send_heartbeat(
+    store: &Arc<Store>,
+    expect: Expectation,
+    mut value: Option<Bytes>,
+) -> Result<Option<Timestamp>> {
+    if let Some(value) = &mut value
+        && !store.attachment.has_version(legacy::PERIODS_SINCE).await?
+    {
+        *value = legacy::encode(&Clock::decode(&value[..]).expect("the reaper encoded it")).into();
     }
+    swap(&Call::background(store), CLOCK_KEY.into(), expect, value).await
 }
 
 async fn perform(call: &Call, lease: i64, task: Task) -> Result<()> {

@@ -18,6 +18,7 @@ use drover_kv::{Expectation, Versioned};
 use prost::Message;
 
 use super::clock::Clock;
+use super::pace::{Pace, is_long_outage};
 use super::renewal::Renewal;
 
 /// The delay before a failed task runs again, and before the reaper finishes another node's revocation.
@@ -26,6 +27,8 @@ const RETRY_MS: u64 = 1_000;
 const DISK_FULL_RETRY_MS: u64 = 10_000;
 /// After this long without leases, the reaper deletes the clock row.
 const IDLE_MS: u64 = 5_000;
+/// The heartbeats that may be ahead of the watch. A reaper whose watch is stuck falls silent, so that another takes over.
+const MAX_UNSEEN: usize = 2;
 
 /// What to do about a lease once it is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,13 +40,15 @@ pub(super) enum Task {
     Finish,
 }
 
-/// Each `now_ms` is the monotonic time since an origin that the driver chooses.
+/// Each `now_ms` is the monotonic time since the driver first saw the row that the reaper takes over.
 pub(super) struct Reaper {
     clock: Clock,
     /// The version of the clock row.
     version: Option<Timestamp>,
-    /// When this reaper saw its last heartbeat.
-    heartbeat_ms: Option<u64>,
+    /// Its later versions, which this reaper has written but not yet observed.
+    unseen: Vec<Timestamp>,
+    pace: Pace,
+    has_taken_over: bool,
     /// The last reading of the clock at which there was a lease.
     busy_ms: u64,
     is_deposed: bool,
@@ -56,11 +61,11 @@ pub(super) struct Reaper {
 impl Reaper {
     /// A reaper that tries to take over the clock `row`.
     pub fn new(id: u64, row: Option<&Versioned>) -> Self {
-        let mut clock = row.map(Clock::of).unwrap_or_default();
+        let mut clock = row.map(Clock::take_over).unwrap_or_default();
         clock.reaper = id;
         let (version, busy_ms) = (row.map(|row| row.commit_ts), clock.now_ms);
-        let (leases, queue) = Default::default();
-        Self { clock, version, heartbeat_ms: None, busy_ms, is_deposed: false, leases, queue }
+        let (unseen, pace, leases, queue) = Default::default();
+        Self { clock, version, unseen, pace, has_taken_over: false, busy_ms, is_deposed: false, leases, queue }
     }
 
     /// Whether the clock row was deleted, or written by another reaper.
@@ -81,7 +86,7 @@ impl Reaper {
             match row {
                 Some(row) if !is_lease_row => {
                     let renewal = Renewal::decode(row)?;
-                    let ahead_ms = self.heartbeat_ms.map_or(0, |last| now_ms - last);
+                    let ahead_ms = self.pace.counted_ms(now_ms);
                     self.schedule_in(id, Task::Expire(renewal), ahead_ms.saturating_add(renewal.ttl_ms));
                 }
                 Some(row) if Lease::decode(row.value.clone())?.is_closed => {
@@ -97,15 +102,24 @@ impl Reaper {
 
     /// The next compare-and-set of the clock row, if one is needed. A value of `None` deletes the row.
     pub fn heartbeat(&self) -> Option<(Expectation, Option<Bytes>)> {
-        let is_idle = self.leases.is_empty();
-        let expect = self.version.map(Expectation::Version).or((!is_idle).then_some(Expectation::Absent))?;
+        if self.unseen.len() >= MAX_UNSEEN {
+            return None;
+        }
+        let (is_idle, version) = (self.leases.is_empty(), self.unseen.last().copied().or(self.version));
+        let expect = version.map(Expectation::Version).or((!is_idle).then_some(Expectation::Absent))?;
         let resigns = is_idle && self.clock.now_ms - self.busy_ms >= IDLE_MS;
         Some((expect, (!resigns).then(|| self.clock.encode_to_vec().into())))
     }
 
+    /// Records the commit of a heartbeat, so that the next one need not wait for the watch.
+    pub fn wrote(&mut self, at: Timestamp) {
+        self.unseen.extend((Some(at) > self.version).then_some(at));
+    }
+
     /// Takes a task that is due. Its success arrives as a change, and its failure through [`Reaper::retry`].
     pub fn take_due(&mut self) -> Option<(i64, Task)> {
-        let &(due_ms, id) = self.queue.first().filter(|(due_ms, _)| *due_ms < self.clock.now_ms)?;
+        let now_ms = self.clock.now_ms.saturating_sub(self.pace.withheld_ms());
+        let &(due_ms, id) = self.queue.first().filter(|(due_ms, _)| *due_ms < now_ms)?;
         self.queue.remove(&(due_ms, id));
         Some((id, self.task(id)?))
     }
@@ -114,25 +128,41 @@ impl Reaper {
     pub fn retry(&mut self, id: i64, task: Task, was_disk_full: bool) {
         match task {
             _ if self.task(id) != Some(task) => {}
-            Task::Expire(_) | Task::Renew if was_disk_full => self.schedule_in(id, Task::Renew, DISK_FULL_RETRY_MS),
+            Task::Expire(_) | Task::Renew if was_disk_full => {
+                self.clock.waits_for_space = true;
+                self.schedule_in(id, Task::Renew, DISK_FULL_RETRY_MS);
+            }
             _ => self.schedule_in(id, task, RETRY_MS),
         }
     }
 
     fn confirm(&mut self, at: Timestamp, now_ms: u64) {
-        self.version = Some(at);
-        let elapsed_ms = self.heartbeat_ms.replace(now_ms).map(|last| now_ms - last);
-        let open = self.leases.iter().filter_map(|(id, (task, due_ms))| match task {
-            Task::Expire(renewal) => Some((*id, *renewal, *due_ms)),
-            Task::Renew | Task::Finish => None,
-        });
-        if self.clock.advance(at, elapsed_ms, open.clone().map(|(_, renewal, _)| renewal)) {
-            for (id, renewal, due_ms) in open.collect::<Vec<_>>() {
-                if let Some(deadline_ms) = self.clock.deadline_ms(renewal).filter(|deadline_ms| *deadline_ms != due_ms)
-                {
+        // A keyspace without leases has no heartbeats, which is no outage.
+        let was_idle = self.version.replace(at).is_none();
+        self.unseen.retain(|written| *written > at);
+        let is_takeover = !std::mem::replace(&mut self.has_taken_over, true);
+        // Only cluster time tells how long there was no reaper. If it has jumped, expiries are merely late.
+        let silence_ms = self.pace.elapsed_ms(now_ms).max(if is_takeover { self.clock.silence_ms(at) } else { 0 });
+        self.clock.advance(at, self.pace.counted_ms(now_ms), open(&self.leases).map(|(_, renewal, _)| renewal));
+        let restarts = !was_idle && is_long_outage(silence_ms);
+        if restarts {
+            self.clock.restart();
+        }
+        if was_idle {
+            self.pace = Pace::since(now_ms);
+        }
+        if self.pace.beat(now_ms) || is_takeover {
+            for (id, renewal, due_ms) in Vec::from_iter(open(&self.leases)) {
+                let Some(deadline_ms) = self.clock.deadline_ms(renewal) else { continue };
+                if is_takeover && self.clock.waits_for_space && deadline_ms < self.clock.now_ms {
+                    self.schedule(id, Task::Renew, deadline_ms);
+                } else if deadline_ms < due_ms || restarts && deadline_ms > due_ms {
                     self.schedule(id, Task::Expire(renewal), deadline_ms);
                 }
             }
+        }
+        if self.clock.waits_for_space {
+            self.clock.waits_for_space = self.leases.values().any(|(task, _)| *task == Task::Renew);
         }
         if !self.leases.is_empty() {
             self.busy_ms = self.clock.now_ms;
@@ -158,4 +188,12 @@ impl Reaper {
             self.queue.remove(&(due_ms, id));
         }
     }
+}
+
+/// The leases whose TTL is running, each with the reading at which it is due.
+fn open(leases: &HashMap<i64, (Task, u64)>) -> impl Iterator<Item = (i64, Renewal, u64)> {
+    leases.iter().filter_map(|(id, (task, due_ms))| match task {
+        Task::Expire(renewal) => Some((*id, *renewal, *due_ms)),
+        Task::Renew | Task::Finish => None,
+    })
 }

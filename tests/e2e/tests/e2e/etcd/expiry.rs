@@ -54,7 +54,7 @@ async fn assert_outage_is_not_counted(etcd: &Etcd, begin: impl AsyncFnOnce(i64),
 }
 
 /// Three nodes, of which node 3 has no etcd port.
-fn three_nodes() -> ClusterBuilder {
+pub fn three_nodes() -> ClusterBuilder {
     Cluster::builder().data_groups(2).etcd_except(NodeId(3))
 }
 
@@ -69,7 +69,7 @@ async fn with_small_disk(node: NodeId) -> (Etcd, SmallDisk) {
 }
 
 /// Leaves the renewal rows on node 3 alone. The clock row and the keys stay available without that node.
-async fn confine_renewals(etcd: &Etcd) {
+pub async fn confine_renewals(etcd: &Etcd) {
     let churn = etcd.churn().await;
     for (key, group) in [(&b"\0\0a"[..], 2), (row::renewal_range().start(), 3), (b"\0\0s", 2)] {
         churn.place(key, GroupId(group)).await.unwrap();
@@ -178,12 +178,18 @@ async fn a_lease_outlasts_a_full_disk_as_root() {
     let (client, dir) = (etcd.client(1), etcd.cluster.node(NodeId(3)).data_dir());
     confine_renewals(&etcd).await;
     let fill = async |id| {
+        // On a busy machine, filling the disk takes longer than the TTL.
+        let holder = tokio::spawn(async move {
+            loop {
+                match renew(&client, &[id]).await {
+                    Err(status) if status.message().ends_with("database space exceeded") => break,
+                    other => assert_ne!(other.ok(), Some(vec![0]), "the lease has expired"),
+                }
+                sleep(TTL / 20).await;
+            }
+        });
         disk.leave_free(17);
-        let is_refused = async || match renew(&client, &[id]).await {
-            Err(status) if status.message().ends_with("database space exceeded") => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        wait_until("keep-alives to be refused", TIMEOUT, is_refused).await.unwrap();
+        tokio::time::timeout(TIMEOUT, holder).await.expect("keep-alives are refused").unwrap();
     };
     assert_outage_is_not_counted(&etcd, fill, async || std::fs::remove_file(dir.join("ballast")).unwrap()).await;
 }
