@@ -1,6 +1,6 @@
 //! etcd's authentication with Drover's users. A password is a Drover token, and so is the token that it buys.
 
-use drover_front::{Connection, Session};
+use drover_front::{Connection, Credentials, Operation, Session};
 use drover_socket::ConnectionInfo;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
@@ -10,6 +10,23 @@ use crate::{Call, Error, Result, pb};
 
 /// Identifies the caller by its token, or else by its certificate.
 pub(crate) async fn session(connection: &Connection, info: &ConnectionInfo, headers: &HeaderMap) -> Result<Session> {
+    identify(info, headers, |credentials| connection.authenticate(credentials)).await
+}
+
+/// Admits a caller that was a user when the node last reached the catalog.
+pub(crate) async fn admit_by_last_known(
+    connection: &Connection,
+    info: &ConnectionInfo,
+    headers: &HeaderMap,
+) -> Result<()> {
+    identify(info, headers, |credentials| connection.admit_scrape(credentials, Operation::AUTHENTICATED)).await
+}
+
+async fn identify<'a, T, F: Future<Output = Result<T, drover_kv::Error>>>(
+    info: &'a ConnectionInfo,
+    headers: &'a HeaderMap,
+    verify: impl FnOnce(Credentials<'a>) -> F,
+) -> Result<T> {
     // Libraries send an empty token after `authentication is not enabled`.
     let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION)).filter(|token| !token.is_empty());
     let credentials = match token.map(|token| token.as_bytes()) {
@@ -17,7 +34,7 @@ pub(crate) async fn session(connection: &Connection, info: &ConnectionInfo, head
         Some(token) => info.credentials().with_token(token),
         None => info.credentials(),
     };
-    connection.authenticate(credentials).await.map_err(|error| match (token, &info.subject) {
+    verify(credentials).await.map_err(|error| match (token, &info.subject) {
         (Some(_), _) => error.into(),
         (None, Some(_)) => reword(error, Error::PERMISSION_DENIED),
         (None, None) => reword(error, Error::NO_USER),
@@ -45,7 +62,7 @@ pub(crate) async fn authenticate(
 }
 
 pub(crate) async fn status(node: &Node, call: &Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
-    // etcd's own users never change here, so their revision stays the first.
+    // A token outlasts changes to the users, so clients need not see a new revision.
     Ok(pb::AuthStatusResponse { header: call.header().await?, enabled: node.enforces, auth_revision: 1 })
 }
 

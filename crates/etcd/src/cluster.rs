@@ -1,18 +1,20 @@
 //! Status, members and maintenance.
+//!
+//! Operators use these calls during an outage, so they need neither a majority nor an attached keyspace. They report what
+//! the cluster says by their deadline, and otherwise what the node last knew.
 
 use std::time::Instant;
 
 use drover_keys::{KeyspaceId, NodeId};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tonic::Code;
 
 use crate::pb::alarm_request::AlarmAction;
 use crate::port::Node;
 use crate::store::RAFT_TERM;
-use crate::{Call, Error, Result, pb};
+use crate::{Error, Result, pb};
 
-/// Kubernetes enables progress requests from 3.5.13, and Patroni parses three integers.
-pub(crate) const VERSION: &str = "3.5.16";
 /// The estimate of a few rows is zero, but etcd's file is never empty, and tools divide by its size.
 const MIN_SIZE_BYTES: u64 = 4 << 10;
 
@@ -26,57 +28,75 @@ pub trait Cluster: Send + Sync {
 
     /// The estimated bytes of a keyspace, if all its groups respond.
     fn size(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, Option<u64>>;
+
+    /// Whether all groups of a keyspace respond. The port asks every few seconds.
+    fn responds(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, bool> {
+        self.size(keyspace, deadline).map(|size| size.is_some()).boxed()
+    }
 }
 
 pub(crate) async fn members(
     node: &Node,
-    call: &Call,
+    deadline: Instant,
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse> {
+    // Clients replace their endpoints with such a list, so a node that is cut off must not give one.
     if request.linearizable {
-        call.now().await?;
+        node.confirm_revision(deadline).await?;
     }
     // As in etcd, this header has no revision.
-    Ok(pb::MemberListResponse { header: call.store.header(0), members: node.cluster.members().await })
+    Ok(pb::MemberListResponse { header: node.stores.header(0), members: node.cluster.members().await })
 }
 
-pub(crate) async fn status(node: &Node, call: &Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
-    let header = call.header().await?;
-    let size = node.cluster.size(call.store.attachment.id(), call.deadline.into_std()).await;
-    let unknown = "etcdserver: the size is unknown because a group did not respond; run `drover health`";
-    let db_size = size.map_or(0, |bytes| i64::try_from(bytes.max(MIN_SIZE_BYTES)).unwrap_or(i64::MAX));
-    // No single log has all the writes, but the revision also shows progress.
-    let index = header.map_or(0, |header| header.revision.unsigned_abs());
-    let alarms = call.store.full_nodes().into_iter().map(|node| format!("memberID:{} alarm:NOSPACE ", node.0));
+pub(crate) async fn status(node: &Node, deadline: Instant, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
+    let confirmed = node.confirm_revision(deadline).await;
+    let is_measured = confirmed.is_ok() && node.measure(deadline).await;
+    let unknown = "etcdserver: the size is not current because a group did not respond; run `drover health`";
+    let problem = confirmed.clone().err().map(|error| error.message).or((!is_measured).then_some(unknown.into()));
+    let alarms = node.stores.full_nodes().into_iter().map(|node| format!("memberID:{} alarm:NOSPACE ", node.0));
+    let db_size = i64::try_from(node.last_size_bytes().max(MIN_SIZE_BYTES)).unwrap_or(i64::MAX);
+    let revision = node.last_revision();
     Ok(pb::StatusResponse {
-        header,
-        version: VERSION.to_owned(),
+        header: node.stores.header(revision),
+        version: node.version.to_string(),
         db_size,
         db_size_in_use: db_size,
-        leader: node.cluster.leader().map_or(0, |leader| leader.0),
-        raft_index: index,
-        raft_applied_index: index,
+        leader: node.cluster.leader().filter(|_| confirmed != Err(Error::NO_LEADER)).map_or(0, |leader| leader.0),
+        // No single log has all the writes, but the revision also shows progress.
+        raft_index: revision.unsigned_abs(),
+        raft_applied_index: revision.unsigned_abs(),
         raft_term: RAFT_TERM,
-        errors: alarms.chain(size.is_none().then(|| unknown.to_owned())).collect(),
+        errors: problem.map(String::from).into_iter().chain(alarms).collect(),
         is_learner: false,
     })
 }
 
-/// The only alarm is `NOSPACE`. It cannot be disarmed, because it ends by itself when the disks have space.
-pub(crate) async fn alarm(call: &Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
-    if request.action != i32::from(AlarmAction::Get) {
-        let message = "etcdserver: Drover raises and clears alarms by itself; nothing was changed; run `drover health`";
-        return Err(Error::new(Code::Unimplemented, message));
+/// The only alarm is `NOSPACE`, which lasts exactly while disks are full. Disarming therefore lists none as cleared.
+pub(crate) async fn alarm(node: &Node, deadline: Instant, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
+    let (alarm, mut alarms) = (i32::from(pb::AlarmType::Nospace), Vec::new());
+    match AlarmAction::try_from(request.action) {
+        Ok(AlarmAction::Get) if request.alarm == alarm || request.alarm == i32::from(pb::AlarmType::None) => {
+            alarms
+                .extend(node.stores.full_nodes().into_iter().map(|node| pb::AlarmMember { member_id: node.0, alarm }));
+        }
+        Ok(AlarmAction::Get | AlarmAction::Deactivate) => {}
+        Ok(AlarmAction::Activate) | Err(_) => {
+            let message = "etcdserver: Drover raises alarms by itself; nothing was changed; run `drover health`";
+            return Err(Error::new(Code::Unimplemented, message));
+        }
     }
-    let alarm = i32::from(pb::AlarmType::Nospace);
-    let mut alarms = Vec::new();
-    if request.alarm == alarm || request.alarm == i32::from(pb::AlarmType::None) {
-        alarms.extend(call.store.full_nodes().into_iter().map(|node| pb::AlarmMember { member_id: node.0, alarm }));
-    }
-    Ok(pb::AlarmResponse { header: call.header().await?, alarms })
+    Ok(pb::AlarmResponse { header: header(node, deadline).await, alarms })
 }
 
 /// Succeeds, because the stores reclaim space continuously.
-pub(crate) async fn defragment(call: &Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
-    Ok(pb::DefragmentResponse { header: call.header().await? })
+pub(crate) async fn defragment(
+    node: &Node,
+    deadline: Instant,
+    _: pb::DefragmentRequest,
+) -> Result<pb::DefragmentResponse> {
+    Ok(pb::DefragmentResponse { header: header(node, deadline).await })
+}
+
+async fn header(node: &Node, deadline: Instant) -> Option<pb::ResponseHeader> {
+    node.stores.header(node.confirm_revision(deadline).await.unwrap_or_else(|_| node.last_revision()))
 }

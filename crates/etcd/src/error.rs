@@ -48,6 +48,14 @@ errors! {
     NO_SPACE: ResourceExhausted, "mvcc: database space exceeded";
     PERMISSION_DENIED: PermissionDenied, "permission denied";
     NO_USER: InvalidArgument, "user name is empty";
+    NO_ROLE: InvalidArgument, "role name is empty";
+    NO_PERMISSION: InvalidArgument, "permission not given";
+    USER_EXISTS: FailedPrecondition, "user name already exists";
+    USER_NOT_FOUND: FailedPrecondition, "user name not found";
+    ROLE_EXISTS: FailedPrecondition, "role name already exists";
+    ROLE_NOT_FOUND: FailedPrecondition, "role name not found";
+    ROLE_NOT_GRANTED: FailedPrecondition, "role is not granted to the user";
+    PERMISSION_NOT_GRANTED: FailedPrecondition, "permission is not granted to the role";
     AUTH_FAILED: InvalidArgument, "authentication failed, invalid user ID or password";
     AUTH_NOT_ENABLED: FailedPrecondition, "authentication is not enabled";
     INVALID_TOKEN: Unauthenticated, "invalid auth token";
@@ -63,6 +71,11 @@ impl Error {
     pub fn after_commit(self) -> Self {
         let message = format!("the request was applied, but a later step failed: {self}");
         drover_kv::Error::unknown(Reason::TimeoutIndefinite, message).into()
+    }
+
+    /// Drover's reason, if nothing was changed.
+    pub fn refusal(&self) -> Option<Reason> {
+        self.cause.as_ref().filter(|cause| !cause.is_unknown()).map(|cause| cause.reason)
     }
 
     /// The error for a response that does not belong to its request.

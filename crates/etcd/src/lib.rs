@@ -13,7 +13,7 @@
 //! # Invariants
 //!
 //! - A handler knows no transport, and reaches data only through its `Call`.
-//! - A response shows the keyspace exactly at a revision. One that does not fit in memory is an error, never shorter.
+//! - A response shows the keyspace exactly at a revision. One that cannot be completed is an error, never shorter.
 //! - A write with an unknown outcome is never repeated, and is reported as a timeout.
 
 mod auth;
@@ -25,11 +25,13 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
+mod held;
 mod kv;
 mod lease;
 mod port;
 mod schema;
 mod store;
+mod users;
 mod view;
 mod watch;
 

@@ -26,6 +26,7 @@ pub(crate) struct Store {
     pub revisions: Revisions,
     pub counts: Counts,
     pub queues: KeyQueues,
+    pub max_txn_ops: usize,
     header: pb::ResponseHeader,
 }
 
@@ -33,11 +34,6 @@ impl Store {
     /// The `header` field of a response at `revision`.
     pub fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision, ..self.header })
-    }
-
-    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail.
-    pub fn full_nodes(&self) -> BTreeSet<NodeId> {
-        self.attachment.background().full_nodes(self.attachment.id())
     }
 
     /// Decodes a user's row.
@@ -54,15 +50,28 @@ impl Store {
 }
 
 /// Creates a [`Store`] for each attachment of a keyspace.
-pub(crate) struct Stores(PerAttachment<Option<Arc<Store>>>);
+pub(crate) struct Stores(PerAttachment<Option<Arc<Store>>>, pb::ResponseHeader);
 
 impl Stores {
-    pub fn new(keyspace: ServedKeyspace, cluster_id: u64, member_id: u64) -> Self {
+    pub fn new(keyspace: ServedKeyspace, cluster_id: u64, member_id: u64, max_txn_ops: usize) -> Self {
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
-        Self(PerAttachment::new(keyspace, move |attachment| {
-            let (revisions, (counts, queues)) = (attachment.served().revisions?, Default::default());
-            Some(Arc::new(Store { attachment, revisions, counts, queues, header }))
-        }))
+        Self(
+            PerAttachment::new(keyspace, move |attachment| {
+                let (revisions, (counts, queues)) = (attachment.served().revisions?, Default::default());
+                Some(Arc::new(Store { attachment, revisions, counts, queues, max_txn_ops, header }))
+            }),
+            header,
+        )
+    }
+
+    /// Like [`Store::header`], without an attachment.
+    pub fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
+        Some(pb::ResponseHeader { revision, ..self.1 })
+    }
+
+    /// The store of the last attachment, if that lasts. Sends no request.
+    pub fn cached(&self) -> Option<Arc<Store>> {
+        self.0.cached().flatten()
     }
 
     /// The store of the current attachment. An error says why the keyspace is not served.
@@ -71,9 +80,9 @@ impl Stores {
         self.0.current(timeout).await?.ok_or_else(missing)
     }
 
-    /// Whether any node has the alarm `NOSPACE`. Sends no request.
-    pub fn lacks_space(&self) -> bool {
-        self.0.cached().flatten().is_some_and(|store| !store.full_nodes().is_empty())
+    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail. Sends no request.
+    pub fn full_nodes(&self) -> BTreeSet<NodeId> {
+        self.cached().map(|store| store.attachment.background().full_nodes(store.attachment.id())).unwrap_or_default()
     }
 
     /// Creates the keyspace, and runs the reaper whenever it is attached. Never returns.

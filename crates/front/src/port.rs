@@ -57,8 +57,8 @@ impl Connection {
         Ok(Session::new(caller, self.memory.clone()))
     }
 
-    /// Admits a scrape of the metrics by a caller that may run `operation`. The last known policy counts however old it
-    /// is, because alerts must work while the catalog is unavailable. There is therefore no session.
+    /// Admits a request for metrics or status by a caller that may run `operation`. The last known policy counts however
+    /// old it is, because both must work while the catalog is unavailable. There is therefore no session.
     ///
     /// # Errors
     /// As [`Connection::authenticate_for`].

@@ -172,7 +172,7 @@ cluster() {
     local url
     for url in "${URLS[@]}"; do
         prints "*, started, *, $url, false*" member list
-        prints "*$url, *, 3.5.16, *" endpoint status --cluster
+        prints "*$url, *, 3.5.24, *" endpoint status --cluster
         prints "*\"endpoint\":\"$url\",\"health\":true*" endpoint health -w json
     done
     prints '*B, true, false, *' endpoint status
@@ -191,19 +191,25 @@ unsupported() {
     refuses 'drover ' member promote 1
     refuses 'drover ' auth enable
     refuses 'drover ' auth disable
-    refuses 'drover user' user add ann:secret
-    refuses 'drover user' user get ann
-    refuses 'drover user' user list
-    refuses 'drover user' user delete ann
+    refuses 'drover token' user add ann:secret
     refuses 'drover token' user passwd ann --interactive=false <<<secret
-    refuses 'drover user' user grant-role ann readers
-    refuses 'drover user' user revoke-role ann readers
-    refuses 'drover role' role add readers
-    refuses 'drover role' role get readers
-    refuses 'drover role' role list
-    refuses 'drover role' role delete readers
-    refuses 'drover role' role grant-permission readers read a
-    refuses 'drover role' role revoke-permission readers a
+}
+
+users_and_roles() {
+    prints 'User ann created' user add ann --no-password
+    prints 'Role readers created' role add readers
+    prints 'Role readers updated' role grant-permission readers read a --prefix
+    refuses '--prefix' role grant-permission readers read a
+    prints '* is granted *' user grant-role ann readers
+    refuses 'drover user grant' user grant-role ann root
+    prints 'User: ann Roles: readers' user get ann
+    prints 'Role readers KV Read: * (prefix a) KV Write:' role get readers
+    prints 'ann root' user list
+    prints 'admin monitor operator readers' role list
+    prints '* is revoked *' role revoke-permission readers a --prefix
+    prints '* is revoked *' user revoke-role ann readers
+    prints 'Role readers deleted' role delete readers
+    prints 'User ann deleted' user delete ann
 }
 
 authentication() {
@@ -239,4 +245,5 @@ locks_and_elections
 mirror
 cluster
 unsupported
+users_and_roles
 authentication

@@ -19,14 +19,18 @@ use tonic::Code;
 use super::connection::Connection;
 use super::methods::Handler;
 use super::reader::{PUBLIC_BYTES, Reader};
-use super::{Endpoint, Node};
+use super::{Endpoint, Long, Node};
 use crate::schema::decode;
 use crate::{Call, Error, Responses, Result, auth};
+
+/// How long a [`Handler::Local`] without a timeout waits for the cluster.
+const LOCAL_WAIT: Duration = Duration::from_secs(5);
 
 /// The responses of a call, each encoded after its gRPC header.
 pub(crate) enum Reply {
     /// A large response comes with its charge.
     One(Bytes, Option<Charge>),
+    Long(Box<Long>),
     Stream(Responses<Bytes>),
 }
 
@@ -56,12 +60,26 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             let running = pin!(async {
                 let call = head.admit(timeout).await?;
                 let (request, _charge) = read(body, server.message_bytes).await?;
-                charged(&call, handler(head.node, &call, request)?.await?).await
+                let message = handler(head.node, &call, request)?.await?;
+                let deferred = call.held.lock().deferred.take().unwrap_or_default();
+                if deferred.is_empty() {
+                    return charged(&call, message).await;
+                }
+                Ok(Reply::Long(Box::new(Long { message, schema: endpoint.response, deferred, call })))
             });
             match backstop {
                 Some(backstop) => tokio::time::timeout(backstop, running).await.unwrap_or(Err(Error::TIMED_OUT)),
                 None => running.await,
             }
+        }
+        Handler::Local(handler) => {
+            let until = Instant::now() + head.timeout.map_or(LOCAL_WAIT, |timeout| timeout / 2);
+            Box::pin(auth::admit_by_last_known(slot, info, headers)).await?;
+            if head.node.is_leaderless() && head.requires_leader() {
+                return Err(Error::NO_LEADER);
+            }
+            let (request, _charge) = read(body, server.message_bytes).await?;
+            Ok(Reply::One(handler(head.node, until.into_std(), request)?.await?, None))
         }
         Handler::Waiting(handler) => {
             let call = head.admit(None).await?;

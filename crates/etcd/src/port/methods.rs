@@ -1,5 +1,7 @@
 //! Every method of etcd's API: its gRPC path, its gateway paths, and its handler or what to use instead.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use drover_socket::grpc::encode;
 use futures::future::BoxFuture;
@@ -12,7 +14,7 @@ use crate::pb::election::{CampaignRequest, LeaderRequest, ProclaimRequest, Resig
 use crate::pb::lock::{LockRequest, UnlockRequest};
 use crate::pb::*;
 use crate::schema::{Schema, decode};
-use crate::{Call, Error, Requests, Responses, Result, auth, cluster, concurrency, kv, lease, watch};
+use crate::{Call, Error, Requests, Responses, Result, auth, cluster, concurrency, kv, lease, users, watch};
 
 pub(crate) struct Row {
     pub grpc: &'static str,
@@ -30,11 +32,14 @@ pub(crate) struct Method {
 }
 
 type Unary = for<'a> fn(&'a Node, &'a Call, Bytes) -> Result<BoxFuture<'a, Result<Bytes>>>;
+type Local = for<'a> fn(&'a Node, Instant, Bytes) -> Result<BoxFuture<'a, Result<Bytes>>>;
 
 /// A handler between encoded messages, so that the port's code exists once for all methods.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     Unary(Unary),
+    /// Unary, and reaches no data, so it works during an outage. It waits for the cluster only until the given time.
+    Local(Local),
     /// Unary, but waits for other clients, so it has no default timeout.
     Waiting(Unary),
     /// One request, and a stream of responses.
@@ -68,6 +73,18 @@ macro_rules! of_node {
     };
 }
 
+macro_rules! listing {
+    ($request:ident, $run:path) => {
+        method!($request, Handler::Unary(|_, call, bytes| Ok(one($run(call.deferring(), decode::<$request>(&bytes)?)))))
+    };
+}
+
+macro_rules! local {
+    ($request:ident, $run:path) => {
+        method!($request, Handler::Local(|node, until, bytes| Ok(one($run(node, until, decode::<$request>(&bytes)?)))))
+    };
+}
+
 macro_rules! waiting {
     ($request:ident, $run:path) => {
         method!($request, Handler::Waiting(|_, call, bytes| Ok(one($run(call, decode::<$request>(&bytes)?)))))
@@ -88,11 +105,11 @@ macro_rules! streaming {
 
 #[rustfmt::skip]
 pub(crate) static METHODS: &[Row] = &[
-    row("/etcdserverpb.KV/Range", &["kv/range"], unary!(RangeRequest, kv::range)),
+    row("/etcdserverpb.KV/Range", &["kv/range"], listing!(RangeRequest, kv::range)),
     row("/etcdserverpb.KV/RangeStream", &[], Err("use Range with a limit")),
     row("/etcdserverpb.KV/Put", &["kv/put"], unary!(PutRequest, kv::put)),
-    row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], unary!(DeleteRangeRequest, kv::delete_range)),
-    row("/etcdserverpb.KV/Txn", &["kv/txn"], unary!(TxnRequest, kv::txn)),
+    row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], listing!(DeleteRangeRequest, kv::delete_range)),
+    row("/etcdserverpb.KV/Txn", &["kv/txn"], listing!(TxnRequest, kv::txn)),
     row("/etcdserverpb.KV/Compact", &["kv/compaction"], unary!(CompactionRequest, kv::compact)),
     row("/etcdserverpb.Watch/Watch", &["watch"], streaming!(WatchRequest, watch::watch)),
     row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], unary!(LeaseGrantRequest, lease::grant)),
@@ -111,16 +128,16 @@ pub(crate) static METHODS: &[Row] = &[
     row("/v3electionpb.Election/Leader", &["election/leader"], unary!(LeaderRequest, concurrency::leader)),
     row("/v3electionpb.Election/Observe", &["election/observe"], following!(LeaderRequest, concurrency::observe)),
     row("/v3electionpb.Election/Resign", &["election/resign"], unary!(ResignRequest, concurrency::resign)),
-    row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], of_node!(MemberListRequest, cluster::members)),
+    row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], local!(MemberListRequest, cluster::members)),
     row("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Err("use `drover server --join`")),
     row("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Err("use `drover node decommission`")),
     row("/etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], Err("use `drover server --advertise`")),
     row("/etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"],
         Err("it is automatic; see `drover status`")),
-    row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], of_node!(StatusRequest, cluster::status)),
-    row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], unary!(AlarmRequest, cluster::alarm)),
+    row("/etcdserverpb.Maintenance/Status", &["maintenance/status"], local!(StatusRequest, cluster::status)),
+    row("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], local!(AlarmRequest, cluster::alarm)),
     row("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"],
-        unary!(DefragmentRequest, cluster::defragment)),
+        local!(DefragmentRequest, cluster::defragment)),
     row("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Err("use `drover group digests`")),
     row("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Err("use `drover group digests`")),
     row("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], Err("use `drover backup create`")),
@@ -131,19 +148,23 @@ pub(crate) static METHODS: &[Row] = &[
     row("/etcdserverpb.Auth/AuthStatus", &["auth/status"], of_node!(AuthStatusRequest, auth::status)),
     row("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], Err("use `drover server --certs-dir`")),
     row("/etcdserverpb.Auth/AuthDisable", &["auth/disable"], Err("use `drover server --insecure`")),
-    row("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], Err("use `drover user`")),
-    row("/etcdserverpb.Auth/UserGet", &["auth/user/get"], Err("use `drover user`")),
-    row("/etcdserverpb.Auth/UserList", &["auth/user/list"], Err("use `drover user`")),
-    row("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], Err("use `drover user`")),
+    row("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], of_node!(AuthUserAddRequest, users::user_add)),
+    row("/etcdserverpb.Auth/UserGet", &["auth/user/get"], of_node!(AuthUserGetRequest, users::user_get)),
+    row("/etcdserverpb.Auth/UserList", &["auth/user/list"], of_node!(AuthUserListRequest, users::user_list)),
+    row("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], of_node!(AuthUserDeleteRequest, users::user_delete)),
     row("/etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], Err("use `drover token create`")),
-    row("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], Err("use `drover user`")),
-    row("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], Err("use `drover user`")),
-    row("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], Err("use `drover role`")),
-    row("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], Err("use `drover role`")),
-    row("/etcdserverpb.Auth/RoleList", &["auth/role/list"], Err("use `drover role`")),
-    row("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Err("use `drover role`")),
-    row("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Err("use `drover role`")),
-    row("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Err("use `drover role`")),
+    row("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"],
+        of_node!(AuthUserGrantRoleRequest, users::user_grant)),
+    row("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"],
+        of_node!(AuthUserRevokeRoleRequest, users::user_revoke)),
+    row("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], of_node!(AuthRoleAddRequest, users::role_add)),
+    row("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], of_node!(AuthRoleGetRequest, users::role_get)),
+    row("/etcdserverpb.Auth/RoleList", &["auth/role/list"], of_node!(AuthRoleListRequest, users::role_list)),
+    row("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], of_node!(AuthRoleDeleteRequest, users::role_delete)),
+    row("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"],
+        of_node!(AuthRoleGrantPermissionRequest, users::role_grant)),
+    row("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"],
+        of_node!(AuthRoleRevokePermissionRequest, users::role_revoke)),
 ];
 
 const fn row(grpc: &'static str, gateway: &'static [&'static str], method: Result<Method, &'static str>) -> Row {

@@ -1,10 +1,12 @@
 //! The running node behind the port, and whether it can serve.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use bytes::Buf;
-use drover_config::Config;
+use drover_config::{Config, EtcdVersion};
 use drover_front::ServedKeyspace;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,35 +21,52 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long probes must keep failing before there is no leader. An election must not make Kubernetes list again.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
+/// The time between polls of the members and of the keyspace's groups, and how long a group may take to respond.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the keyspace must be refused before the operator is warned. A new cluster has no version at first.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// What calls need of a node that has joined its cluster.
 pub(crate) struct Node {
+    pub keyspace: String,
     pub stores: Stores,
     pub cluster: Box<dyn Cluster>,
     /// Whether every caller must authenticate.
     pub enforces: bool,
+    pub version: EtcdVersion,
     configured_step: Option<u64>,
     last_probe: Mutex<Result<()>>,
     leaderless: watch::Sender<bool>,
+    lacks_a_group: AtomicBool,
+    last_revision: AtomicI64,
+    last_size_bytes: AtomicU64,
 }
 
 impl Node {
     pub fn new(config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) -> Self {
         Self {
-            stores: Stores::new(keyspace, config.cluster.id.0.as_slice().get_u64(), config.node.id.0),
+            keyspace: config.etcd_keyspace().to_owned(),
+            stores: Stores::new(
+                keyspace,
+                config.cluster.id.0.as_slice().get_u64(),
+                config.node.id.0,
+                config.etcd.max_txn_ops as usize,
+            ),
             cluster,
             enforces: config.enforces_authentication(),
+            version: config.etcd.version,
             configured_step: config.etcd.timestamp_step,
             last_probe: Mutex::new(Err(Error::NO_LEADER)),
             leaderless: watch::Sender::new(false),
+            lacks_a_group: false.into(),
+            last_revision: 0.into(),
+            last_size_bytes: 0.into(),
         }
     }
 
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.stores.maintain(), self.keep_probing(), self.log_start());
+        tokio::join!(self.stores.maintain(), self.keep_probing(), self.keep_surveying(), self.log_start());
     }
 
     /// Why the node could not serve a read at its last probe. Health checks need no credentials, so they cause no work.
@@ -64,6 +83,37 @@ impl Node {
     pub async fn leader_lost(&self) {
         // The sender outlives this call.
         let _ = self.leaderless.subscribe().wait_for(|leaderless| *leaderless).await;
+    }
+
+    /// Whether a group with some of the keys did not respond to the last poll.
+    pub fn lacks_a_group(&self) -> bool {
+        self.lacks_a_group.load(Relaxed)
+    }
+
+    /// The current revision. Fails with `no leader` as soon as the node is known to have none.
+    pub async fn confirm_revision(&self, deadline: std::time::Instant) -> Result<i64> {
+        tokio::select! {
+            biased;
+            () = self.leader_lost() => Err(Error::NO_LEADER),
+            revision = self.probe(deadline.into()) => revision,
+        }
+    }
+
+    /// The newest revision that group 1 has confirmed to this process, or zero.
+    pub fn last_revision(&self) -> i64 {
+        self.last_revision.load(Relaxed)
+    }
+
+    /// Updates [`Node::last_size_bytes`], and returns whether that succeeded.
+    pub async fn measure(&self, deadline: std::time::Instant) -> bool {
+        let Some(store) = self.stores.cached() else { return false };
+        let size = self.cluster.size(store.attachment.id(), deadline).await;
+        size.inspect(|bytes| self.last_size_bytes.store(*bytes, Relaxed)).is_some()
+    }
+
+    /// The last measured size of the keyspace, or zero.
+    pub fn last_size_bytes(&self) -> u64 {
+        self.last_size_bytes.load(Relaxed)
     }
 
     /// Tells the operator what keeps the port from serving, and then which step is in force.
@@ -92,8 +142,8 @@ impl Node {
     async fn keep_probing(&self) {
         let mut unreachable_since = None;
         loop {
-            let probed = self.probe().await;
-            let is_unreachable = probed == Err(Error::NO_LEADER) || probed == Err(Error::TIMED_OUT);
+            let probed = self.probe(Instant::now() + PROBE_TIMEOUT).await.map(drop);
+            let is_unreachable = probed == Err(Error::NO_LEADER);
             unreachable_since = is_unreachable.then(|| unreachable_since.unwrap_or_else(Instant::now));
             let is_leaderless = unreachable_since.is_some_and(|since| since.elapsed() >= LEADERLESS_AFTER);
             self.leaderless.send_if_modified(|known| std::mem::replace(known, is_leaderless) != is_leaderless);
@@ -103,9 +153,27 @@ impl Node {
         }
     }
 
-    async fn probe(&self) -> Result<()> {
-        let store = self.stores.current(Some(PROBE_TIMEOUT)).await?;
-        store.attachment.background().newest_timestamp(Some(PROBE_TIMEOUT)).await?;
-        Ok(())
+    async fn keep_surveying(&self) {
+        loop {
+            sleep(if self.lacks_a_group() { RETRY_INTERVAL } else { SURVEY_INTERVAL }).await;
+            // A member that goes down stays listed only if it was listed before.
+            self.cluster.members().await;
+            let deadline = (Instant::now() + SURVEY_INTERVAL).into_std();
+            let responds = match self.stores.cached() {
+                Some(store) => self.cluster.responds(store.attachment.id(), deadline).await,
+                None => true,
+            };
+            self.lacks_a_group.store(!responds, Relaxed);
+        }
+    }
+
+    async fn probe(&self, deadline: Instant) -> Result<i64> {
+        let timeout = || Some(deadline.saturating_duration_since(Instant::now()));
+        let reword = |error| if error == Error::TIMED_OUT { Error::NO_LEADER } else { error };
+        let store = self.stores.current(timeout()).await.map_err(reword)?;
+        let newest = store.attachment.background().newest_timestamp(timeout()).await;
+        let revision = store.revisions.revision(newest.map_err(Error::from).map_err(reword)?);
+        self.last_revision.fetch_max(revision, Relaxed);
+        Ok(revision)
     }
 }

@@ -16,7 +16,6 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use super::connection::Connection;
 use super::reader::{PUBLIC_BYTES, next_frame};
 use super::{Reply, Server};
-use crate::cluster::VERSION;
 use crate::gateway::{JSON, whole};
 use crate::schema::{decode, malformed};
 use crate::{Error, Result};
@@ -31,22 +30,41 @@ fn health(server: &Server) -> Result<()> {
 /// `None` if the request is no probe.
 pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Outbound>> {
     let has = |wanted| head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == wanted));
-    // kubeadm's liveness probe asks for both, so that neither a lost quorum nor a full disk restarts anything.
-    let health = if has("serializable=true") { Ok(()) } else { health(&connection.server) };
-    let has_alarm = || !has("exclude=NOSPACE") && connection.server.node().is_ok_and(|node| node.stores.lacks_space());
+    // kubeadm's liveness probe excludes both a lost quorum and a full disk, so that neither restarts anything.
+    let (node, is_local) =
+        (connection.server.node().ok(), has("serializable=true") || has("exclude=linearizable_read"));
+    let health = if is_local { Ok(()) } else { health(&connection.server) };
+    let has_alarm = || !has("exclude=NOSPACE") && node.is_some_and(|node| !node.stores.full_nodes().is_empty());
+    let lacks_leader = health == Err(Error::NO_LEADER) || !is_local && node.is_some_and(|node| node.lacks_a_group());
     let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
-    let (status, kind, text) = match (head.uri.path(), health) {
+    // etcd serves each of its checks alone too. No node is a learner to clients, or raises the alarm `CORRUPT`.
+    let path = match head.uri.path() {
+        "/livez/serializable_read" | "/readyz/non_learner" | "/readyz/data_corruption" => "/livez",
+        "/readyz/serializable_read" | "/readyz/linearizable_read" => "/readyz",
+        path => path,
+    };
+    let (status, kind, text) = match (path, health) {
         _ if head.method != Method::GET && head.method != Method::HEAD => return None,
-        ("/version", _) => (ok, JSON, format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#)),
+        ("/version", _) => {
+            let version = connection.server.version;
+            (ok, JSON, format!(r#"{{"etcdserver":"{version}","etcdcluster":"{}"}}"#, version.of_cluster()))
+        }
         ("/health", _) if has_alarm() => {
             (unavailable, JSON, json!({ "health": "false", "reason": "ALARM NOSPACE" }).to_string())
+        }
+        ("/health", _) if lacks_leader => {
+            (unavailable, JSON, json!({ "health": "false", "reason": "RAFT NO LEADER" }).to_string())
         }
         ("/health", Ok(())) => (ok, JSON, json!({ "health": "true", "reason": "" }).to_string()),
         ("/health", Err(error)) => {
             (unavailable, JSON, json!({ "health": "false", "reason": error.message }).to_string())
         }
-        ("/livez", _) | ("/readyz", Ok(())) => (ok, TEXT, "ok\n".to_owned()),
-        ("/readyz", Err(error)) => (unavailable, TEXT, format!("{}\n", error.message)),
+        ("/readyz", health) => match health {
+            Ok(()) if has("verbose") && !is_local => (ok, TEXT, "[+]linearizable_read ok\nok\n".to_owned()),
+            Ok(()) => (ok, TEXT, "ok\n".to_owned()),
+            Err(error) => (unavailable, TEXT, format!("[-]linearizable_read failed: {}\n", error.message)),
+        },
+        ("/livez", _) => (ok, TEXT, "ok\n".to_owned()),
         _ => return None,
     };
     Some(whole(&connection.flow, status, kind, text.into()))

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use drover_catalog::Route;
-use drover_catalog::access::{ADMIN, Access, Grant, MONITOR, OPERATOR};
+use drover_catalog::access::{ADMIN, Access, BUILT_IN_ROLES, Grant, MONITOR, OPERATOR};
 use drover_catalog::keyspace::Keyspaces;
 
 use super::Privilege::{self, Admin, Backup, Monitor, Node, Operate, Script};
@@ -47,6 +47,11 @@ impl Permissions {
             this.keys.visible = KeySet::of_prefixes([&Bytes::new()]);
         }
         Arc::new(this)
+    }
+
+    /// Whether a role gives rights by its name, whatever its grants.
+    pub fn is_privileged_role(role: &str) -> bool {
+        BUILT_IN_ROLES.contains(&role) || role == SCRIPTS
     }
 
     fn on_all_keys(privileges: Vec<Privilege>) -> Arc<Self> {

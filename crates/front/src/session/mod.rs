@@ -5,7 +5,8 @@
 //! A [`Session`] is a caller and the memory of its connection. Its calls share no state, so they may run
 //! concurrently. `execute` runs requests, `space` admits them on a full disk, `reader` gives reads their types,
 //! `txn` has the other steps of a transaction, `backend` connects both to the
-//! transaction runner, `served` has what a bound session adds, and `crate::watch` has the watches.
+//! transaction runner, `served` has what a bound session adds, `access` manages users, and
+//! `crate::watch` has the watches.
 //!
 //! # Invariants
 //!
@@ -14,6 +15,7 @@
 //! - Callers pass and see their own idempotency keys and transaction ids, never the stored ones.
 //! - An error names no key that the caller may not see.
 
+mod access;
 mod backend;
 mod execute;
 mod reader;

@@ -55,6 +55,18 @@ const CALLS: &[(&str, &str, &str, &str)] = &[
     ("Maintenance/Alarm", "maintenance/alarm", "{}", USERS),
     ("Maintenance/Defragment", "maintenance/defragment", "{}", USERS),
     ("Auth/AuthStatus", "auth/status", "{}", USERS),
+    ("Auth/UserAdd", "auth/user/add", "{'name':'new'}", "root"),
+    ("Auth/RoleAdd", "auth/role/add", "{'name':'new'}", "root"),
+    ("Auth/RoleGrantPermission", "auth/role/grant", "{'name':'new','perm':{'key':$k,'range_end':'bA=='}}", "root"),
+    ("Auth/UserGrantRole", "auth/user/grant", "{'user':'new','role':'owner'}", "root"),
+    ("Auth/UserGet", "auth/user/get", "{'name':'owner'}", "root"),
+    ("Auth/UserList", "auth/user/list", "{}", "root"),
+    ("Auth/RoleGet", "auth/role/get", "{'role':'owner'}", "root"),
+    ("Auth/RoleList", "auth/role/list", "{}", "root"),
+    ("Auth/UserRevokeRole", "auth/user/revoke", "{'name':'new','role':'owner'}", "root"),
+    ("Auth/RoleRevokePermission", "auth/role/revoke", "{'role':'new','key':$k,'range_end':'bA=='}", "root"),
+    ("Auth/RoleDelete", "auth/role/delete", "{'role':'new'}", "root"),
+    ("Auth/UserDelete", "auth/user/delete", "{'name':'new'}", "root"),
 ];
 
 /// A node with the users, and a client for `root`.

@@ -71,6 +71,11 @@ async fn each_port_refuses_producers_and_admits_consumers_as_root() {
     assert!(etcd.call(etcd::put("k", "v")).await.unwrap_err().message().ends_with("database space exceeded"));
     let alarms = etcd.call(pb::AlarmRequest::default()).await.unwrap();
     assert_eq!(alarms.alarms, [pb::AlarmMember { member_id: 1, alarm: pb::AlarmType::Nospace.into() }]);
+    let action = pb::alarm_request::AlarmAction::Deactivate.into();
+    let disarm = pb::AlarmRequest { action, member_id: 1, alarm: pb::AlarmType::Nospace.into() };
+    assert_eq!(etcd.call(disarm).await.unwrap().alarms, []);
+    etcd.call(pb::DefragmentRequest {}).await.unwrap();
+    assert_eq!(etcd.call(pb::StatusRequest {}).await.unwrap().errors.last().unwrap(), "memberID:1 alarm:NOSPACE ");
     let probe = async |path| http_get(&node.etcd_address(), path).await.unwrap().body;
     assert_eq!(probe("/health").await, r#"{"health":"false","reason":"ALARM NOSPACE"}"#);
     assert_eq!(probe("/health?exclude=NOSPACE&serializable=true").await, r#"{"health":"true","reason":""}"#);

@@ -62,7 +62,9 @@ async fn a_bad_request_gets_etcds_error_in_bounded_memory_and_keeps_its_connecti
         ("kv/txn", nested_json(100_000), 400, TOO_MANY),
         ("kv/txn", nested_json(32), 200, "response_range"),
         ("watch", r#"{"create_request":7}"#.to_owned(), 400, "must be an object"),
-        ("auth/user/add", "{}".to_owned(), 501, "drover user"),
+        ("auth/user/changepw", "{}".to_owned(), 501, "drover token"),
+        ("auth/user/add", r#"{"name":"a b"}"#.to_owned(), 400, "ASCII letters"),
+        ("auth/user/delete", r#"{"name":"root"}"#.to_owned(), 400, "built in"),
         ("other", "{}".to_owned(), 404, "unknown method"),
     ] {
         let (status, body) = gateway.json(&format!("POST /v3/{method} {body}")).await;

@@ -12,7 +12,12 @@ use crate::admission::wait_metric;
 const SCRIPT: &str = r#"GET /version {"patroni":"sends a body"}
 GET /health
 GET /readyz
+GET /readyz/linearizable_read
+GET /readyz/serializable_read
+GET /readyz/data_corruption
 GET /livez
+GET /readyz/linearizable_read?verbose
+GET /livez/serializable_read
 POST /v3/lease/grant {"ID":"9007199254740993","TTL":600}
 POST /v3/lease/grant {"ID":9007199254740993,"TTL":"600"}
 POST /v3/kv/put {"key":"YQ==","value":"_w","lease":"9007199254740993","newer":[1]}
@@ -35,7 +40,40 @@ POST /v3/kv/lease/revoke {"ID":"9007199254740993"}
 POST /v3/lease/revoke {"ID":5}
 POST /v3/auth/authenticate {"name":"root","password":"x"}
 POST /v3/auth/status {}
+POST /v3/maintenance/alarm {"action":"DEACTIVATE","alarm":"NOSPACE","memberID":1}
 POST /v3/maintenance/alarm {}"#;
+
+const USERS: &str = r#"user/get {"name":"u"}
+user/add {"options":{"no_password":true}}
+user/add {"name":"u","password":"unused","options":{"no_password":true}}
+user/add {"name":"u","options":{"no_password":true}}
+user/grant {"user":"u","role":"r"}
+role/get {"role":"r"}
+role/add {}
+role/add {"name":"r"}
+role/add {"name":"r"}
+role/grant {"name":"r"}
+role/grant {"name":"other","perm":{"key":"YQ==","range_end":"Yg=="}}
+role/grant {"name":"r","perm":{"key":"YQ==","range_end":"Yg=="}}
+role/grant {"name":"r","perm":{"permType":"WRITE","key":"YQ==","range_end":"Yg=="}}
+role/grant {"name":"r","perm":{"permType":"READWRITE","key":"AA==","range_end":"AA=="}}
+role/get {"role":"r"}
+role/revoke {"role":"r","key":"AA==","range_end":"AA=="}
+role/revoke {"role":"r","key":"AA==","range_end":"AA=="}
+role/revoke {"role":"r","key":"YQ=="}
+role/get {"role":"r"}
+user/revoke {"name":"u","role":"r"}
+user/grant {"user":"other","role":"r"}
+user/grant {"user":"u","role":"r"}
+user/revoke {"name":"u","role":"r"}
+user/grant {"user":"u","role":"r"}
+user/grant {"user":"u","role":"r"}
+user/get {"name":"u"}
+role/delete {"role":"r"}
+role/delete {"role":"r"}
+user/get {"name":"u"}
+user/delete {"name":"u"}
+user/delete {"name":"u"}"#;
 
 /// Hides ids and revisions, and the fields of an error that this build of etcd lacks.
 fn comparable(value: Value) -> Value {
@@ -52,7 +90,8 @@ fn comparable(value: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_answers_as_etcd_does_on_one_connection_of_either_http_version() {
-    let ((etcd, reference), plain) = (tokio::join!(Etcd::single(), ReferenceEtcd::start(&[])), Dialer::default());
+    let node = drover_testkit::Cluster::builder().nodes(1).set("etcd.version", "3.5.16");
+    let ((etcd, reference), plain) = (tokio::join!(Etcd::start(node), ReferenceEtcd::start(&[])), Dialer::default());
     let (reference, address) = (reference.unwrap(), etcd.address(1));
     super::port::wait_health(&address, 200).await;
     let mut theirs = Raw::http1(&plain, &reference.address()).await;
@@ -62,6 +101,12 @@ async fn the_gateway_answers_as_etcd_does_on_one_connection_of_either_http_versi
             assert_eq!(body["error"], body["message"]);
             assert_eq!((status, comparable(body)), (expected.0, comparable(expected.1)), "{line}");
         }
+        assert_eq!(ours.json("GET /readyz/non_learner").await.0, 200, "as since etcd 3.5.19");
+    }
+    let mut ours = Raw::http1(&plain, &address).await;
+    for line in USERS.lines().map(|line| format!("POST /v3/auth/{line}")) {
+        let ((status, body), expected) = (ours.json(&line).await, theirs.json(&line).await);
+        assert_eq!((status, comparable(body)), (expected.0, comparable(expected.1)), "{line}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! kube-apiserver on Drover.
 
 mod server;
+mod tenant;
 mod workload;
 
 use std::cell::Cell;
@@ -13,6 +14,7 @@ use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::moves::Churning;
 use drover_testkit::wait::wait_until;
+use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -20,7 +22,7 @@ use self::server::ApiServer;
 use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
 use crate::cli::Cli;
 use crate::etcd::{Etcd, range};
-use crate::programs::{Process, command};
+use crate::programs::{Process, command, script};
 
 /// Returns only after ranges have moved and whole rounds have run before, during and after the loss of a leader.
 async fn inject_faults(cluster: &Cluster, server: &ApiServer, churn: &Churning, rounds: &Cell<usize>) {
@@ -148,4 +150,36 @@ async fn an_import_keeps_the_objects_and_their_resource_versions() {
     // These start from the objects that etcd returned.
     workload.contend(&server, "a1").await;
     workload.round(&server).await;
+}
+
+/// A server fills its cache in pages of 10,000 objects, whatever their size.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn three_api_servers_start_together_on_100_secrets_of_900_kb() {
+    const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+    // Digits are valid base64, in which four encode three bytes.
+    let data = |number: usize| json!({ "key": format!("{number:04}").repeat(300_000) });
+    let etcd = Etcd::single().await;
+    let server = ApiServer::on_drover(&etcd, &[]).await;
+    for number in 0..100 {
+        let secret = json!({ "metadata": { "name": format!("s{number}") }, "data": data(number) });
+        let reply = server.send("POST", SECRETS, Some(&secret)).await;
+        assert!(reply.status == 201 || (reply.status == 409 && reply.was_retried), "{reply:?}");
+    }
+    drop(server);
+
+    let servers = join_all([(); 3].map(|()| ApiServer::on_drover(&etcd, &[]))).await;
+    for (number, server) in (0..100).zip(servers.iter().cycle()) {
+        // Only the cache serves such a list.
+        let list = server.get(&format!("{SECRETS}?resourceVersion=0&fieldSelector=metadata.name%3Ds{number}")).await;
+        assert!(list["items"][0]["data"] == data(number), "secret {number} differs");
+    }
+}
+
+#[tokio::test]
+#[ignore = "deep tier"]
+async fn a_control_plane_follows_the_manual_and_outlasts_a_move_and_a_kill_as_root() {
+    let (dir, mut confine) = (tempfile::tempdir().unwrap(), command(script("confine.sh")));
+    confine.arg(script("kubeadm.sh")).arg(drover_binary().unwrap());
+    Process::start(confine, dir.path().join("output")).succeeds(Duration::from_mins(18)).await;
 }
