@@ -44,6 +44,7 @@ pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
 pub use bytesize::ByteSize;
 use drover_catalog::job::MigratorOptions;
 pub use error::{ConfigError, Origin, Problem};
+pub use etcd::EtcdVersion;
 use file::read_file;
 pub use hosts::HostNames;
 pub use ports::{KeyspaceName, KeyspaceSpec, PORTS, PortSpec};

@@ -10,6 +10,7 @@ use bytesize::ByteSize;
 use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
+use super::etcd::EtcdVersion;
 use super::hosts::HostNames;
 use super::ports::KeyspaceName;
 use super::preset::PRESET;
@@ -475,6 +476,10 @@ group = 3
         "advertise" => advertise: Option<Address>;
         /// Keyspace that the port serves; created if the name is free. Defaults to `etcd`.
         "keyspace" => keyspace: Option<KeyspaceName>;
+        /// The release of etcd that the port reports, for tools that demand one. It changes no other behaviour.
+        "version" => version: EtcdVersion, default "3.5.24";
+        /// Most compares of a Txn, and most operations of each branch, like etcd's `--max-txn-ops`.
+        "max_txn_ops" => max_txn_ops: u64, default "128", range 16..=16_384;
         /// Timestamps per revision, a power of two. The first etcd keyspace fixes it for the life of the cluster,
         /// which then issues at most 65,536,000 / step timestamps a second. Defaults to 512, which keeps revisions
         /// below 10^14 for 24 years; 16 keeps them below 2^53 for 69 years.

@@ -16,16 +16,18 @@
 mod connection;
 mod dispatch;
 mod grpc;
+mod long;
 pub(crate) mod methods;
 mod node;
 mod probes;
 mod reader;
+mod splice;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_config::Config;
+use drover_config::{Config, EtcdVersion};
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics};
 use drover_socket::{Acceptor, HttpSettings, Listener};
@@ -37,6 +39,7 @@ use tonic::Code;
 use crate::schema::Schema;
 use crate::{Cluster, Error, Result};
 pub(crate) use dispatch::Reply;
+pub(crate) use long::{Long, Part};
 use methods::{METHODS, Method};
 pub(crate) use node::Node;
 
@@ -55,6 +58,7 @@ pub struct Server {
     http: HttpSettings,
     metrics: Arc<Metrics>,
     message_bytes: usize,
+    version: EtcdVersion,
     grpc: HashMap<&'static str, Route>,
     gateway: HashMap<&'static str, Route>,
     node: SetOnce<Arc<Node>>,
@@ -102,6 +106,7 @@ impl Server {
             http: HttpSettings::new(&config.server, stream_window),
             metrics,
             message_bytes: config.request_limits().batch_bytes + OVERHEAD_BYTES,
+            version: config.etcd.version,
             grpc,
             gateway,
             node: SetOnce::new(),

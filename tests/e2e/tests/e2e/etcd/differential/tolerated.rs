@@ -67,8 +67,8 @@ pub fn comparable_start(revision: i64, retained: &RangeInclusive<i64>) -> i64 {
     // A client would resume too early after a progress response below its watch's start. etcd 3.5.16 sends one, but
     // 3.5.22 and Drover do not.
     let revision = revision.min(retained.end() + 1);
-    // A watch from a negative revision fails as compacted. Until its first compaction, etcd accepts -1.
-    if *retained.start() > 1 { revision } else { revision.max(0) }
+    // etcd 3.5.16 creates a watch from a negative revision, but 3.5.24 and Drover refuse it.
+    revision.max(0)
 }
 
 /// etcd's check for duplicate keys misses a put that is also deleted, if the delete has no upper bound or is in a later

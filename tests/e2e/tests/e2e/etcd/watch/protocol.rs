@@ -76,7 +76,7 @@ async fn compaction_cancels_only_the_watches_below_it(client: &Client) {
     let mark = write(client, &["c"], 1).await;
     compact(client, mark).await;
     assert_eq!(running.said().await, "0 Put c");
-    for start in [mark - 1, i64::MIN] {
+    for start in [mark - 1, 1] {
         let mut stream = Stream::open(client, all_from(start)).await;
         let expected = WatchResponse { canceled: true, compact_revision: mark, ..Default::default() };
         assert_eq!(WatchResponse { header: None, ..stream.next().await }, expected);
@@ -99,4 +99,26 @@ async fn leases_and_compaction_cause_only_events_of_user_keys(client: &Client) {
     assert_eq!(stream.said().await, r"0 Delete \x00\x00c Delete z");
     stream.request_progress();
     assert_eq!(stream.said().await, "-1");
+}
+
+/// The reference is older than these fixes.
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_start_as_in_etcd_3_5_24() {
+    let etcd = Etcd::single().await;
+    let client = etcd.client(1);
+    write(&client, &["a"], 1).await;
+    let mark = delete_all(&client).await;
+    compact(&client, mark).await;
+    etcd.cluster.nodes()[0].kill().unwrap();
+    etcd.cluster.start_all(TIMEOUT).await.unwrap();
+    crate::etcd::port::wait_health(&etcd.address(1), 200).await;
+
+    let mut stream = Stream::open(&etcd.client(1), all_from(mark)).await;
+    assert_eq!(stream.said().await, "0 Delete a");
+    for start in [-1, i64::MIN] {
+        stream.create(all_from(start));
+        assert_eq!(stream.said().await, "-1 created canceled etcdserver: mvcc: required revision has been compacted");
+    }
+    stream.create(key("a"));
+    assert_eq!(stream.said().await, "1 created");
 }
