@@ -15,14 +15,21 @@ install_etcd() (
     install -D -t "$CACHE/etcd-$ETCD_RELEASE" unpacked/usr/bin/{etcd,etcdctl}
 )
 
-# Keeps two programs of the packages, which hold all of Kubernetes.
+has_kubernetes() {
+    local program
+    for program in kube-{apiserver,controller-manager,scheduler}; do
+        reports "$KUBERNETES_RELEASE" "$program" --version || return
+    done
+    reports "$KUBERNETES_RELEASE" kubectl version --client && reports "$KUBERNETES_RELEASE" kubeadm version --output short
+}
+
+# Keeps only the control plane and its tools. The packages hold all of Kubernetes.
 install_kubernetes() {
-    local directory="$CACHE/kubernetes-$KUBERNETES_RELEASE"
-    ! { reports "$KUBERNETES_RELEASE" kube-apiserver --version && reports "$KUBERNETES_RELEASE" kubectl version --client; } ||
-        return 0
-    conda_install "$directory/packages" kubernetes-{server,client}="$KUBERNETES_RELEASE" ||
-        die "the tests need kube-apiserver and kubectl $KUBERNETES_RELEASE; put them on the PATH, or install micromamba to get them from conda-forge"
-    install -t "$directory" "$directory"/packages/bin/{kube-apiserver,kubectl}
+    local directory="$CACHE/kubernetes-$KUBERNETES_RELEASE" programs=(kube-{apiserver,controller-manager,scheduler} kubeadm kubectl)
+    ! has_kubernetes || return 0
+    conda_install "$directory/packages" kubernetes-{server,node,client}="$KUBERNETES_RELEASE" ||
+        die "this needs ${programs[*]} $KUBERNETES_RELEASE; put them on the PATH, or install micromamba to get them from conda-forge"
+    install -t "$directory" "${programs[@]/#/$directory/packages/bin/}"
     rm -rf "$directory/packages"
 }
 
