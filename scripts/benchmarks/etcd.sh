@@ -4,8 +4,8 @@
 #   ROUNDS=3            fresh clusters per system
 #   SECONDS_EACH=5      duration of each measurement; writes run three times as long, and leases six times
 #   ROWS="get page first-page update watch fan-out put hot-put leases memory"    a selection; they run in this order
-#   KEYS=100000         memory is measured with these, and with ten times as many
-#   CLIENTS=64   VALUE_BYTES=256   WATCHERS=1000   LEASES=10000   GROUPS_OF_DROVER=3
+#   KEYS=30000          memory is measured with these, and with ten times as many
+#   CLIENTS=64   VALUE_BYTES=4000   WATCHERS=1000   LEASES=10000   GROUPS_OF_DROVER=3
 #   WATCH_RATE=500      puts per second while each watcher has its own key; with one key for all, it is 10
 
 # shellcheck shell=bash
@@ -14,9 +14,9 @@ ALL_ROWS="get page first-page update watch fan-out put hot-put leases memory"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-5}"
-KEYS="${KEYS:-100000}"
+KEYS="${KEYS:-30000}"
 CLIENTS="${CLIENTS:-64}"
-VALUE_BYTES="${VALUE_BYTES:-256}"
+VALUE_BYTES="${VALUE_BYTES:-4000}"
 WATCHERS="${WATCHERS:-1000}"
 WATCH_RATE="${WATCH_RATE:-500}"
 LEASES="${LEASES:-10000}"
@@ -95,7 +95,7 @@ for ((round = 1; round <= ROUNDS; round++)); do
     [[ "$ROWS" != *memory* ]] || in_turn "$round" measure_memory etcd drover
 done
 
-print_header "$(etcd --version | sed -n 1p)"
+print_header "$(etcd --version | sed -n 1p); values of $VALUE_BYTES bytes"
 print_rate put "Puts of new keys"
 print_rate hot-put "Puts of one key"
 print_rate update "Compare-and-puts"

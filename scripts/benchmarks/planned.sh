@@ -4,12 +4,17 @@
 have jq || die "jq is missing; install it with: apt-get install jq"
 
 # Starts the next node and waits until it has joined, so that node N has the id N and the process PIDS[N - 1].
+# SERVE=etcd adds that port, at 12470 + N.
 add_node() {
-    local n=$((${#PIDS[@]} + 1)) join=()
+    local n=$((${#PIDS[@]} + 1)) options=()
     local port=$((12600 + 2 * n))
     require_free_ports "$port" $((port + 1))
-    ((n == 1)) || join=(--join "$DROVER_ENDPOINTS")
-    exec_node "$n" "$DROVER" server --data "$NODES/node-$n" --listen "127.0.0.1:$port" "${join[@]}" &>"$NODES/node-$n.log" &
+    ((n == 1)) || options=(--join "$DROVER_ENDPOINTS")
+    if [[ -n "${SERVE:-}" ]]; then
+        require_free_ports $((12470 + n))
+        options+=("--$SERVE-listen" "127.0.0.1:$((12470 + n))")
+    fi
+    exec_node "$n" "$DROVER" server --data "$NODES/node-$n" --listen "127.0.0.1:$port" "${options[@]}" &>"$NODES/node-$n.log" &
     PIDS+=("$!")
     DROVER_ENDPOINTS="$(seq -s , -f '127.0.0.1:%.0f' 12602 2 "$port")"
     eventually "$DROVER" --endpoints "127.0.0.1:$port" --timeout 5s node list

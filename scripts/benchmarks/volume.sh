@@ -15,16 +15,11 @@ STREAMS="${STREAMS:-1}"
 POLICY="${POLICY:-}"
 [[ "$MEGABYTES $STREAMS" =~ ^[1-9][0-9]*\ [1-9][0-9]*$ ]] || die "MEGABYTES and STREAMS must be positive whole numbers"
 KEYS=$((MEGABYTES * 1000))
-# A request that starts this close to the kill may fail.
-KILL_SECONDS=5
 source "$ROOT/scripts/benchmarks/planned.sh"
+source "$ROOT/scripts/benchmarks/steps.sh"
 
 # Three replicas and the backup take a third of the size each. The rest is for compactions, Raft logs and the reserve.
-check_disk() {
-    local free needed=$((MEGABYTES * (STREAMS > 1 ? 18 : 15) / 10 + (MEGABYTES < 2000 ? 2 * MEGABYTES : 4000) + 1500))
-    free="$(df --output=avail -B 1000000 "$WORK" | tail -n 1)"
-    ((free >= needed)) || die "this needs $needed MB in $WORK, and $((free)) MB are free; set BENCH_DIR or lower MEGABYTES"
-}
+DISK_MB=$((MEGABYTES * (STREAMS > 1 ? 18 : 15) / 10 + (MEGABYTES < 2000 ? 2 * MEGABYTES : 4000) + 1500))
 
 #   load_rows FROM TO
 load_rows() {
@@ -32,10 +27,6 @@ load_rows() {
         awk -v n="$1" -v streams="$STREAMS" -v keys="$KEYS" '{
             printf "bench/%012.0f\t%s%s%s\n", n % streams * keys + int(n / streams), $0, $0, substr($0, 1, 200); n++ }' |
         "$DROVER" load --format tsv - >&2
-}
-
-wait_until() {
-    until "$@"; do sleep 2; done
 }
 
 # Prints the median p99 of gets of one key, in ms. First waits up to two minutes for compactions to end.
@@ -81,24 +72,6 @@ stop_client() {
     jq -r .key "$WORK/events" | grep -xFf "$WORK/written" | cmp - "$WORK/written" || die "the watch's events differ from the writes"
 }
 
-is_split() {
-    (($(data_groups) > 1)) && is_at_rest
-}
-
-# Kills the leader of the watched keys, deletes its directory, and starts an empty node.
-lose_node() {
-    LOST="$(leader_of "$(query '.routes[-1].group' route list)")"
-    KILLED_AT="$EPOCHSECONDS"
-    { kill -KILL "${PIDS[LOST - 1]}" && wait "${PIDS[LOST - 1]}"; } 2>/dev/null || true
-    rm -rf "$NODES/node-$LOST"
-    add_node
-    unset "PIDS[LOST - 1]"
-}
-
-is_repaired() {
-    is_replicated && query "all(.groups[].replicas[]; .node != $LOST)" group list >/dev/null
-}
-
 back_up() {
     drover backup create "$WORK/backups" >&2
 }
@@ -114,21 +87,7 @@ checksum() {
     grep -qw "$KEYS rows" "$WORK/out" || die "the cluster does not hold $KEYS rows: $(<"$WORK/out")"
 }
 
-# Runs a step. Records its seconds, the data groups, and the most disk space and peak memory of any node.
-#   run_step LABEL COMMAND...
-run_step() {
-    local began="$SECONDS" disk memory
-    say "$1"
-    "${@:2}"
-    kill -0 "${PIDS[@]}" || die "a node has exited: $(tail -n 5 "$NODES"/node-*.log)"
-    # Files vanish while they are counted.
-    disk="$({ du -sm "$NODES"/node-*/ 2>/dev/null || true; } | cut -f 1 | sort -n | tail -n 1)"
-    memory="$(peak_mib | tr ' ' '\n' | sort -n | tail -n 1)"
-    echo "$1;$((SECONDS - began));$(data_groups);$disk;$memory" | tee -a "$WORK/steps" >&2
-}
-
-check_disk
-((MEGABYTES > 8600)) || [[ "$POLICY" == *group_bytes=* ]] || die "one group holds $MEGABYTES MB; set a lower group_bytes in POLICY"
+check_size "$DISK_MB"
 mkdir -p "$(dirname "$CHART")"
 limit_time $((60 * ${MINUTES:-(15 + 6 * MEGABYTES / 1000)}))
 found_cluster
@@ -139,7 +98,7 @@ run_step "Load up to $(ratio "$MEGABYTES" 1000) GB" load_rows $((KEYS / 10)) "$K
 run_step "Finish the split" wait_until is_split
 LARGE_P99="$(cached_p99)"
 say "the p99 of a cached key went from $SMALL_P99 to $LARGE_P99 ms"
-run_step "Lose a node" lose_node
+run_step "Lose a node" lose_node "$(leader_of "$(query '.routes[-1].group' route list)")"
 # These two run while the planner waits for dead_after.
 run_step "Back up" back_up
 run_step "Read all rows" checksum "$WORK/original"
@@ -151,14 +110,9 @@ run_step "Restore" restore
 run_step "Compare all rows" checksum "$WORK/restored"
 cmp -s "$WORK/original" "$WORK/restored" || die "the restored rows differ from the original ones"
 
-printf '%s CPUs, %s; %s.\n\n' "$(nproc)" "$(processor)" "${POLICY:-default settings}"
-printf '| Step | Seconds | Data groups | Disk per node, MiB | Peak memory per node, MiB |\n|---|---:|---:|---:|---:|\n'
-sed 's/;/ | /g; s/.*/| & |/' "$WORK/steps"
+print_steps
 printf '\nThe node was replaced within %s s of the kill. The backup has %s MB. The watch delivered all %s writes.\n' \
     "$REPAIR_SECONDS" "$(du -s -B 1000000 "$WORK/backups" | cut -f 1)" "$(wc -l <"$WORK/written")"
-print_marks_header
-print_mark "Peak memory of any node, MiB" "$(cut -d ';' -f 5 "$WORK/steps" | sort -n | tail -n 1)" "x < 1024"
-print_mark "Client errors outside the kill" \
-    "$(awk -v at="$KILLED_AT" -v s="$KILL_SECONDS" '$1 < at - s || $1 > at + s' "$WORK/errors" | wc -l)" "x == 0"
+print_step_marks
 print_mark "A cached key's p99, $LARGE_P99 ms ÷ $SMALL_P99 ms with a tenth of the data" "$(ratio "$LARGE_P99" "$SMALL_P99")" "x <= 2"
 cut -d ';' -f 1,4,5 "$WORK/steps" | bar_chart "MiB on the largest node after each step" "Disk;Peak memory" >"$CHART"

@@ -36,10 +36,12 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert!(count("get").unwrap_err().contains("a key is missing"));
     assert_eq!([count("fill --keys 150"), count("fill --filled 150 --keys 1100")], [Ok(2), Ok(10)]);
     assert_eq!(count("page --keys 1100").unwrap() % 3, 0, "lists run to their end");
-    for workload in ["get", "first-page", "update", "hot-put", "put"] {
+    for workload in ["get", "first-page", "count", "update", "hot-put", "put"] {
         assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 2, "{workload}");
     }
     assert!(count("page --keys 1100").unwrap_err().contains("expected (500, 1100, true)"), "the puts added keys");
+    assert_eq!(count("fill --directory other --compressible --keys 5"), Ok(1));
+    assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
     assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
     assert_eq!(count("leases --keys 7"), Ok(7));
 }

@@ -8,9 +8,8 @@ use drover_etcdtypes::pb::compare::{CompareTarget, TargetUnion};
 use drover_etcdtypes::{Method, pb};
 use serde_json::Value;
 
-use crate::{Load, Workload, key, list, report};
+use crate::{Load, Workload, list, report};
 
-const DIRECTORY: &str = "bench";
 const PAGE_ROWS: i64 = 500;
 const FILL_BATCH: u64 = 100;
 
@@ -35,7 +34,7 @@ impl Worker {
     }
 
     fn random_key(&self) -> bytes::Bytes {
-        key(DIRECTORY, rand::random_range(0..self.load.options.keys))
+        self.load.key(rand::random_range(0..self.load.options.keys))
     }
 }
 
@@ -55,7 +54,7 @@ pub async fn fill(load: &Arc<Load>) -> Result<Value> {
     let run = |mut worker: Worker| async move {
         for batch in worker.load.share(worker.client, (keys - filled).div_ceil(FILL_BATCH)) {
             let numbers = (filled + batch * FILL_BATCH..keys).take(FILL_BATCH as usize);
-            let success = numbers.map(|number| worker.load.put(key(DIRECTORY, number)).into()).collect();
+            let success = numbers.map(|number| worker.load.put(worker.load.key(number)).into()).collect();
             worker.timed(pb::TxnRequest { success, ..Default::default() }).await?;
         }
         Ok(worker)
@@ -73,7 +72,7 @@ pub async fn put(mut worker: Worker) -> Result<Worker> {
 
 pub async fn hot_put(mut worker: Worker) -> Result<Worker> {
     while worker.has_time() {
-        worker.timed(worker.load.put(key(DIRECTORY, 0))).await?;
+        worker.timed(worker.load.put(worker.load.key(0))).await?;
     }
     Ok(worker)
 }
@@ -89,7 +88,7 @@ pub async fn get(mut worker: Worker) -> Result<Worker> {
 /// Each key has one writer, which knows its revision as Kubernetes does from its cache.
 pub async fn update(load: &Arc<Load>) -> Result<Value> {
     let (mut rows, mut more) = (Vec::new(), true);
-    let mut request = pb::RangeRequest { keys_only: true, limit: 10_000, ..list(DIRECTORY) };
+    let mut request = pb::RangeRequest { keys_only: true, limit: 10_000, ..list(&load.options.directory) };
     while more {
         let page = load.node(0).call(request.clone()).await?;
         more = advance(&mut request, &page)?;
@@ -122,7 +121,7 @@ pub async fn pages(mut worker: Worker) -> Result<Worker> {
     while worker.has_time() {
         // A live cluster's lists each start at a new revision, for which no count is cached.
         worker.load.node(worker.client).call(worker.load.put(worker.random_key())).await?;
-        let mut request = pb::RangeRequest { limit: PAGE_ROWS, ..list(DIRECTORY) };
+        let mut request = pb::RangeRequest { limit: PAGE_ROWS, ..list(&worker.load.options.directory) };
         let (mut left, mut more) = (worker.load.options.keys.cast_signed(), true);
         while more {
             let page = worker.timed(request.clone()).await?;
@@ -132,6 +131,18 @@ pub async fn pages(mut worker: Worker) -> Result<Worker> {
             left -= PAGE_ROWS;
             more = advance(&mut request, &page)? && worker.load.options.workload == Workload::Page;
         }
+    }
+    Ok(worker)
+}
+
+/// The write keeps a server from reusing its last count, and leaves a Kubernetes object valid.
+pub async fn count(mut worker: Worker) -> Result<Worker> {
+    let keys = worker.load.options.keys;
+    while worker.has_time() {
+        let mut page = worker.timed(pb::RangeRequest { limit: 1, ..list(&worker.load.options.directory) }).await?;
+        ensure!(page.count == keys.cast_signed(), "the count is {}, expected {keys}", page.count);
+        let pb::KeyValue { key, value, .. } = page.kvs.pop().context("the first key is missing")?;
+        worker.load.node(rand::random()).call(pb::PutRequest { key, value, ..Default::default() }).await?;
     }
     Ok(worker)
 }

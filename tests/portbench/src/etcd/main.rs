@@ -18,7 +18,7 @@ use tonic::transport::Endpoint;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Workload {
-    /// Write the keys that get, update, page and first-page need
+    /// Write the keys that get, update, page, first-page and count need
     Fill,
     /// Put new keys between those
     Put,
@@ -32,6 +32,8 @@ enum Workload {
     Page,
     /// Read the first 500 keys and the count of all, each time after a write
     FirstPage,
+    /// Read the first key and the count of all, and write that key back
+    Count,
     /// Put keys at a fixed rate, and time their events
     Watch,
     /// Keep one ten-second lease per key alive, and count the lost keys
@@ -55,8 +57,14 @@ struct Options {
     #[arg(long, default_value_t = 0)]
     filled: u64,
     /// The size of a value
-    #[arg(long, default_value_t = 256)]
+    #[arg(long, default_value_t = 4_000)]
     value_bytes: usize,
+    /// Write values that compress threefold, instead of not at all
+    #[arg(long)]
+    compressible: bool,
+    /// The prefix of the keys that fill writes, without its last slash
+    #[arg(long, default_value = "bench")]
+    directory: String,
     /// The duration of the measurement
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
@@ -84,8 +92,17 @@ impl Load {
         (client..count).step_by(self.options.clients as usize)
     }
 
+    fn key(&self, number: u64) -> Bytes {
+        key(&self.options.directory, number)
+    }
+
     fn put(&self, key: Bytes) -> pb::PutRequest {
-        pb::PutRequest { key, value: random_value(self.options.value_bytes), ..Default::default() }
+        let bytes = self.options.value_bytes;
+        let value = match self.options.compressible {
+            true => Bytes::from(random_value(bytes.div_ceil(3)).repeat(3)).slice(..bytes),
+            false => random_value(bytes),
+        };
+        pb::PutRequest { key, value, ..Default::default() }
     }
 
     /// Runs a task for each client.
@@ -123,6 +140,7 @@ async fn main() -> Result<()> {
         Workload::Update => kv::update(&load).await,
         Workload::Get => kv::measure(&load, kv::get).await,
         Workload::Page | Workload::FirstPage => kv::measure(&load, kv::pages).await,
+        Workload::Count => kv::measure(&load, kv::count).await,
         Workload::Watch => watch::measure(&load).await,
         Workload::Leases => leases::measure(&load).await,
     };
