@@ -39,7 +39,7 @@ impl Attachment {
         self.0.id
     }
 
-    /// The keyspace's parameters when this node first saw the attachment. Only `history_ms` can have changed.
+    /// The keyspace's parameters when this node first saw the attachment. Only those of its history can have changed.
     pub fn served(&self) -> &Served {
         &self.0.served
     }
@@ -75,7 +75,7 @@ impl Attachment {
         self.0.front.allowed(0, None)
     }
 
-    /// Raises the hold of the option `history` to `from`, if the option is on. The catalog raises it by age.
+    /// Raises the start of the keyspace's history to `from`, if it keeps any. The catalog raises it by age.
     ///
     /// # Errors
     /// If the attachment has ended, or the catalog is unavailable. Retrying is safe.
@@ -85,7 +85,7 @@ impl Attachment {
             let Shared { front, id, served, .. } = &*self.0;
             let routes = front.coordinator().routes().current();
             let current = routes.keyspaces().get(id.0).and_then(|keyspace| keyspace.served.as_ref());
-            if current.is_none_or(|current| current.history_ms == 0) {
+            if current.is_none_or(|current| current.history_ms == 0 && !current.has_own_history) {
                 return Ok(());
             }
             let command = ServedCommand::Compacted { id: id.0, before: from };

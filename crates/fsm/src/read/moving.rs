@@ -48,7 +48,7 @@ impl FsmHandle {
     /// If the store fails.
     pub fn move_view(&self) -> Result<MoveView, ReadError> {
         let home = self.shared.cell.load().home;
-        let snapshot = home.store().snapshot();
+        let snapshot = home.store().snapshot().with_stored_kept()?;
         let state = state::decode(snapshot.meta(MetaKey::GroupState)?.as_deref())?;
         Ok(MoveView { snapshot, state, home })
     }
