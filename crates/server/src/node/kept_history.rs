@@ -1,14 +1,14 @@
 //! Tells a group's leader which keyspaces keep their own history (`docs/internals/design/0032-kept-history.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use drover_coordinator::Coordinator;
 use drover_datadir::disk::DiskState;
 use drover_keys::{GroupId, NodeId};
-use drover_kv::Error;
+use drover_kv::{Error, Reason};
 use drover_mvcc::KeptHistory;
 use drover_raftgroup::{HistorySource, SharedTimestamps};
 use futures::FutureExt;
@@ -38,13 +38,15 @@ pub fn source(
     timestamps: SharedTimestamps,
     short: Arc<ShortOfSpace>,
 ) -> HistorySource {
+    let coordinator = Arc::downgrade(&coordinator);
     let source = Arc::new(Source { group, coordinator, timestamps, short, was_short: AtomicBool::new(false) });
     Arc::new(move |deadline| Arc::clone(&source).wanted(deadline).boxed())
 }
 
 struct Source {
     group: GroupId,
-    coordinator: Arc<Coordinator>,
+    /// It owns the group, which owns this. A cycle would leave the log open when the node stops.
+    coordinator: Weak<Coordinator>,
     timestamps: SharedTimestamps,
     short: Arc<ShortOfSpace>,
     was_short: AtomicBool,
@@ -52,20 +54,22 @@ struct Source {
 
 impl Source {
     async fn wanted(self: Arc<Self>, deadline: Instant) -> Result<KeptHistory, Error> {
-        if self.coordinator.history_refusal(deadline).await?.is_some() {
+        let coordinator =
+            self.coordinator.upgrade().ok_or_else(|| Error::definite(Reason::ShuttingDown, "this node is stopping"))?;
+        if coordinator.history_refusal(deadline).await?.is_some() {
             return Ok(KeptHistory::default());
         }
-        let (registry, mut records) = self.coordinator.keyspace_records(deadline).await?;
+        let (registry, mut records) = coordinator.keyspace_records(deadline).await?;
         records.retain(|record| record.keyspace.served.as_ref().is_some_and(|served| served.has_own_history));
-        if records.is_empty() || self.lacks_space() {
+        if records.is_empty() || self.lacks_space(&coordinator) {
             return Ok(KeptHistory::default());
         }
         let now = self.timestamps.timestamps(1, deadline).await?.physical();
         Ok(records.iter().filter_map(|record| record.own_history(&registry, now)).collect())
     }
 
-    fn lacks_space(&self) -> bool {
-        let members = self.coordinator.dispatcher().directory().members(self.group);
+    fn lacks_space(&self, coordinator: &Coordinator) -> bool {
+        let members = coordinator.dispatcher().directory().members(self.group);
         let short = members.iter().find(|node| self.short.0.lock().contains(node));
         let was_short = self.was_short.swap(short.is_some(), Ordering::Relaxed);
         if let Some(node) = short.filter(|_| !was_short) {
