@@ -29,12 +29,13 @@ impl SmallDisk {
         Self(path.to_owned())
     }
 
-    /// Writes a ballast file that leaves `megabytes` free, and returns its path.
+    /// Writes or extends a ballast file that leaves `megabytes` free, and returns its path.
     pub fn leave_free(&self, megabytes: u64) -> PathBuf {
         let ballast = self.0.join("ballast");
         let stat = rustix::fs::statvfs(&self.0).unwrap();
         let bytes = (stat.f_bavail * stat.f_frsize).saturating_sub(megabytes << 20);
-        std::fs::write(&ballast, vec![0x55; usize::try_from(bytes).unwrap()]).unwrap();
+        let mut file = std::fs::File::options().create(true).append(true).open(&ballast).unwrap();
+        file.write_all(&vec![0x55; usize::try_from(bytes).unwrap()]).unwrap();
         ballast
     }
 

@@ -356,12 +356,25 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
     // The job fails on a full disk. Then some space is freed, but too little.
     let (resume, retry) = (this.change(job.job_id), this.change(job.job_id));
     let ballast = disk.leave_free((RESERVE >> 20) - 8);
-    wait_disk(&this, |status, _| status.disk_full).await;
-    this.distribution.resume_split_job(resume).await.unwrap();
+    // A full node frees its Raft log, which may be larger than the shortfall.
+    let keep_full = async {
+        loop {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            disk.leave_free((RESERVE >> 20) - 8);
+        }
+    };
     // `job watch` reports the failure and exits instead of waiting for an operator.
     let mut watch = Command::new(drover_binary().unwrap());
     watch.args(["job", "watch", &job.job_id.to_string(), "--endpoints", &this.cluster.endpoints().join(",")]);
-    let watched = tokio::time::timeout(TIMEOUT, watch.kill_on_drop(true).output()).await.unwrap().unwrap();
+    let fail = async {
+        wait_disk(&this, |status, _| status.disk_full).await;
+        this.distribution.resume_split_job(resume).await.unwrap();
+        tokio::time::timeout(TIMEOUT, watch.kill_on_drop(true).output()).await.unwrap().unwrap()
+    };
+    let watched = tokio::select! {
+        watched = fail => watched,
+        never = keep_full => never,
+    };
     let (out, err) = (String::from_utf8(watched.stdout).unwrap(), String::from_utf8(watched.stderr).unwrap());
     assert_eq!(watched.status.code(), Some(6), "{out}{err}");
     assert!(out.lines().last().unwrap().contains(": failed: "), "{out}");
