@@ -6,7 +6,6 @@
 use std::time::Instant;
 
 use drover_keys::{KeyspaceId, NodeId};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use tonic::Code;
 
@@ -28,11 +27,6 @@ pub trait Cluster: Send + Sync {
 
     /// The estimated bytes of a keyspace, if all its groups respond.
     fn size(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, Option<u64>>;
-
-    /// Whether all groups of a keyspace respond. The port asks every few seconds.
-    fn responds(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, bool> {
-        self.size(keyspace, deadline).map(|size| size.is_some()).boxed()
-    }
 }
 
 pub(crate) async fn members(

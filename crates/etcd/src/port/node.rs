@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use bytes::Buf;
@@ -21,7 +21,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long probes must keep failing before there is no leader. An election must not make Kubernetes list again.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
-/// The time between polls of the members and of the keyspace's groups, and how long a group may take to respond.
+/// The time between polls of the members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the keyspace must be refused before the operator is warned. A new cluster has no version at first.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -37,7 +37,6 @@ pub(crate) struct Node {
     configured_step: Option<u64>,
     last_probe: Mutex<Result<()>>,
     leaderless: watch::Sender<bool>,
-    lacks_a_group: AtomicBool,
     last_revision: AtomicI64,
     last_size_bytes: AtomicU64,
 }
@@ -58,7 +57,6 @@ impl Node {
             configured_step: config.etcd.timestamp_step,
             last_probe: Mutex::new(Err(Error::NO_LEADER)),
             leaderless: watch::Sender::new(false),
-            lacks_a_group: false.into(),
             last_revision: 0.into(),
             last_size_bytes: 0.into(),
         }
@@ -83,11 +81,6 @@ impl Node {
     pub async fn leader_lost(&self) {
         // The sender outlives this call.
         let _ = self.leaderless.subscribe().wait_for(|leaderless| *leaderless).await;
-    }
-
-    /// Whether a group with some of the keys did not respond to the last poll.
-    pub fn lacks_a_group(&self) -> bool {
-        self.lacks_a_group.load(Relaxed)
     }
 
     /// The current revision. Fails with `no leader` as soon as the node is known to have none.
@@ -155,15 +148,9 @@ impl Node {
 
     async fn keep_surveying(&self) {
         loop {
-            sleep(if self.lacks_a_group() { RETRY_INTERVAL } else { SURVEY_INTERVAL }).await;
+            sleep(SURVEY_INTERVAL).await;
             // A member that goes down stays listed only if it was listed before.
             self.cluster.members().await;
-            let deadline = (Instant::now() + SURVEY_INTERVAL).into_std();
-            let responds = match self.stores.cached() {
-                Some(store) => self.cluster.responds(store.attachment.id(), deadline).await,
-                None => true,
-            };
-            self.lacks_a_group.store(!responds, Relaxed);
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Out
         (connection.server.node().ok(), has("serializable=true") || has("exclude=linearizable_read"));
     let health = if is_local { Ok(()) } else { health(&connection.server) };
     let has_alarm = || !has("exclude=NOSPACE") && node.is_some_and(|node| !node.stores.full_nodes().is_empty());
-    let lacks_leader = health == Err(Error::NO_LEADER) || !is_local && node.is_some_and(|node| node.lacks_a_group());
+    let lacks_leader = health == Err(Error::NO_LEADER);
     let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
     // etcd serves each of its checks alone too. No node is a learner to clients, or raises the alarm `CORRUPT`.
     let path = match head.uri.path() {

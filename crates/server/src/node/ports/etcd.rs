@@ -81,10 +81,6 @@ impl Cluster for Peers {
         self.nodes.view().front.coordinator().dispatcher().believed_leader(GroupId::DEFAULT)
     }
 
-    fn responds(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, bool> {
-        sizes::responds(&self.nodes.view().front, keyspace.0, deadline).boxed()
-    }
-
     fn size(&self, keyspace: KeyspaceId, deadline: Instant) -> BoxFuture<'_, Option<u64>> {
         async move {
             let mut sized = [v1::Keyspace { id: keyspace.0, ..Default::default() }];

@@ -1,6 +1,5 @@
 //! Estimates the size of keyspaces, which may share routes.
 
-use std::collections::BTreeSet;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -10,9 +9,8 @@ use drover_front::Front;
 use drover_keys::{End, Interval};
 use drover_kv::Error;
 use drover_wire::proto::v1;
-use futures::future::try_join_all;
 
-use crate::services::ranges::{describe, facts};
+use crate::services::ranges::facts;
 
 /// Sets the size of each keyspace whose groups all respond.
 pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instant) -> Result<(), Error> {
@@ -34,15 +32,6 @@ pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instan
         *files = files.zip(facts).map(|(sum, facts)| sum.saturating_add(facts.approximate_bytes));
     }
     Ok(())
-}
-
-/// Whether every group of a keyspace has a leader. Unlike [`add`], this reads no store.
-pub async fn responds(front: &Front, id: u32, deadline: Instant) -> bool {
-    let (map, mut groups) = (front.coordinator().routes().current(), BTreeSet::new());
-    for stored in intervals(map.keyspaces(), id) {
-        groups.extend(map.intersecting(&stored).map(|route| route.group));
-    }
-    try_join_all(groups.into_iter().map(|group| describe(front, group, Vec::new(), deadline))).await.is_ok()
 }
 
 /// The route keys that count towards a keyspace.

@@ -62,7 +62,7 @@ async fn a_node_without_a_majority_reports_its_status_even_after_a_minute_or_a_r
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_lost_data_group_fails_the_health_check_but_leaves_the_node_ready() {
+async fn a_lost_data_group_shows_in_the_status_but_fails_no_probe() {
     let etcd = Etcd::start(three_nodes()).await;
     let (cluster, address) = (&etcd.cluster, etcd.address(1));
     confine_renewals(&etcd).await;
@@ -72,13 +72,11 @@ async fn a_lost_data_group_fails_the_health_check_but_leaves_the_node_ready() {
         let status = etcd.client(1).call(pb::StatusRequest {}).await.unwrap();
         let (health, ready) = tokio::try_join!(http_get(&address, "/health"), http_get(&address, "/readyz")).unwrap();
         let names_the_group = status.leader == leader.0 && status.errors.concat().contains("a group did not respond");
-        (names_the_group && health.body == NO_LEADER && ready.status == 200)
+        (names_the_group && health.status == 200 && ready.status == 200)
             .then_some(())
             .ok_or(format!("{status:?} {health:?} {ready:?}"))
     };
     wait_until("the lost group to be reported", TIMEOUT, is_reported).await.unwrap();
-    cluster.start_all(TIMEOUT).await.unwrap();
-    wait_health(&address, 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
