@@ -699,9 +699,11 @@ guards! {
     WatchWaitsForAllParts:
         "drover-coordinator::integration" "watch::events_of_any_size_arrive_once_and_in_order";
     /// H68: a count would miss the writes that overtook the scan which cached the range's heads.
-    HeadsCatchUp: "drover-mvcc::integration" "derived::heads_agree_with_the_store_through_any_changes";
+    HeadsCatchUp:
+        "drover-mvcc::integration" "derived::heads_agree_with_the_store_through_any_changes";
     /// H68: a watch would miss the versions in table files, and those that the list of recent writes has evicted.
-    UnlistedWritesWalked: "drover-mvcc::integration" "derived::versions_that_are_not_listed_are_scanned";
+    UnlistedWritesWalked:
+        "drover-mvcc::integration" "derived::versions_that_are_not_listed_are_scanned";
     /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
     WatchIndexComplete:
         "drover-fsm::integration" "watch::the_index_agrees_with_the_store_through_arming_and_eviction";

@@ -148,7 +148,9 @@ fn assert_memory(redis: &Redis) {
     }
 }
 
-/// Hazard H79. BullMQ checks a job's lock in the script that also removes the old jobs.
+/// BullMQ checks a job's lock in the script that also removes the old jobs.
+///
+/// Hazard H79.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100)).await;
