@@ -134,7 +134,7 @@ impl StoreSnapshot {
     ) -> Result<(), StoreError> {
         self.scan_heads(shard, interval, at, reverse, &mut |key, version, _| {
             visit(
-                key,
+                key.into(),
                 version.map(|(commit_ts, head)| (commit_ts, (head.with_value(Bytes::new()), head.value_bytes()))),
             )
         })

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest, heads};
-use drover_mvcc::{Head, Stored};
+use drover_mvcc::{Head, HeadKey, Stored};
 
 use super::Visibility;
 use crate::gate::conditions::live;
@@ -42,12 +42,21 @@ impl<'a> PageBuilder<'a> {
 
     /// Visits the next key in scan order with its newest version in the snapshot, or ends the page before that key.
     pub fn visit(&mut self, key: Bytes, version: Option<(Timestamp, Stored)>) -> ControlFlow<()> {
-        let key_bytes = key.len() as u64;
+        self.visit_lazily(key.len(), key, version)
+    }
+
+    /// Converts `key` only if the page holds it.
+    fn visit_lazily(
+        &mut self,
+        key_bytes: usize,
+        key: impl Into<Bytes>,
+        version: Option<(Timestamp, Stored)>,
+    ) -> ControlFlow<()> {
         if self.scanned_rows > 0 && (self.scanned_rows >= SCAN_BUDGET_ROWS || self.scanned_bytes >= SCAN_BUDGET_BYTES) {
             return self.stop_before(key);
         }
         self.scanned_rows += 1;
-        self.scanned_bytes += key_bytes + version.as_ref().map_or(0, |(_, stored)| value_bytes(stored));
+        self.scanned_bytes += key_bytes as u64 + version.as_ref().map_or(0, |(_, stored)| value_bytes(stored));
         let Some(mut version) = (self.visibility)(version, self.request.read_ts) else {
             return ControlFlow::Continue(());
         };
@@ -60,7 +69,8 @@ impl<'a> PageBuilder<'a> {
         }
         if !self.request.count_only {
             let most = if limits.bytes > 0 { limits.bytes.min(PAGE_BYTES) } else { PAGE_BYTES };
-            let size = key_bytes + version.value.len() as u64;
+            let key: Bytes = key.into();
+            let size = (key.len() + version.value.len()) as u64;
             if self.page.count > 0 && self.returned_bytes + size > most {
                 return self.stop_before(key);
             }
@@ -74,14 +84,18 @@ impl<'a> PageBuilder<'a> {
     /// Like [`PageBuilder::visit`], for the head of a version. What the store has read counts against the budget.
     pub(super) fn visit_head(
         &mut self,
-        key: Bytes,
+        key: HeadKey<'_>,
         version: Option<(Timestamp, Head)>,
         read_bytes: usize,
     ) -> ControlFlow<()> {
         let is_omitted = self.request.keys_only || self.request.count_only;
         let value =
             |head: &Head| if is_omitted { Bytes::new() } else { heads::encode(head.first(), head.value_bytes()) };
-        self.visit(key, version.map(|(commit_ts, head)| (commit_ts, head.with_value(value(&head)))))?;
+        self.visit_lazily(
+            key.stored_bytes(),
+            key,
+            version.map(|(commit_ts, head)| (commit_ts, head.with_value(value(&head)))),
+        )?;
         self.scanned_bytes += read_bytes as u64;
         ControlFlow::Continue(())
     }
@@ -96,8 +110,8 @@ impl<'a> PageBuilder<'a> {
         self.page
     }
 
-    fn stop_before(&mut self, key: Bytes) -> ControlFlow<()> {
-        self.page.cursor = Some(ScanCursor::before(key, self.request.reverse));
+    fn stop_before(&mut self, key: impl Into<Bytes>) -> ControlFlow<()> {
+        self.page.cursor = Some(ScanCursor::before(key.into(), self.request.reverse));
         ControlFlow::Break(())
     }
 }

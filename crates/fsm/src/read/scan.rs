@@ -3,6 +3,7 @@
 use drover_guards::Place;
 use drover_keys::CatalogVersion;
 use drover_kv::{ScanPage, ScanRequest, heads};
+use drover_mvcc::HeadKey;
 
 use super::page::PageBuilder;
 use super::{Admitted, Visibility};
@@ -48,7 +49,7 @@ impl FsmHandle {
         page.visibility = visibility;
         for (owned, part) in parts {
             if request.keys_only || request.count_only || heads::unmark(request.limits).1 {
-                let mut visit = |key, version, read_bytes| page.visit_head(key, version, read_bytes);
+                let mut visit = |key: HeadKey<'_>, version, read_bytes| page.visit_head(key, version, read_bytes);
                 view.snapshot.scan_heads(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
             } else {
                 let mut visit = |key, version| page.visit(key, version);

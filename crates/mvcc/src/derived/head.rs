@@ -7,11 +7,29 @@ use drover_hlc::Timestamp;
 
 use crate::engine::Family;
 use crate::error::StoreError;
+use crate::scan::RowPrefix;
 use crate::value::{Stored, unframed};
 
 /// A visitor that receives a route key, its visible version if any, and the bytes of values that the store had to
 /// read for it. It breaks to stop the scan.
-pub type VisitHead<'v> = dyn FnMut(Bytes, Option<(Timestamp, Head)>, usize) -> ControlFlow<()> + 'v;
+pub type VisitHead<'v> = dyn FnMut(HeadKey<'_>, Option<(Timestamp, Head)>, usize) -> ControlFlow<()> + 'v;
+
+/// A route key in its stored form. Decoding it would take most of the time of a count.
+#[derive(Clone, Copy)]
+pub struct HeadKey<'a>(pub(super) &'a [u8]);
+
+impl HeadKey<'_> {
+    /// The size of the stored form, which exceeds that of the key.
+    pub fn stored_bytes(self) -> usize {
+        self.0.len()
+    }
+}
+
+impl From<HeadKey<'_>> for Bytes {
+    fn from(key: HeadKey<'_>) -> Self {
+        RowPrefix::decode(key.0).expect("a row is decoded before it is listed").route_key.into()
+    }
+}
 
 /// A version's expiry, the length of its value, and the first [`Head::BYTES`] of it.
 #[derive(Debug, Clone, Copy)]

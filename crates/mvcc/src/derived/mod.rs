@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use drover_hlc::Timestamp;
 
 use self::cache::HeadCache;
-pub use self::head::{Head, VisitHead};
+pub use self::head::{Head, HeadKey, VisitHead};
 pub(crate) use self::pool::Pools;
 use self::recent::RecentWrites;
 pub(crate) use self::scan::HeadScan;

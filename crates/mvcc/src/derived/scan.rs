@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{KeyFamily, LogicalKey, ShardId, key_prefix, shard_prefix};
 
 use super::chunk::{CHUNK_ROWS, Chunk, Row};
-use super::{Head, Sequence, VisitHead};
+use super::{Head, HeadKey, Sequence, VisitHead};
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
@@ -60,7 +60,7 @@ impl HeadScan<'_, '_> {
     fn cached(&self, rows: &[Row], visit: &mut VisitHead<'_>) -> Scanned {
         let mut rows = rows.iter();
         while let Some(row) = if self.reverse { rows.next_back() } else { rows.next() } {
-            if self.visit(RowPrefix::decode(&row.prefix)?.route_key.into(), row, 0, visit)?.is_break() {
+            if self.visit(row, 0, visit)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -68,7 +68,8 @@ impl HeadScan<'_, '_> {
     }
 
     /// Visits a key's newest version, or looks up the visible one if that is too new.
-    fn visit(&self, key: Bytes, newest: &Row, read_bytes: usize, visit: &mut VisitHead<'_>) -> Scanned {
+    fn visit(&self, newest: &Row, read_bytes: usize, visit: &mut VisitHead<'_>) -> Scanned {
+        let key = HeadKey(&newest.prefix);
         if newest.commit_ts <= self.at && newest.sequence <= self.view.sequence() {
             return Ok(visit(key, Some((newest.commit_ts, newest.head)), read_bytes));
         }
@@ -83,7 +84,7 @@ impl HeadScan<'_, '_> {
             let key = LogicalKey::plain(route_key);
             let prefix = key_prefix(self.shard, &key).as_slice().into();
             let row = Row { prefix, commit_ts, head, sequence: Sequence::default() };
-            result = self.visit(key.route_key.clone(), &row, head.value_bytes(), visit);
+            result = self.visit(&row, head.value_bytes(), visit);
             let flow = *result.as_ref().unwrap_or(&ControlFlow::Break(()));
             if flow.is_break() || rows.len() == CHUNK_ROWS {
                 // The chunk ends exactly where a page that starts with this key begins.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_keys::{End, Interval, KeyFamily, LogicalKey};
-use drover_mvcc::{ExportBudget, GroupStore, Head, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir};
+use drover_mvcc::{ExportBudget, GroupStore, Head, HeadKey, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir};
 
 use crate::support::*;
 
@@ -29,9 +29,10 @@ fn fill(store: &GroupStore, keys: impl IntoIterator<Item = u64>, at: u64, versio
 /// The first `limit` live rows.
 fn heads(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, limit: usize) -> Vec<Row> {
     let mut rows = Vec::new();
-    let mut visit = |key, version: Option<(drover_hlc::Timestamp, Head)>, _| {
-        let row = version
-            .map(|(at, head)| (key, at.raw(), head.with_value(head.first().to_vec().into()), head.value_bytes()));
+    let mut visit = |key: HeadKey<'_>, version: Option<(drover_hlc::Timestamp, Head)>, _| {
+        let row = version.map(|(at, head)| {
+            (key.into(), at.raw(), head.with_value(head.first().to_vec().into()), head.value_bytes())
+        });
         rows.extend(row.filter(|row| !row.2.is_absent_at(ts(at))));
         if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
@@ -56,7 +57,7 @@ fn expected(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, 
 /// Counts the live keys. Also returns the bytes of values that the store has read.
 fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
     let (mut rows, mut bytes) = (0, 0);
-    let mut visit = |_, version: Option<(_, Head)>, read_bytes| {
+    let mut visit = |_: HeadKey<'_>, version: Option<(_, Head)>, read_bytes| {
         rows += usize::from(version.is_some_and(|(_, head)| head.value_bytes() > 0));
         bytes += read_bytes;
         ControlFlow::Continue(())
