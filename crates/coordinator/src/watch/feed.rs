@@ -53,6 +53,8 @@ pub(super) type SharedRound = Shared<RoundResult>;
 pub(super) struct Feed {
     pub spec: WatchSpec,
     pub topic: Topic,
+    /// Offsets the ticks at which the hub refreshes the feed.
+    pub phase: u64,
     /// An issued timestamp that the watchers should reach.
     pub target: watch::Sender<Timestamp>,
     rounds: Mutex<Rounds>,
@@ -66,8 +68,8 @@ struct Rounds {
 }
 
 impl Feed {
-    pub(super) fn new(spec: WatchSpec) -> Self {
-        Self { topic: spec.topic(), spec, target: watch::Sender::default(), rounds: Mutex::default() }
+    pub(super) fn new(spec: WatchSpec, phase: u64) -> Self {
+        Self { topic: spec.topic(), spec, phase, target: watch::Sender::default(), rounds: Mutex::default() }
     }
 
     pub(super) fn raise(&self, to: Timestamp) {

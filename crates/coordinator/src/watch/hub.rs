@@ -31,6 +31,8 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// Replaces [`REFRESH`] above [`MANY_WATCHERS`].
 const SLOW_REFRESH: Duration = Duration::from_secs(5);
 const MANY_WATCHERS: usize = 2_000;
+/// This many feeds are refreshed at one tick, and share its calls. Further ones are spread over the period.
+const ALIGNED_FEEDS: usize = 128;
 /// How long a new watch waits for its subscriptions.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the timer may fail to get a timestamp before the node counts as cut off. It outlasts an election.
@@ -83,13 +85,12 @@ impl Registry {
         let refresh = if std::mem::take(&mut self.watchers) > MANY_WATCHERS { SLOW_REFRESH } else { REFRESH };
         let mut due = Vec::new();
         self.tick += 1;
-        self.feeds.retain(|topic, feeds| {
+        self.feeds.retain(|_, feeds| {
             feeds.retain(|feed| feed.strong_count() > 0);
             for feed in feeds.iter().filter_map(Weak::upgrade) {
                 self.watchers += feed.target.receiver_count();
-                // The topic spreads the feeds over the period.
                 let period = ticks(feed.spec.progress.min(refresh));
-                if refresh_all || self.tick.wrapping_add(topic.0).is_multiple_of(period) {
+                if refresh_all || self.tick.wrapping_add(feed.phase).is_multiple_of(period) {
                     due.push(feed);
                 }
             }
@@ -159,10 +160,11 @@ impl Hub {
         if registry.feeds.is_empty() {
             tokio::spawn(Arc::clone(self).run_timer());
         }
+        let phase = if registry.feeds.len() < ALIGNED_FEEDS { 0 } else { spec.topic().0 };
         let feeds = registry.feeds.entry(spec.topic()).or_default();
         let equal = feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec);
         equal.unwrap_or_else(|| {
-            let feed = Arc::new(Feed::new(spec));
+            let feed = Arc::new(Feed::new(spec, phase));
             feeds.push(Arc::downgrade(&feed));
             feed
         })
