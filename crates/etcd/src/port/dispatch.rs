@@ -56,6 +56,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
     let read = |body: Reader, limit| body.into_one(endpoint.request, limit, slot.memory());
     match endpoint.method.handler {
         Handler::Unary(handler) => {
+            refuse_endless_retries(&head, endpoint)?;
             let (timeout, backstop) = head.timeout.map(grpc::stagger).unzip();
             let running = pin!(async {
                 let call = head.admit(timeout).await?;
@@ -105,6 +106,15 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             Ok(Reply::One(grpc::encode(&response), None))
         }
     }
+}
+
+/// etcd lists leases without a leader, so etcdctl sets no timeout, and would repeat `Unavailable` for a whole outage.
+fn refuse_endless_retries(head: &Head<'_>, endpoint: &Endpoint) -> Result<()> {
+    if head.timeout.is_none() && endpoint.method.request == "LeaseLeasesRequest" && head.node.is_leaderless() {
+        let message = "etcdserver: no leader; listing leases needs a majority; run `drover status`";
+        return Err(Error::new(Code::FailedPrecondition, message));
+    }
+    Ok(())
 }
 
 /// Waits for the memory of a large response. Its rows stay charged to `call` meanwhile, which holds off further ones.

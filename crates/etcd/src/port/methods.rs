@@ -24,7 +24,7 @@ pub(crate) struct Row {
 }
 
 pub(crate) struct Method {
-    request: &'static str,
+    pub request: &'static str,
     pub handler: Handler,
     /// Whether the bytes decode as the request.
     #[cfg(feature = "fuzzing")]

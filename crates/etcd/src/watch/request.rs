@@ -61,7 +61,12 @@ async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequ
     if !request.range_end.is_empty() || !(1..=now.revision()).contains(&start) {
         return Ok(None);
     }
-    let Some(version) = now.get(keys.start().clone()).await? else { return Ok(None) };
+    let version = match now.get(keys.start().clone()).await {
+        Ok(Some(version)) => version,
+        Err(error) if error.code != Code::Unavailable => return Err(error),
+        // An ordinary watch waits for its group without ending the stream's other watches.
+        Ok(None) | Err(_) => return Ok(None),
+    };
     let written = store.revisions.revision(version.commit_ts);
     if written != start {
         return Ok((written < start || !guards::on(Guard::WatchedKeyUnchanged)).then(Vec::new));

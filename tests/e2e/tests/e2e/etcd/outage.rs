@@ -51,6 +51,7 @@ async fn a_node_without_a_majority_reports_its_status_even_after_a_minute_or_a_r
     // The node's copy of the users is then too old for any other call.
     tokio::time::sleep(Duration::from_secs(61)).await;
     assert!(assert_answers_without_a_leader(&user, &address).await >= before);
+    assert_eq!(root.call(pb::LeaseLeasesRequest {}).await.unwrap_err().code(), tonic::Code::FailedPrecondition);
     stranger.call(pb::StatusRequest {}).await.unwrap_err();
 
     cluster.node(NodeId(1)).kill().unwrap();

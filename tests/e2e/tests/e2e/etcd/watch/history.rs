@@ -10,6 +10,7 @@ use drover_testkit::wait::wait_until;
 
 use super::*;
 use crate::cli::Cli;
+use crate::etcd::expiry::{confine_renewals, three_nodes};
 
 fn forgetful() -> ClusterBuilder {
     let builder = Cluster::builder().set("storage.gc_retention_ms", "10s").set("limits.default_deadline_ms", "10s");
@@ -128,4 +129,22 @@ async fn a_new_keyspace_alone_keeps_its_history_through_moves_merges_and_restart
     etcd.cluster.node(NodeId(3)).restart().unwrap();
     wait_collected(&etcd.client(1), first).await;
     write(&etcd.client(1), &["k"], 4096).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_watch_that_resumes_on_a_lost_group_leaves_its_stream_open() {
+    let etcd = Etcd::start(three_nodes().set("limits.default_deadline_ms", "3s")).await;
+    etcd.churn().await.place(b"z", GroupId(3)).await.unwrap();
+    confine_renewals(&etcd).await;
+    let client = etcd.client(1);
+    let written = write(&client, &["z"], 1).await;
+    let mut stream = Stream::open(&client, key("a")).await;
+    etcd.cluster.node(NodeId(3)).kill().unwrap();
+    stream.create(key_from("z", written));
+    assert_eq!(stream.said().await, "1 created");
+    write(&client, &["a"], 1).await;
+    assert_eq!(stream.said().await, "0 Put a");
+    etcd.cluster.node(NodeId(3)).start().unwrap();
+    assert_eq!(stream.said().await, "1 Put z");
 }
