@@ -15,7 +15,8 @@ use super::state::{Rows, mutations};
 use super::validate::Access;
 use crate::{Call, Result, View, lease, pb};
 
-/// A range enters the read set in parts of this many rows, so that a large commit can validate it in chunks.
+/// A range enters the read set in parts of at most this many rows, so that a large commit can validate it in chunks.
+/// A part also ends with each page, which bounds its deleted keys.
 const PART_ROWS: usize = 4096;
 
 pub(super) async fn commit<'a>(call: &'a Call, request: &'a pb::TxnRequest, access: &Access) -> Result<Applied<'a>> {
@@ -135,12 +136,17 @@ impl Loader<'_> {
                 }
                 self.rows.entry(key).or_insert(Some(row.kv));
             }
+            if let Some(end) = scan.page_end.take() {
+                self.add_part(std::mem::replace(&mut start, end.clone()), End::Key(end));
+            }
         }
         self.add_part(start, keys.end().clone());
         Ok(())
     }
 
     fn add_part(&mut self, start: Bytes, end: End) {
-        self.reads.intervals.push(Interval::new(start, end).expect("the keys of a scan ascend"));
+        if end != End::Key(start.clone()) {
+            self.reads.intervals.push(Interval::new(start, end).expect("the keys of a scan ascend"));
+        }
     }
 }

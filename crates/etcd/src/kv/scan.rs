@@ -53,6 +53,8 @@ pub(super) enum Values {
 #[derive(Clone)]
 pub(super) struct Scan {
     pub values: Values,
+    /// The stored key at which the last page ended, unless it reached the end of the range.
+    pub page_end: Option<Bytes>,
     at: Timestamp,
     request: ScanPageRequest,
     has_ended: bool,
@@ -60,7 +62,8 @@ pub(super) struct Scan {
 
 impl Scan {
     pub fn new(view: View<'_>, keys: &Interval, values: Values) -> Self {
-        Self { values, at: view.at, request: view.call.reader().at(view.at).scan(keys.clone()), has_ended: false }
+        let request = view.call.reader().at(view.at).scan(keys.clone());
+        Self { values, page_end: None, at: view.at, request, has_ended: false }
     }
 
     /// Reads only `rows` rows (zero for all) from one end.
@@ -89,6 +92,7 @@ impl Scan {
             Values::Whole => (reader.page(&mut self.request).await?, Vec::new()),
             Values::Sizes | Values::Omitted => reader.heads(&mut self.request).await?,
         };
+        self.page_end = page.end;
         let rows = &mut self.request.limits.rows;
         self.has_ended = self.request.cursor.is_none() || (1..=page.count).contains(rows);
         *rows = rows.saturating_sub(page.count);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_catalog::Version;
+use drover_coordinator::cursor::Cursor;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Entry, Error, Reason, Versioned, heads};
@@ -41,6 +42,8 @@ pub struct Page {
     pub count: u64,
     /// The snapshot of all pages.
     pub read_ts: Timestamp,
+    /// The boundary between this page and the next. A page covers a bounded number of keys, deleted ones included.
+    pub end: Option<Bytes>,
 }
 
 impl Session {
@@ -94,8 +97,9 @@ impl<'a> Reader<'a> {
         let Answer::Scan { entries, count, cursor, read_ts } = self.execute(Request::Scan(scan.clone())).await? else {
             return Err(unexpected());
         };
+        let end = cursor.as_ref().map(Cursor::start_of).transpose()?;
         scan.cursor = cursor;
-        Ok(Page { entries, count, read_ts })
+        Ok(Page { entries, count, read_ts, end })
     }
 
     /// Like [`Reader::page`], but may cut each value to no fewer than 64 bytes. Also returns the values' full lengths.

@@ -19,7 +19,7 @@ use crate::txn::spans;
 pub(super) const CHUNK_ROWS: usize = 2048;
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// `txn.max_validated_rows` applies to each refresh, so a protocol can validate more rows by dividing its ranges.
-const CHUNK_RANGES: usize = 16;
+pub(super) const CHUNK_RANGES: usize = 16;
 /// Timeout for one step, so that an unavailable group does not use up the long deadline.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 

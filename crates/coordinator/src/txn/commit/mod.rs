@@ -152,7 +152,9 @@ impl Coordinator {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         async move {
-            let is_chunked = self.limits().check_txn(&request.mutations, &request.reads).is_err();
+            // Even a few writes may depend on more keys than one entry can validate.
+            let has_many_ranges = limits != *self.limits() && request.reads.intervals.len() > chunks::CHUNK_RANGES;
+            let is_chunked = has_many_ranges || self.limits().check_txn(&request.mutations, &request.reads).is_err();
             limits.check_txn(&request.mutations, &request.reads)?;
             self.commit_checked(sender, keyspace, request, not_after, is_chunked, deadline).await
         }

@@ -156,3 +156,15 @@ async fn a_range_delete_removes_a_million_keys_that_a_client_keeps_writing() {
     assert!(client.call(range_all()).await.unwrap().kvs.iter().all(|kv| kv.value == "again"));
     assert_peak_below(&etcd, 1_024);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_range_delete_passes_more_deleted_keys_than_a_commit_validates() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("etcd.max_txn_ops", 16_384);
+    let etcd = Etcd::start(builder.set("txn.max_validated_keys", 800_000)).await;
+    let client = &etcd.client(1);
+    fill(client, 810_000, 0, 16_384).await;
+    assert_eq!(client.call(delete_all(false)).await.unwrap().deleted, 810_000);
+    fill(client, 3, 0, 3).await;
+    assert_eq!(client.call(delete_all(false)).await.unwrap().deleted, 3);
+}
