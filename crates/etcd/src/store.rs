@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use tonic::Code;
 
-use crate::kv::{Counts, KeyQueues};
+use crate::kv::{Counts, KeyQueues, OpenLeases};
 use crate::{Error, Result, lease, pb};
 
 /// Patroni rejects a node that reports a lower term than another did.
@@ -26,6 +26,7 @@ pub(crate) struct Store {
     pub revisions: Revisions,
     pub counts: Counts,
     pub queues: KeyQueues,
+    pub open_leases: OpenLeases,
     pub max_txn_ops: usize,
     header: pb::ResponseHeader,
 }
@@ -57,8 +58,8 @@ impl Stores {
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
         Self(
             PerAttachment::new(keyspace, move |attachment| {
-                let (revisions, (counts, queues)) = (attachment.served().revisions?, Default::default());
-                Some(Arc::new(Store { attachment, revisions, counts, queues, max_txn_ops, header }))
+                let (revisions, (counts, queues, open_leases)) = (attachment.served().revisions?, Default::default());
+                Some(Arc::new(Store { attachment, revisions, counts, queues, open_leases, max_txn_ops, header }))
             }),
             header,
         )

@@ -70,7 +70,8 @@ fn check_reserved(copied: &[u8], reserved_bytes: usize) -> Result<(), Evaluation
 /// The header of the new value, or `None` if the current one does not meet the conditions.
 pub fn next_header(replace: &AtomicReplace, current: Option<&Versioned>) -> Option<Bytes> {
     let commit_ts = current.map(|current| current.commit_ts.raw());
-    if replace.version.is_some() && replace.version != commit_ts && guards::on(Guard::CompareGate) {
+    let is_stale = replace.version.is_some() && replace.version != commit_ts;
+    if (is_stale || replace.requires_absence && current.is_some()) && guards::on(Guard::CompareGate) {
         return None;
     }
     let (mut rest, mut header) = (current.map(|current| &current.value[..]), Vec::new());
@@ -132,7 +133,7 @@ mod tests {
         ];
         let next = |required, value: Option<&'static [u8]>| {
             let header = rules.map(|rule| HeaderField { rule: Some(rule) }).into();
-            let replace = AtomicReplace { header, version: required, returns_previous: false };
+            let replace = AtomicReplace { header, version: required, ..Default::default() };
             next_header(&replace, value.map(version).as_ref()).map(Vec::from)
         };
         assert_eq!(next(None, None), Some(vec![1, 0, 1]));

@@ -18,7 +18,7 @@ use crate::pb::response_op::Response::ResponsePut;
 use crate::{Call, Error, Result, pb};
 
 /// The release whose transactions can hold atomic operations.
-const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
+pub(super) const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
 
 /// `request` touches only `key`. Returns `None`, having changed nothing, if it has another shape, its compare may be
 /// false, or the row has a lease or an imported revision.
@@ -50,17 +50,27 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
     if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
         return Ok(None);
     }
-    let (id, start_ts) = (TxnId(rand::random()), call.now().await?.at);
-    let commit = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
+    let committed = commit(call, call.now().await?.at, mutations, reads).await?;
+    Ok(committed.map(|commit_ts| respond(call, commit_ts, vec![None; request.success.len()])))
+}
+
+/// Returns `None` after a conflict or a mismatch.
+pub(super) async fn commit(
+    call: &Call,
+    start_ts: Timestamp,
+    mutations: Vec<Mutation>,
+    reads: ReadSet,
+) -> Result<Option<Timestamp>> {
+    let commit = CommitRequest { id: TxnId(rand::random()), number: 1, start_ts, mutations, reads, timeout_ms: None };
     match call.execute(Request::Commit(commit)).await {
-        Ok(Answer::Committed(commit_ts)) => Ok(Some(respond(call, commit_ts, vec![None; request.success.len()]))),
+        Ok(Answer::Committed(commit_ts)) => Ok(Some(commit_ts)),
         Ok(_) => Err(Error::unexpected()),
         Err(error) if error.refusal().is_some_and(is_conflict) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn respond(call: &Call, commit_ts: Timestamp, prev_kvs: Vec<Option<pb::KeyValue>>) -> pb::TxnResponse {
+pub(super) fn respond(call: &Call, commit_ts: Timestamp, prev_kvs: Vec<Option<pb::KeyValue>>) -> pb::TxnResponse {
     let view = call.at(commit_ts);
     let header = Some(pb::ResponseHeader { revision: view.revision(), ..Default::default() });
     let response = |prev_kv| pb::ResponseOp { response: Some(ResponsePut(pb::PutResponse { header, prev_kv })) };
@@ -83,8 +93,8 @@ fn operation(request: &pb::TxnRequest, key: &Bytes, revisions: Revisions) -> Opt
 }
 
 fn replace(put: &pb::PutRequest, version: Option<u64>, revisions: Revisions) -> AtomicOp {
-    let change =
-        Some(Change::Replace(AtomicReplace { header: envelope(revisions), version, returns_previous: put.prev_kv }));
+    let (header, returns_previous) = (envelope(revisions), put.prev_kv);
+    let change = Some(Change::Replace(AtomicReplace { header, version, returns_previous, requires_absence: false }));
     AtomicOp { value: put.value.clone(), change, ..Default::default() }
 }
 

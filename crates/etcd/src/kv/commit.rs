@@ -73,6 +73,7 @@ pub(super) async fn evaluate<'a>(
             None => {}
         }
     }
+    open.iter().for_each(|id| view.call.store.open_leases.insert(*id, view.at));
     reads.keys.extend(keys);
     let mutations = mutations(&path, &rows, &open)?;
 

@@ -28,6 +28,7 @@ mod compact;
 mod counts;
 mod deferred;
 mod large;
+mod leased;
 mod one_key;
 mod path;
 mod queues;
@@ -45,6 +46,7 @@ pub(crate) use counts::Counts;
 pub(crate) use deferred::Deferred;
 use drover_keys::Interval;
 use drover_kv::Reason;
+pub(crate) use leased::OpenLeases;
 pub(crate) use queues::KeyQueues;
 
 use crate::pb::response_op::Response;
@@ -95,6 +97,7 @@ pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnR
 
 async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -> Result<pb::TxnResponse> {
     let response = match access.only_key() {
+        Some(key) if let Some(put) = leased::created(request) => Box::pin(leased::create(call, key, put)).await?,
         Some(key) => atomic::put(call, request, key).await?,
         None => Box::pin(atomic::put_all(call, request)).await?,
     };

@@ -53,8 +53,14 @@ pub fn cases() -> Vec<Case> {
         write("GroupRequest/append", Change::Append(Default::default())),
         write(
             "GroupRequest/replace",
-            Change::Replace(AtomicReplace { header, version: Some(7), returns_previous: true }),
+            Change::Replace(AtomicReplace {
+                header,
+                version: Some(7),
+                returns_previous: true,
+                requires_absence: false,
+            }),
         ),
+        write("GroupRequest/create", Change::Replace(AtomicReplace { requires_absence: true, ..Default::default() })),
         outcome("GroupResponse/atomic_count", 9, Evaluation::Count(-1)),
         outcome("GroupResponse/atomic_length", 9, Evaluation::Length(1)),
         outcome(

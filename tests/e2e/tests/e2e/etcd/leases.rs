@@ -13,6 +13,7 @@ use futures::{TryStreamExt, stream};
 use tonic::{Code, Status};
 
 use super::{Etcd, dial, put, range, range_all};
+use crate::watch_service::metric;
 
 pub const LONG_TTL: i64 = 3_600;
 
@@ -188,4 +189,33 @@ async fn revoking_needs_write_and_listing_needs_read_on_every_key() {
         revoke(&writer, id).await.unwrap();
         assert_eq!(count(&root, 0).await, 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_create_with_a_known_lease_is_one_request_and_notices_an_existing_key_or_a_revocation() {
+    let etcd = Etcd::single().await;
+    let client = etcd.client(1);
+    let lease = grant(&client, LONG_TTL).await;
+    let create = async |number: u32| {
+        let (key, target) = (Bytes::from(number.to_string()), pb::compare::CompareTarget::Mod.into());
+        let (success, target_union) =
+            (vec![attach(key.clone(), lease).into()], Some(pb::compare::TargetUnion::ModRevision(0)));
+        let compare = vec![pb::Compare { key, target, target_union, ..Default::default() }];
+        client.call(pb::TxnRequest { compare, success, failure: Vec::new() }).await
+    };
+    let requests = async || metric(&etcd.cluster, "drover_request_seconds_count").await;
+    create(0).await.unwrap();
+    let before = requests().await;
+    let created = join_all((1..=200).map(&create)).await;
+    assert!(requests().await - before < 400.0);
+    assert!(!create(1).await.unwrap().succeeded);
+    let at = created[0].as_ref().unwrap().header.unwrap().revision;
+    let kv = client.call(range("1")).await.unwrap().kvs.remove(0);
+    assert_eq!((kv.create_revision, kv.mod_revision, kv.version, kv.lease, &*kv.value), (at, at, 1, lease, &b"v"[..]));
+
+    assert!(create(201).await.unwrap().succeeded);
+    revoke(&client, lease).await.unwrap();
+    assert_refused(create(202).await, Code::NotFound, "requested lease not found");
+    assert_eq!(count(&client, 0).await, 0);
+    assert_no_rows(&etcd, lease).await;
 }

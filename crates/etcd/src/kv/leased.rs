@@ -1,0 +1,85 @@
+//! Creates a key with a lease, such as a Kubernetes Event, in one commit and usually without a read.
+//!
+//! The commit starts at a timestamp at which the lease is known to have been open, and has the lease's row in its read
+//! set. So a stale entry of [`OpenLeases`] costs only a conflict.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use drover_etcdtypes::row::{Envelope, index_key, lease_key};
+use drover_hlc::Timestamp;
+use drover_kv::{Mutation, ReadSet, Update};
+use drover_wire::atomic::{AtomicOp, AtomicReplace, Change};
+use parking_lot::Mutex;
+
+use super::atomic;
+use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use crate::pb::request_op::Request::RequestPut;
+use crate::{Call, Result, pb};
+
+const CAPACITY: usize = 4_096;
+
+/// A timestamp at which each recently used lease was open.
+#[derive(Default)]
+pub(crate) struct OpenLeases(Mutex<HashMap<i64, Timestamp>>);
+
+impl OpenLeases {
+    pub(super) fn insert(&self, id: i64, open_at: Timestamp) {
+        let mut leases = self.0.lock();
+        if leases.len() == CAPACITY {
+            leases.clear();
+        }
+        leases.insert(id, open_at);
+    }
+
+    fn get(&self, id: i64) -> Option<Timestamp> {
+        self.0.lock().get(&id).copied()
+    }
+}
+
+/// The put of a Txn on one key that only creates it with a lease, if it is absent.
+pub(super) fn created(request: &pb::TxnRequest) -> Option<&pb::PutRequest> {
+    let ([compare], [only]) = (&request.compare[..], &request.success[..]) else { return None };
+    let Some(RequestPut(put)) = &only.request else { return None };
+    let target = match compare.target_union {
+        Some(TargetUnion::ModRevision(0)) => CompareTarget::Mod,
+        Some(TargetUnion::CreateRevision(0)) => CompareTarget::Create,
+        _ => return None,
+    };
+    let requires_absence = compare.target == target as i32 && compare.result == CompareResult::Equal as i32;
+    (requires_absence && put.lease != 0 && !put.ignore_lease && !put.ignore_value).then_some(put)
+}
+
+/// Returns `None`, having changed nothing, if the key exists, the lease may not be open, or they are in different groups.
+pub(super) async fn create(call: &Call, key: &Bytes, put: &pb::PutRequest) -> Result<Option<pb::TxnResponse>> {
+    let (store, limits) = (&call.store, call.store.attachment.limits());
+    let Some(open_at) = store.open_leases.get(put.lease) else { return Ok(None) };
+    let row = pb::KeyValue { version: 1, value: put.value.clone(), lease: put.lease, ..Default::default() };
+    let op = AtomicOp {
+        value: Envelope::of(&row).encode(),
+        change: Some(Change::Replace(AtomicReplace { requires_absence: true, ..Default::default() })),
+        max_value_bytes: limits.value_bytes as u64,
+        ..Default::default()
+    };
+    let mutations = vec![
+        Mutation { key: key.clone(), update: op.into_update() },
+        Mutation { key: index_key(put.lease, key), update: Update::Put { value: Bytes::new(), ttl_ms: None } },
+    ];
+    let reads = ReadSet { keys: vec![lease_key(put.lease)], intervals: Vec::new() };
+    if limits.check_txn(&mutations, &reads).is_err()
+        || !store.attachment.has_version(atomic::IN_TRANSACTIONS_SINCE).await?
+    {
+        return Ok(None);
+    }
+    let commit_ts = match atomic::commit(call, open_at, mutations, reads).await {
+        Ok(Some(commit_ts)) => commit_ts,
+        // A false compare needs no write, so a full disk or a quota must not fail it.
+        Err(error) if error.refusal().is_none() => return Err(error),
+        Ok(None) | Err(_) => {
+            store.open_leases.0.lock().remove(&put.lease);
+            return Ok(None);
+        }
+    };
+    store.open_leases.insert(put.lease, commit_ts);
+    Ok(Some(atomic::respond(call, commit_ts, vec![None])))
+}
