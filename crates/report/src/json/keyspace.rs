@@ -41,6 +41,8 @@ pub struct Served {
     state: ServedState,
     /// How long uncompacted versions are kept from garbage collection. Zero keeps none.
     history_ms: u64,
+    /// Whether uncompacted versions are kept for up to a day if `history_ms` is zero, while there is space.
+    has_own_history: bool,
     revisions: Option<Revisions>,
 }
 
@@ -57,6 +59,7 @@ impl From<&v1::Served> for Served {
             encodes_names: Protocol::named(&served.protocol).encodes_names(),
             state: served.into(),
             history_ms: served.history_ms,
+            has_own_history: served.has_own_history,
             revisions,
         }
     }

@@ -80,6 +80,7 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let served = keyspace.served.clone().unwrap_or_default();
     let history = humantime::format_duration(Duration::from_millis(served.history_ms));
     parts.extend((served.history_ms > 0).then(|| format!("history of up to {history}")));
+    parts.extend((served.history_ms == 0 && served.has_own_history).then(|| "history of up to a day".into()));
     parts.extend(keyspace.row_bytes.or(keyspace.approximate_bytes).map(|bytes| format!("about {}", ByteSize(bytes))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {

@@ -38,14 +38,16 @@ pub fn location(keyspace: &Keyspace, map: &Keyspaces) -> v1::Keyspace {
 }
 
 fn served(keyspace: &Keyspace) -> Option<v1::Served> {
-    let Served { protocol, attached, importing, revisions, history_ms, .. } = keyspace.served.clone()?;
+    let Served { protocol, attached, importing, revisions, history_ms, has_own_history, .. } =
+        keyspace.served.clone()?;
     let revisions = revisions.map(|Revisions { base, origin, step, floor, .. }| v1::Revisions {
         base,
         origin: origin.raw(),
         step,
         floor,
     });
-    Some(v1::Served { protocol, attached, pending: keyspace.is_legacy_pending(), importing, revisions, history_ms })
+    let pending = keyspace.is_legacy_pending();
+    Some(v1::Served { protocol, attached, pending, importing, revisions, history_ms, has_own_history })
 }
 
 pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1::Keyspace {

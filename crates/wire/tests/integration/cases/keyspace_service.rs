@@ -29,9 +29,17 @@ pub fn cases() -> Vec<Case> {
     let keyspaces = || (2..=5).map(|state| Keyspace { state, ..Default::default() }).collect();
     let bootstrap = Some(KeyspaceBootstrap { state: 1, tries: tries() });
     let revisions = Some(Revisions { base: 1, origin: 2, step: 3, floor: 4 });
-    let served =
-        Served { protocol: "p".into(), attached: true, pending: true, importing: true, revisions, history_ms: 6 };
+    let served = Served {
+        protocol: "p".into(),
+        attached: true,
+        pending: true,
+        importing: true,
+        revisions,
+        history_ms: 6,
+        has_own_history: false,
+    };
     vec![
+        case("Served/own_history", Served { has_own_history: true, ..Default::default() }),
         case("Keyspace/all", keyspace),
         case(
             "KeyspacesStatus/all",

@@ -34,6 +34,7 @@ async fn a_keyspace_is_changed_natively_only_while_detached_and_returns_empty_af
         ("del /kept --keyspace etcd", 4, "restore --to-keyspace"),
         (&format!("load {} --keyspace etcd", file.display()), 4, "stored format, run `drover keyspace detach etcd"),
         ("keyspace drop etcd --yes", 4, "drover keyspace detach etcd"),
+        ("keyspace status etcd", 0, "history of up to a day"),
         ("keyspace history etcd 0", 2, "`off`"),
         ("keyspace history etcd 2h", 0, "history of up to 2h"),
         ("keyspace detach etcd", 0, "etcd: detached (etcd)"),
