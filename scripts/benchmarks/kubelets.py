@@ -15,6 +15,7 @@ import ssl
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -34,10 +35,14 @@ FAILURES = (OSError, HTTPException)
 PADDING_BYTES = 770
 RENEW_SECONDS = 10
 ATTEMPTS = 5
+# For each kind of request: enough that those which hang after a kill do not hold back the later ones.
+THREADS = 64
 TIMEOUT_SECONDS = 90
 READY_SECONDS = 600
 # A connection is not reused after this long, because its server may have closed it.
 IDLE_SECONDS = 30
+# The slowest update of each such period is logged if it took longer than that.
+LATE_SECONDS = 5
 
 
 def pods_of(node: int) -> str:
@@ -51,11 +56,18 @@ class Api:
         self.ports = itertools.cycle(range(options.port, options.port + options.servers))
         self.tls = ssl.create_default_context(cafile=options.credentials / "api.crt")
         self.token = (options.credentials / "tokens.csv").read_text().split(",")[0]
-        # By port: the unused connections, each with the time of its last use.
-        self.idle: dict[int, list[tuple[HTTPSConnection, float]]] = {}
+        # By port: the unused connections, each with the time of its last use. They take turns, to stay open.
+        self.idle: dict[int, deque[tuple[HTTPSConnection, float]]] = {}
 
     def connect(self, port: int, timeout: float | None) -> HTTPSConnection:
         return HTTPSConnection("127.0.0.1", port, timeout=timeout, context=self.tls)
+
+    def open_connections(self, count: int) -> None:
+        """Opened on demand, their TLS handshakes would turn a short delay into a long overload."""
+        for port in itertools.islice(self.ports, count):
+            connection = self.connect(port, TIMEOUT_SECONDS)
+            self.send(connection, "GET", "/version", None, JSON).read()
+            self.idle.setdefault(port, deque()).append((connection, time.monotonic()))
 
     def send(self, connection: HTTPSConnection, method: str, path: str, body: Json | None, accept: str) -> HTTPResponse:
         kind = "application/merge-patch+json" if method == "PATCH" else JSON
@@ -68,9 +80,9 @@ class Api:
 
     def call(self, method: str, path: str, body: Json | None = None, accept: str = PROTOBUF) -> bytes:
         port = next(self.ports)
-        idle = self.idle.setdefault(port, [])
+        idle = self.idle.setdefault(port, deque())
         try:
-            connection, used = idle.pop()
+            connection, used = idle.popleft()
             if time.monotonic() > used + IDLE_SECONDS:
                 connection.close()  # The request opens it again.
         except IndexError:
@@ -130,8 +142,9 @@ class Simulation:
         self.stop = threading.Event()
         # When each failed request began, or a watch ended, in Unix seconds.
         self.errors: list[int] = []
-        # By status message: when each acknowledged update was due, and when a watch delivered it.
+        # By status message: when each acknowledged update was due, was acknowledged, and was delivered by a watch.
         self.due: dict[str, float] = {}
+        self.acknowledged: dict[str, float] = {}
         self.delivered: dict[str, float] = {}
 
     def record_error(self, at: float, error: object) -> None:
@@ -165,15 +178,14 @@ class Simulation:
                 sent_at = time.time()
                 try:
                     if message := request(number):
-                        self.due[message] = due
+                        self.due[message], self.acknowledged[message] = due, time.monotonic()
                     return
                 except FAILURES as error:
                     self.record_error(sent_at, error)
                     time.sleep(0.5)
 
         began = time.monotonic()
-        # Enough threads that updates which hang until a timeout do not hold back the later ones.
-        with ThreadPoolExecutor(256) as pool:
+        with ThreadPoolExecutor(THREADS) as pool:
             for sent, number in enumerate(itertools.cycle(random.sample(range(objects), objects))):
                 due = began + sent / per_second
                 if self.stop.wait(due - time.monotonic()):
@@ -189,6 +201,7 @@ class Simulation:
             threading.Thread(target=self.watch, args=(node, version), daemon=True).start()
             if not self.watching.acquire(timeout=TIMEOUT_SECONDS):
                 sys.exit(f"the watch of node {node} did not start")
+        cluster.api.open_connections(3 * THREADS)
         with ThreadPoolExecutor(3) as pool:
             loops = [pool.submit(self.repeat, kind, cluster.pods, rate) for kind in (cluster.update, cluster.event)]
             loops.append(pool.submit(self.repeat, cluster.renew, cluster.nodes, cluster.nodes / RENEW_SECONDS))
@@ -199,12 +212,23 @@ class Simulation:
             loop.result()
         return self.report()
 
+    def log_late_updates(self) -> None:
+        """Tells a slow write from a slow watch."""
+        by_time = sorted(self.due.items(), key=lambda item: item[1])
+        for _, period in itertools.groupby(by_time, lambda item: item[1] // LATE_SECONDS):
+            delay, message, due = max((self.delivered[message] - due, message, due) for message, due in period)
+            if delay > LATE_SECONDS:
+                at = time.strftime("%X", time.localtime(time.time() - time.monotonic() + due))
+                write = self.acknowledged[message] - due
+                print(f"{at} an update took {write:.1f} s, and reached its watch after {delay:.1f} s", file=sys.stderr)
+
     def report(self) -> Json:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while missing := sum(message not in self.delivered for message in self.due):
             if time.monotonic() > deadline:
                 sys.exit(f"the watches missed {missing} of {len(self.due)} acknowledged updates")
             time.sleep(0.1)
+        self.log_late_updates()
         delays = sorted(1e3 * (self.delivered[message] - due) for message, due in self.due.items())
         if not delays:
             sys.exit("no update succeeded")
