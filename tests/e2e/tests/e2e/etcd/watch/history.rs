@@ -135,7 +135,9 @@ async fn a_new_keyspace_alone_keeps_its_history_through_moves_merges_and_restart
 #[ignore = "deep tier"]
 async fn a_watch_that_resumes_on_a_lost_group_leaves_its_stream_open() {
     let etcd = Etcd::start(three_nodes().set("limits.default_deadline_ms", "3s")).await;
-    etcd.churn().await.place(b"z", GroupId(3)).await.unwrap();
+    let churn = etcd.churn().await;
+    churn.split(b"z").await.unwrap();
+    churn.place(b"z", GroupId(3)).await.unwrap();
     confine_renewals(&etcd).await;
     let client = etcd.client(1);
     let written = write(&client, &["z"], 1).await;
