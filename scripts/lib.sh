@@ -125,7 +125,7 @@ build_programs() {
     BIN="$target/$profile"
     options+=("${@/#/--bin=}")
     [[ "$*" != *redis* ]] || options+=(--features drover-testkit/redis)
-    [[ ! "$*" =~ (aws|etcd|resp)-bench ]] || options+=(--package drover-port-bench)
+    [[ ! "$*" =~ (aws|etcd|resp)-bench|relay ]] || options+=(--package drover-port-bench)
     if [[ "$profile" == dist ]]; then
         step "build" cargo build --locked --profile dist "${options[@]}"
         return

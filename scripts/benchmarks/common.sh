@@ -8,6 +8,8 @@ DROVER_METRICS=127.0.0.1:12501,127.0.0.1:12502,127.0.0.1:12503
 # The endpoints of `start_etcd`, and the etcd, Redis or AWS ports of `start_drover`.
 # shellcheck disable=SC2034  # Used by the benchmarks.
 PORT_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
+# Nodes reach each other at their ports plus this.
+RELAY_OFFSET=0
 
 unset DROVER_CERTS_DIR DROVER_KEYSPACE DROVER_USER DROVER_TOKEN DROVER_TOKEN_FILE
 export DROVER_ENDPOINTS="$DROVER_NODES"
@@ -94,6 +96,15 @@ require_free_ports() {
     done
 }
 
+# Delays the links between the nodes of all later clusters. Clients connect directly.
+start_relay() {
+    RELAY_OFFSET=40
+    require_programs drover-relay
+    require_free_ports 125{1,2,3}{1,2,3}
+    "$BIN/drover-relay" --delay-ms "$DELAY_MS" --offset "$RELAY_OFFSET" 124{7,8,9}{1,2,3} &
+    HELPERS+=("$!")
+}
+
 # Calls a function with each of two arguments. The order alternates, so that drift affects both.
 #   in_turn ROUND FUNCTION FIRST SECOND
 in_turn() {
@@ -130,11 +141,12 @@ start_drover() {
         {
             printf '[node]\nid = %d\ndata_dir = "%s"\n' "$n" "$NODES/$name-$n"
             printf 'grpc_listen = "127.0.0.1:%d"\nadmin_listen = "127.0.0.1:%d"\n' $((12490 + n)) $((12500 + n))
+            ((RELAY_OFFSET == 0)) || printf 'grpc_advertise = "127.0.0.1:%d"\n' $((12490 + RELAY_OFFSET + n))
             printf '\n[cluster]\nid = "6e1f0a5c3b7d4d0f9a2c8e4b71d35f60"\n'
             [[ -z "${SERVE:-}" ]] || printf '\n[%s]\nlisten = "127.0.0.1:%d"\n' "$SERVE" $((12470 + n))
             for g in 1 2 3; do
                 printf '\n[[bootstrap.nodes]]\nid = %d\n' "$g"
-                printf 'grpc = "127.0.0.1:%d"\nadmin = "127.0.0.1:%d"\n' $((12490 + g)) $((12500 + g))
+                printf 'grpc = "127.0.0.1:%d"\nadmin = "127.0.0.1:%d"\n' $((12490 + RELAY_OFFSET + g)) $((12500 + g))
             done
             for ((g = 1; g <= groups + 1; g++)); do
                 printf '\n[[bootstrap.groups]]\nid = %d\nreplicas = [1, 2, 3]\n' "$g"
@@ -153,14 +165,14 @@ start_etcd() {
     local n cluster=""
     for ((n = 1; n <= $1; n++)); do
         require_free_ports $((12470 + n)) $((12480 + n))
-        cluster+="n$n=http://127.0.0.1:$((12480 + n)),"
+        cluster+="n$n=http://127.0.0.1:$((12480 + RELAY_OFFSET + n)),"
     done
     for ((n = 1; n <= $1; n++)); do
         exec_node "$n" etcd --name "n$n" --data-dir "$NODES/etcd-$n" --quota-backend-bytes $((8 << 30)) \
             --listen-client-urls "http://127.0.0.1:$((12470 + n))" \
             --advertise-client-urls "http://127.0.0.1:$((12470 + n))" \
             --listen-peer-urls "http://127.0.0.1:$((12480 + n))" \
-            --initial-advertise-peer-urls "http://127.0.0.1:$((12480 + n))" \
+            --initial-advertise-peer-urls "http://127.0.0.1:$((12480 + RELAY_OFFSET + n))" \
             --initial-cluster "${cluster%,}" --initial-cluster-state new >"$NODES/etcd-$n.log" 2>&1 &
         PIDS+=("$!")
     done

@@ -75,6 +75,7 @@ ratio_cell() {
 
 #   print_setup PEER_VERSION
 print_setup() {
+    ((DELAY_MS == 0)) || set -- "$1; $DELAY_MS ms between nodes"
     printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n' "$(nproc)" "$(processor)" "$1" "$ROUNDS"
 }
 

@@ -38,7 +38,7 @@ start_valkey() {
         valkey-server --bind 127.0.0.1 --port $((12470 + n)) --dir "$NODES/valkey-$n" --save '' --appendonly yes \
             --appendfsync always --repl-diskless-sync-delay 0 "${follow[@]}" &>"$NODES/valkey-$n.log" &
         PIDS+=("$!")
-        follow=(--replicaof 127.0.0.1 12471)
+        follow=(--replicaof 127.0.0.1 $((12471 + RELAY_OFFSET)))
     done
 }
 

@@ -1,10 +1,15 @@
-//! Runs each workload briefly against a real etcd or Valkey.
+//! Runs each workload briefly against a real etcd or Valkey, and the relay.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
+use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::valkey::ReferenceValkey;
+use drover_testkit::wait::wait_until;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 /// Returns the number of measured requests, or the error message.
 fn run(program: &str, address: &str, arguments: &str) -> Result<u64, String> {
@@ -44,4 +49,24 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
     assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
     assert_eq!(count("leases --keys 7"), Ok(7));
+}
+
+#[tokio::test]
+async fn the_relay_delays_a_round_trip_and_passes_all_bytes_before_the_end() {
+    let ports = Port::take_consecutive(2).unwrap();
+    let listener = TcpListener::bind(("127.0.0.1", ports[0].number())).await.unwrap();
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_drover-relay"));
+    command.args(["--delay-ms=100", "--offset=1", &ports[0].number().to_string()]);
+    let _relay = command.kill_on_drop(true).spawn().unwrap();
+    let connect = async || TcpStream::connect(("127.0.0.1", ports[1].number())).await;
+    let mut ends = [wait_until("the relay", TIMEOUT, connect).await.unwrap(), listener.accept().await.unwrap().0];
+    let (sent, began) = (Vec::from_iter((0..50_000).flat_map(u32::to_be_bytes)), Instant::now());
+    for (from, to) in [(0, 1), (1, 0)] {
+        ends[from].write_all(&sent).await.unwrap();
+        ends[from].shutdown().await.unwrap();
+        let mut received = Vec::new();
+        ends[to].read_to_end(&mut received).await.unwrap();
+        assert!(received == sent);
+    }
+    assert!(began.elapsed() >= Duration::from_millis(100));
 }
