@@ -42,7 +42,7 @@ record() {
         return
     fi
     say "$1: $(<"$report")"
-    for figure in per_second p50_ms p99_ms p99_us node_cpu_us lost; do
+    for figure in per_second p50_ms p99_ms p50_us p99_us node_cpu_us lost; do
         ! grep -q "\"$figure\": *[0-9]" "$report" || largest_of "$figure" "$report" >>"$RESULTS/$1.$figure"
     done
 }
