@@ -11,16 +11,16 @@ use drover_kv::{Error, Reason, Reservation, TxnId};
 use drover_txn::{TransactionOptions, is_conflict};
 use tokio::time::Instant;
 
-use crate::job::{Pipeline, Receipt};
+use crate::job::{Committed, Pipeline};
 use crate::large::LONGEST;
 use crate::queue::{Keys, Ready};
 use crate::wait::Woken;
 use crate::{Result, Store, Txn};
 
 /// A transaction takes no further job once it has this many, has grown by this much memory, or has run this long.
-const MAX_JOBS: usize = 1024;
-const MAX_BYTES: usize = 4 << 20;
-const MAX_RUN: Duration = Duration::from_millis(300);
+pub(crate) const MAX_JOBS: usize = 1024;
+pub(crate) const MAX_BYTES: usize = 4 << 20;
+pub(crate) const MAX_RUN: Duration = Duration::from_millis(300);
 /// Each conflict extends the next reservation by this much. It must outlast a run on a busy node, and delays the other
 /// nodes only if this one stalls.
 const LEASE_STEP: Duration = Duration::from_secs(1);
@@ -175,6 +175,9 @@ impl Batch {
         {
             return woken.finish(None);
         }
+        if self.conflicts > 0 || pipelines > 1 || txn.has_read_undeclared() {
+            self.store.note_busy(&self.keys);
+        }
         let size = jobs + woken.count();
         let outcome = match txn.commit().await {
             Err(error) if error.is_unknown() => Err(error),
@@ -188,7 +191,7 @@ impl Batch {
                 self.max_jobs = size / 2;
                 return woken.finish(None);
             }
-            result => result.map(|()| txn.into_receipt()),
+            result => result.map(|()| txn.into_committed()),
         };
         woken.finish(Some(&outcome));
         self.answer(jobs, &outcome);
@@ -246,7 +249,7 @@ impl Batch {
     }
 
     /// Answers the pipelines of the first `jobs` jobs.
-    fn answer(&mut self, mut jobs: usize, outcome: &Result<Receipt>) {
+    fn answer(&mut self, mut jobs: usize, outcome: &Result<Committed>) {
         while let Some(pipeline) = self.pipelines.pop_front_if(|_| jobs > 0) {
             let count = jobs.min(pipeline.steps.len());
             pipeline.answer(count, outcome);

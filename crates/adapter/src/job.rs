@@ -10,13 +10,24 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Result, Txn};
+use crate::forward::malformed;
+use crate::{Portable, Result, Txn};
 
 /// A function of a transaction. It may run several times, so it must have no other effect.
 pub trait Command<T>: Send + Sync + 'static {
     /// An error rolls the command back and is final. One that depends on the data, such as a failed condition, belongs
     /// in `T`, which is delivered only once the reads are validated.
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<T>>;
+
+    /// The command's description for another node. By default it runs only on this one.
+    fn portable(&self) -> Option<&dyn Portable> {
+        None
+    }
+
+    /// Reads the output of a portable command that took effect on another node. Returns `None` if it is malformed.
+    fn read_output(&self, _output: Bytes) -> Option<T> {
+        None
+    }
 }
 
 impl<T, F> Command<T> for F
@@ -61,7 +72,7 @@ pub struct Done<T> {
 }
 
 impl<T> Done<T> {
-    pub(crate) fn new(output: T, (snapshot, _charges): Receipt) -> Self {
+    pub(crate) fn new(output: T, (snapshot, _charges): Committed) -> Self {
         Self { output, snapshot, _charges }
     }
 }
@@ -74,7 +85,7 @@ impl<T> Done<Option<T>> {
 }
 
 /// The snapshot and the memory of a batch that took effect.
-pub(crate) type Receipt = (Timestamp, Arc<[Received]>);
+pub(crate) type Committed = (Timestamp, Arc<[Received]>);
 
 /// The jobs that one client sent together.
 pub(crate) struct Pipeline {
@@ -99,8 +110,11 @@ pub(crate) trait Call: Send + Sync {
     /// Runs the command and keeps its output.
     fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<()>>;
     /// Delivers the output or an error. `None` says that the job did not run.
-    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>);
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>);
     fn is_withdrawn(&self) -> bool;
+    fn portable(&self) -> Option<&dyn Portable>;
+    /// Keeps the output of a run on another node.
+    fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
 
 type Response<T> = Option<Result<Done<T>>>;
@@ -117,14 +131,23 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
         Box::pin(async move { self.command.run(txn).await.map(|output| self.output = Some(output)) })
     }
 
-    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>) {
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>) {
         let Self { output, client, .. } = *self;
-        let done = |receipt| Done::new(output.expect("the command succeeded"), receipt);
+        let done = |committed| Done::new(output.expect("the command succeeded"), committed);
         let _ = client.send(outcome.map(|outcome| outcome.map(done)));
     }
 
     fn is_withdrawn(&self) -> bool {
         self.client.is_closed()
+    }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        self.command.portable()
+    }
+
+    fn read_output(&mut self, output: Bytes) -> Result<()> {
+        self.output = Some(self.command.read_output(output).ok_or_else(malformed)?);
+        Ok(())
     }
 }
 
@@ -141,7 +164,7 @@ impl Pipeline {
     }
 
     /// Gives the first `count` jobs their results, and returns the others to the client.
-    pub fn answer(self, count: usize, outcome: &Result<Receipt>) {
+    pub fn answer(self, count: usize, outcome: &Result<Committed>) {
         // In reverse, so that the client wakes once.
         for (index, step) in self.steps.into_iter().enumerate().rev() {
             step.call.answer((index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err)));

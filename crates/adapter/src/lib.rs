@@ -13,6 +13,8 @@
 //!
 //! A command that finds nothing can [`Store::wait`] for a row. The batch that writes the row then runs it too.
 //!
+//! A [`Portable`] job on a busy row goes to the node that leads the row (`forward`), and joins the batches there.
+//!
 //! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction.
 //!
 //! # Invariants
@@ -28,6 +30,7 @@
 
 mod batch;
 mod commit;
+mod forward;
 mod job;
 mod large;
 mod queue;
@@ -38,6 +41,7 @@ mod wait;
 
 pub use drover_catalog::Version;
 use drover_kv::{Error, Reason};
+pub use forward::{Arrived, Portable};
 pub use job::{Command, Done, Job};
 pub use store::Store;
 pub use sweep::Layout;

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::batch::{self, Contention};
+use crate::forward::Origin;
 use crate::job::{Pipeline, Step};
 use crate::queue::Queue;
 use crate::wait::{Attempt, Lines};
@@ -32,6 +33,7 @@ pub struct Store {
     pub(crate) background: Session,
     pub(crate) queue: Mutex<Queue<Pipeline>>,
     pub(crate) contention: Mutex<Contention>,
+    pub(crate) origin: Mutex<Origin>,
     pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
@@ -49,6 +51,7 @@ impl Store {
             attachment,
             queue: Mutex::default(),
             contention: Mutex::default(),
+            origin: Mutex::default(),
             lines: Mutex::default(),
             hints,
             discarded: discarded.into(),
@@ -96,11 +99,18 @@ impl Store {
     }
 
     fn submit(self: &Arc<Self>, session: &Session, steps: Vec<Step>) {
-        // A user must not be able to delay the writers of rows that it may not write.
-        let keys =
-            steps.iter().flat_map(|step| &step.writes).filter(|key| self.may_write(session, key)).cloned().collect();
         let (session, arrived) = (self.attachment.bind(session), Instant::now());
         let pipeline = Pipeline { session, arrived, deadline: arrived + self.attachment.default_timeout(), steps };
+        match self.anchor_of(&pipeline) {
+            Some(anchor) => self.forward(anchor, pipeline),
+            None => self.run_here(pipeline),
+        }
+    }
+
+    pub(crate) fn run_here(self: &Arc<Self>, pipeline: Pipeline) {
+        // A user must not be able to delay the writers of rows that it may not write.
+        let declared = pipeline.steps.iter().flat_map(|step| &step.writes);
+        let keys = declared.filter(|key| self.may_write(&pipeline.session, key)).cloned().collect();
         let ready = self.queue.lock().arrive(keys, pipeline);
         if let Some(ready) = ready {
             batch::start(self, ready);

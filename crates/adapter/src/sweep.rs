@@ -26,6 +26,7 @@ use drover_wire::{ScanPageRequest, WriteOptions};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
+use crate::forward::RECEIPT_MARK;
 use crate::{Result, Store, unexpected};
 
 /// Holds the first key of the next turn. It is empty during the rest between two walks.
@@ -117,6 +118,7 @@ impl Sweeper<'_> {
             let (entries, at, is_last) = self.page(&range).await?;
             let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
             generations.dedup();
+            generations.retain(|(_, prefix)| !prefix.ends_with(RECEIPT_MARK));
             let (mut dead, mut live) = (Vec::new(), Vec::new());
             // All heads come first, because deleting may outlast the snapshot.
             for (key, prefix) in generations {

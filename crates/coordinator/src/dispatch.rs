@@ -125,7 +125,13 @@ impl Dispatcher {
         &self.directory
     }
 
-    pub(crate) fn peers(&self) -> &PeerPool {
+    /// This node.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// The connections to the other nodes.
+    pub fn peers(&self) -> &PeerPool {
         &self.peers
     }
 

@@ -342,6 +342,15 @@ guards! {
     /// H29: the timestamps of one batch would lie within one step, so their commits would share a revision.
     StepInBatch:
         "drover-oracle" "client::tests::callers_that_share_a_request_are_whole_steps_apart";
+    /// H88: a leader whose map lacks a new etcd keyspace would commit to it between two revisions.
+    UnknownKeyspaceHasStep:
+        "drover-raftgroup" "stamps::tests::only_writes_that_certainly_have_no_revision_are_exempt_from_the_step";
+    /// H88: a commit between two revisions would be stored instead of refused.
+    CommitHasRevision:
+        "drover-raftgroup" "stamps::tests::a_commit_between_two_revisions_is_refused";
+    /// H89: the expiry of locks would be set and checked against an old timestamp.
+    LockTimeIsFresh:
+        "drover-raftgroup" "stamps::tests::only_steps_that_ignore_the_time_reuse_a_timestamp";
     /// H29: a deposed oracle would keep issuing timestamps.
     OracleProvesLeadership:
         "drover-oracle::integration" "leadership::a_deposed_oracle_issues_nothing";
@@ -816,4 +825,23 @@ guards! {
     /// H85: a stale SQS receipt would delete a message that another consumer holds.
     ReceiptIsLatest:
         "drover-sqs" "tests::standard::a_stale_receipt_does_not_change_a_later_delivery";
+    /// H86: a forwarded command would run again after its executor had committed it and died.
+    ForwardedOutcomeKept:
+        "drover-e2e::e2e" "redis::forwarding::a_forwarded_command_applies_once_and_gets_its_reply_if_its_executor_dies",
+        "drover-e2e::e2e" "etcd::forwarding::a_txn_applies_once_and_gets_its_response_if_its_executor_stalls";
+    /// H86: a delayed request would run after its origin had given up on it.
+    LateForwardRefused:
+        "drover-adapter" "forward::receipt::tests::a_request_that_was_settled_or_overtaken_never_runs";
+
+    // Reads that reuse a proof of leadership.
+
+    /// H87: a deposed leader would serve a snapshot without its successor's writes.
+    ProofCoversTimestamp:
+        "drover-raftgroup::integration" "proven::a_proof_covers_no_later_timestamp_or_route_map";
+    /// H87: a deposed leader would serve a snapshot without the old versions that an adoption has copied since.
+    ProofCoversMap:
+        "drover-raftgroup::integration" "proven::a_proof_covers_no_later_timestamp_or_route_map";
+    /// H87: an isolated leader would go on serving dropped keyspaces, and reporting locks that are resolved.
+    ProofExpires:
+        "drover-raftgroup::integration" "proven::an_isolated_leader_stops_serving_a_proven_snapshot";
 }

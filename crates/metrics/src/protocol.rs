@@ -10,6 +10,7 @@ pub struct ProtocolMetrics {
     seconds: HistogramVec,
     errors: IntCounterVec,
     open: IntGaugeVec,
+    forwarded: IntCounterVec,
 }
 
 /// The series of one method.
@@ -38,7 +39,17 @@ impl ProtocolMetrics {
             ),
             errors: families.counters("drover_protocol_errors_total", "Calls and streams that failed", &labels),
             open: families.gauges("drover_protocol_calls_in_flight", "Open calls and streams", &labels[..2]),
+            forwarded: families.counters(
+                "drover_protocol_forwarded_total",
+                "Commands that were sent to the leader of their keys",
+                &["protocol", "outcome"],
+            ),
         }
+    }
+
+    /// Counts commands that were sent to the leader of their keys.
+    pub fn count_forwarded(&self, protocol: &str, outcome: &str, commands: usize) {
+        self.forwarded.with_label_values(&[protocol, outcome]).inc_by(commands as u64);
     }
 
     /// Creates the series of a method.

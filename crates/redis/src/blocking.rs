@@ -8,7 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Job, Store, Txn};
+use drover_adapter::{Command, Job, Portable, Store, Txn};
+use drover_front::Session;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::db::Blocked;
 use crate::dispatch::Admission;
+use crate::forward::{self, Unit, Waiter};
 use crate::rows::{Kind, head_key, head_keys};
 use crate::{Client, Context, Db, Error, Reply, Result, dispatch, table};
 
@@ -39,7 +41,7 @@ async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
     let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
     let Some(blocked) = blocked else { return Ok(reply) };
     let deadline = blocked.timeout.and_then(|timeout| started.checked_add(timeout));
-    let again = Again::new(first, blocked)?;
+    let again = Again { retry: Retry::new(first.command.clone(), blocked)?, first };
     let mut reply = Reply::NullArray;
     let stop = async { reply = stopped(client, deadline).await };
     Ok(wait(client, store, snapshot, again, stop).await?.unwrap_or(reply))
@@ -73,9 +75,9 @@ async fn wait(
             store = created(client) => store,
         },
     };
-    let rows: Vec<_> = again.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
+    let rows: Vec<_> = again.retry.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
     // Pops compete for elements. Readers of a stream do not.
-    let class = again.blocked.read.is_none().then_some(again.kind as u8);
+    let class = again.retry.blocked.read.is_none().then_some(again.retry.kind as u8);
     let session = client.session()?;
     loop {
         let done = match store.wait(session, rows.clone(), after, class, again.clone())?.until(&mut stop).await {
@@ -144,31 +146,61 @@ impl Command<Attempt> for First {
             Ok((reply, db.blocked))
         })
     }
+
+    /// `XREAD` writes nothing, and so stays here.
+    fn portable(&self) -> Option<&dyn Portable> {
+        table::resolve(&self.command).is_ok_and(|spec| spec.is_write()).then_some(self)
+    }
+
+    fn read_output(&self, output: Bytes) -> Option<Attempt> {
+        forward::read_output(&self.context, &self.admission, output)
+    }
 }
 
-/// A command that waits. Unlike its first run, it ignores keys of other types.
+impl Portable for First {
+    fn user(&self) -> &Session {
+        self.context.user()
+    }
+
+    fn encode(&self, _: bool) -> Bytes {
+        forward::encode(&self.context, Unit::Single(self.command[..].into()))
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.left.is_cancelled()
+    }
+}
+
+/// A command that waits.
 #[derive(Clone)]
 struct Again {
     first: First,
+    retry: Retry,
+}
+
+/// Each later run of a command. Unlike the first, it ignores keys of other types.
+#[derive(Clone)]
+pub(crate) struct Retry {
+    command: Vec<Bytes>,
     blocked: Blocked,
     kind: Kind,
     /// The index of the first key in a pop.
     keys_at: usize,
 }
 
-impl Again {
-    fn new(first: First, blocked: Blocked) -> Result<Self> {
-        let (kind, keys_at) = match table::resolve(&first.command)?.name {
+impl Retry {
+    pub fn new(command: Vec<Bytes>, blocked: Blocked) -> Result<Self> {
+        let (kind, keys_at) = match table::resolve(&command)?.name {
             "xread" => (Kind::Stream, 0),
             "bzpopmin" | "bzpopmax" => (Kind::SortedSet, 1),
             "bzmpop" => (Kind::SortedSet, 3),
             "blmpop" => (Kind::List, 3),
             _ => (Kind::List, 1),
         };
-        Ok(Self { first, blocked, kind, keys_at })
+        Ok(Self { command, blocked, kind, keys_at })
     }
 
-    async fn attempt(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
+    pub async fn attempt(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
         let names = &self.blocked.names;
         let heads = db.heads(names).await?;
         if let Some(read) = &self.blocked.read {
@@ -179,7 +211,7 @@ impl Again {
         let ready = heads.iter().position(|head| head.as_ref().is_some_and(|head| head.kind() == self.kind));
         let Some(ready) = ready else { return Ok(None) };
         // The pop stops at its first key that exists.
-        let mut command = self.first.command.clone();
+        let mut command = self.command.clone();
         command.swap(self.keys_at, self.keys_at + ready);
         dispatch::call(db, &command).await.map(Some)
     }
@@ -190,9 +222,33 @@ impl Command<Option<Reply>> for Again {
         Box::pin(async move {
             let First { context, admission, .. } = &self.first;
             admission.begin(context);
-            let reply = self.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
+            let reply =
+                self.retry.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
             admission.end(context, txn, reply.as_ref());
             Ok(reply)
         })
+    }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        self.first.portable().and(Some(self))
+    }
+
+    fn read_output(&self, output: Bytes) -> Option<Option<Reply>> {
+        self.first.read_output(output).map(|(reply, _)| Some(reply))
+    }
+}
+
+impl Portable for Again {
+    fn user(&self) -> &Session {
+        self.first.user()
+    }
+
+    fn encode(&self, _: bool) -> Bytes {
+        let waiter = Waiter { command: self.retry.command.clone(), names: self.retry.blocked.names.clone() };
+        forward::encode(&self.first.context, Unit::Again(waiter))
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.first.is_abandoned()
     }
 }

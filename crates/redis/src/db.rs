@@ -20,6 +20,12 @@ pub(crate) struct Context {
     pub resp3: bool,
 }
 
+impl Context {
+    pub fn user(&self) -> &Session {
+        self.session.as_ref().expect("a job has a session")
+    }
+}
+
 /// One database, as a transaction sees it.
 pub(crate) struct Db<'a> {
     pub txn: &'a mut Txn,

@@ -29,6 +29,7 @@ mod db;
 mod dispatch;
 mod draws;
 mod error;
+mod forward;
 mod glob;
 mod multi;
 mod node;

@@ -43,6 +43,8 @@ pub trait Host: Send + Sync {
 pub(crate) struct Node {
     pub databases: Databases,
     pub scripts: Scripts,
+    /// Those that other nodes have sent with their commands.
+    pub forwarded_scripts: Scripts,
     pub contact: Contact,
     pub draws: SpareDraws,
     pub pubsub: PubSub,
@@ -58,6 +60,7 @@ impl Node {
         Self {
             databases: Databases::new(keyspace),
             scripts: Scripts::default(),
+            forwarded_scripts: Scripts::default(),
             contact: Contact::default(),
             draws: SpareDraws::default(),
             pubsub: PubSub::default(),
@@ -76,6 +79,6 @@ impl Node {
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>) {
         let closing = self.clients.close_abandoned_transactions(self.config.server.slow_client_timeout);
-        tokio::join!(closing, self.contact.run(&self), self.databases.run(), pubsub::run(Arc::clone(&self)));
+        tokio::join!(closing, self.contact.run(&self), self.databases.run(&self), pubsub::run(Arc::clone(&self)));
     }
 }

@@ -20,7 +20,8 @@ pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 /// One request's view.
 pub(crate) struct Conditions {
     pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
-    suspended: Suspended,
+    /// `None` for another node's request, which may use no dead-letter queue: only its origin could suspend one.
+    suspended: Option<Suspended>,
     /// The dead-letter queue that the request has last used.
     tried: Mutex<Option<Name>>,
 }
@@ -28,7 +29,16 @@ pub(crate) struct Conditions {
 impl Conditions {
     pub fn new(suspended: Suspended) -> Self {
         let wall_ms = Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-        Self { wall_ms, suspended, tried: Mutex::default() }
+        Self { wall_ms, suspended: Some(suspended), tried: Mutex::default() }
+    }
+
+    pub fn forwarded() -> Self {
+        Self { suspended: None, ..Self::new(Suspended::default()) }
+    }
+
+    /// Whether the request has asked for a dead-letter queue.
+    pub fn has_tried_target(&self) -> bool {
+        self.tried.lock().is_some()
     }
 
     /// How much is left of a timeout that only a jump of cluster time has ended.
@@ -39,8 +49,8 @@ impl Conditions {
 
     /// Whether the request may use a dead-letter queue. If so, its next failure is blamed on that queue.
     pub fn try_target(&self, target: &Name) -> bool {
-        let is_allowed = !self.suspended.lock().contains(target);
-        if is_allowed {
+        let is_allowed = self.suspended.as_ref().is_some_and(|suspended| !suspended.lock().contains(target));
+        if is_allowed || self.suspended.is_none() {
             *self.tried.lock() = Some(target.clone());
         }
         is_allowed
@@ -49,11 +59,11 @@ impl Conditions {
     /// After a failure of the cluster, suspends the dead-letter queue that was tried until it responds again. Returns
     /// whether there was one.
     pub fn suspend_target(&self, store: &Arc<Store>) -> bool {
-        let Some(target) = self.tried.lock().take() else { return false };
-        let mut suspended = self.suspended.lock();
+        let Some((target, shared)) = self.tried.lock().take().zip(self.suspended.as_ref()) else { return false };
+        let mut suspended = shared.lock();
         if !suspended.contains(&target) {
             suspended.push(target.clone());
-            tokio::spawn(resume(Arc::clone(store), Arc::downgrade(&self.suspended), target));
+            tokio::spawn(resume(Arc::clone(store), Arc::downgrade(shared), target));
         }
         true
     }

@@ -23,16 +23,32 @@ type Answer = Result<Option<Bytes>, Error>;
 type Handler = Box<dyn Fn(NodeId, Bytes) -> BoxFuture<'static, Answer> + Send + Sync>;
 
 /// By the port's name.
-pub(crate) type Handlers = RwLock<BTreeMap<&'static str, Handler>>;
+pub(crate) type Handlers = RwLock<BTreeMap<String, Handler>>;
 
 impl PeerPool {
     /// Answers the questions for `port`. The handler gets the node that asks, and returns `None` once the port has closed.
     pub fn serve_port(
         &self,
-        port: &'static str,
+        port: &str,
         handler: impl Fn(NodeId, Bytes) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     ) {
-        self.ports.write().insert(port, Box::new(handler));
+        self.ports.write().insert(port.to_owned(), Box::new(handler));
+    }
+
+    /// Drops the handler of `port`.
+    pub fn close_port(&self, port: &str) {
+        let _handler = self.ports.write().remove(port);
+    }
+
+    /// Like [`PeerPool::ask_port`], but the question arrives at most once. Also returns `None` without a direct link.
+    ///
+    /// # Errors
+    /// The port's error, or that no response arrived.
+    pub async fn ask_port_once(&self, node: NodeId, port: &str, question: Bytes, deadline: Instant) -> Answer {
+        if !self.is_connected(node) {
+            return Ok(None);
+        }
+        self.send_question(node, self.question(node, port, question), deadline).await
     }
 
     /// Asks `port` of another node, through a third one if the direct link is down. Returns `None` if the node does not
@@ -41,8 +57,7 @@ impl PeerPool {
     /// # Errors
     /// The port's error, or that no response arrived. A question may arrive more than once.
     pub async fn ask_port(&self, node: NodeId, port: &str, question: Bytes, deadline: Instant) -> Answer {
-        let (from_node, to_node) = (self.me.node_id.0, node.0);
-        let request = v1::AskPortRequest { port: port.to_owned(), question, from_node, to_node, timeout_ms: 0 };
+        let request = self.question(node, port, question);
         let direct = self.send_question(node, request.clone(), deadline).await;
         if direct.is_err() && !self.is_connected(node) {
             for relay in self.nodes().into_iter().filter(|relay| self.is_connected(*relay)).take(MAX_RELAYS) {
@@ -65,6 +80,11 @@ impl PeerPool {
             return Ok(None);
         };
         answer.await
+    }
+
+    fn question(&self, node: NodeId, port: &str, question: Bytes) -> v1::AskPortRequest {
+        let (from_node, to_node) = (self.me.node_id.0, node.0);
+        v1::AskPortRequest { port: port.to_owned(), question, from_node, to_node, timeout_ms: 0 }
     }
 
     async fn send_question(&self, node: NodeId, mut request: v1::AskPortRequest, deadline: Instant) -> Answer {

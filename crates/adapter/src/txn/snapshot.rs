@@ -102,6 +102,10 @@ impl Snapshot {
         self.reader()?.count(range.clone()).await
     }
 
+    pub fn has_sent_requests(&self) -> bool {
+        self.requests.load(Ordering::Relaxed) > 0
+    }
+
     fn live_rows(&self, keys: &[Bytes], versions: Vec<Option<Versioned>>, at: Timestamp) -> Vec<Option<Row>> {
         keys.iter().zip(versions).map(|(key, version)| self.live_row(key, version?, at)).collect()
     }

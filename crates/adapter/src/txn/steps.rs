@@ -11,7 +11,7 @@ use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
 
 use super::snapshot::Snapshot;
 use super::{Row, Savepoint, Txn};
-use crate::job::Receipt;
+use crate::job::Committed;
 use crate::{Result, Store, commit};
 
 /// Three times this many ranges fit a reservation.
@@ -44,6 +44,15 @@ impl Txn {
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
         (self.purpose, self.expiring) = (None, None);
+    }
+
+    /// Lets scans read ahead for the commands that one job stands for.
+    pub(crate) fn expect_jobs(&mut self, jobs: usize) {
+        self.read_ahead += jobs;
+    }
+
+    pub(crate) fn has_read_undeclared(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(Snapshot::has_sent_requests)
     }
 
     pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
@@ -115,7 +124,7 @@ impl Txn {
         keys.chain(self.read_ranges).filter_map(|(range, writable)| writable.then_some(range)).collect()
     }
 
-    pub(crate) fn into_receipt(self) -> Receipt {
+    pub(crate) fn into_committed(self) -> Committed {
         (self.now, self.charges.into())
     }
 }

@@ -17,12 +17,15 @@ const MAX_ROWS_PER_WAITER: usize = 1024;
 
 /// Also a place in a line. The default is before every waiter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct WaiterId {
+pub(crate) struct WaiterId {
     class: Option<u8>,
     arrival: u64,
 }
 
 impl WaiterId {
+    /// The place before the waiters that have a class.
+    pub const COMPETITORS: Self = Self { class: Some(0), arrival: 0 };
+
     /// The place behind all waiters that find nothing if this one does.
     pub fn past_competitors(self) -> Self {
         if self.class.is_some() { Self { arrival: u64::MAX, ..self } } else { self }
@@ -46,8 +49,8 @@ struct Waiter<T> {
     after: Timestamp,
     /// `None` while a batch has claimed it.
     item: Option<T>,
-    /// A batch found it claimed, and may have had something for it.
-    was_skipped: bool,
+    /// The rows whose batches found it claimed, and may have had something for it.
+    skipped_by: BTreeSet<Bytes>,
 }
 
 pub(crate) struct Lines<T> {
@@ -86,7 +89,7 @@ impl<T> Lines<T> {
                 line.due.notify_one();
             }
         }
-        self.waiters.insert(id, Waiter { rows, after, item: Some(item), was_skipped: false });
+        self.waiters.insert(id, Waiter { rows, after, item: Some(item), skipped_by: BTreeSet::new() });
         Ok((id, opened))
     }
 
@@ -125,7 +128,7 @@ impl<T> Lines<T> {
     pub(super) fn claim(&mut self, row: &Bytes, place: WaiterId, snapshot: Timestamp) -> Option<(WaiterId, T)> {
         self.lines.get(row)?.waiters.range((Excluded(place), Unbounded)).find_map(|id| {
             let waiter = self.waiters.get_mut(id).filter(|waiter| waiter.after <= snapshot)?;
-            waiter.was_skipped = waiter.item.is_none();
+            waiter.skipped_by.extend(waiter.item.is_none().then(|| row.clone()));
             Some((*id, waiter.item.take()?))
         })
     }
@@ -134,9 +137,7 @@ impl<T> Lines<T> {
     pub(super) fn put_back(&mut self, id: WaiterId, item: T) -> Option<T> {
         let Some(waiter) = self.waiters.get_mut(&id) else { return Some(item) };
         waiter.item = Some(item);
-        if waiter.was_skipped {
-            waiter.rows.iter().for_each(|row| self.lines[row].due.notify_one());
-        }
+        std::mem::take(&mut waiter.skipped_by).iter().for_each(|row| self.lines[row].due.notify_one());
         None
     }
 

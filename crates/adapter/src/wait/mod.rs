@@ -5,6 +5,7 @@
 //! A command that found nothing is parked in the `lines` of its rows. A batch that uses such a row runs the waiters in its
 //! own transaction (`woken`): before its first job, and after each job that writes the row. A push and the pop that it
 //! enables therefore share one commit. For the writes of other nodes, each line has one `watch`, which starts a batch.
+//! If the row's commands run on another node, attempts go there instead (`forwarded`).
 //!
 //! # Invariants
 //!
@@ -12,6 +13,7 @@
 //! - A waiter is in at most one transaction. Once that may commit, the waiter gets its outcome, even if it was stopped.
 //! - The waiters of one row and class succeed in order of arrival. There is no order among nodes.
 
+mod forwarded;
 mod lines;
 mod watch;
 mod woken;
@@ -23,14 +25,16 @@ use drover_front::Session;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
+pub(crate) use forwarded::Attempts;
 use futures::future::BoxFuture;
 pub(crate) use lines::Lines;
 use lines::WaiterId;
 use tokio::sync::oneshot;
 pub(crate) use woken::Woken;
 
-use crate::job::Receipt;
-use crate::{Command, Done, Result, Store, Txn};
+use crate::forward::malformed;
+use crate::job::Committed;
+use crate::{Command, Done, Portable, Result, Store, Txn};
 
 type Response<T> = Option<Result<Done<T>>>;
 
@@ -67,6 +71,18 @@ impl Store {
             tokio::spawn(watch::run(Arc::clone(self), row, after, due));
         }
         Ok(Waiting { store: Arc::clone(self), id, response })
+    }
+
+    fn answer_waiter(&self, id: WaiterId, attempt: Box<dyn Attempt>, outcome: Result<Committed>) {
+        self.lines.lock().remove(id);
+        attempt.answer(Some(outcome));
+    }
+
+    fn put_back(&self, id: WaiterId, attempt: Box<dyn Attempt>) {
+        let stopped = self.lines.lock().put_back(id, attempt);
+        if let Some(attempt) = stopped {
+            attempt.answer(None);
+        }
     }
 }
 
@@ -117,7 +133,12 @@ pub(crate) trait Attempt: Send + Sync {
     /// Runs the command as its user, keeps its output, and returns whether it has one.
     fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<bool>>;
     /// Delivers the output or an error. `None` says that the command has had no effect.
-    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>);
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>);
+    /// Whether its client has left. One that has only timed out still takes an output.
+    fn is_abandoned(&self) -> bool;
+    fn portable(&self) -> Option<&dyn Portable>;
+    /// Keeps the output of a run on another node.
+    fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
 
 struct TypedAttempt<T> {
@@ -136,9 +157,22 @@ impl<T: Send + Sync + 'static> Attempt for TypedAttempt<T> {
         })
     }
 
-    fn answer(self: Box<Self>, outcome: Option<Result<Receipt>>) {
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>) {
         let Self { output, client, .. } = *self;
-        let done = |receipt| Done::new(output.expect("the command succeeded"), receipt);
+        let done = |committed| Done::new(output.expect("the command succeeded"), committed);
         let _ = client.send(outcome.map(|outcome| outcome.map(done)));
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.client.is_closed() || self.portable().is_some_and(Portable::is_abandoned)
+    }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        self.command.portable()
+    }
+
+    fn read_output(&mut self, output: Bytes) -> Result<()> {
+        self.output = Some(self.command.read_output(output).flatten().ok_or_else(malformed)?);
+        Ok(())
     }
 }

@@ -10,8 +10,8 @@ use drover_hlc::Timestamp;
 use futures::TryStreamExt;
 use tokio::time::sleep;
 
-use super::closed;
 use super::lines::Due;
+use super::{closed, forwarded};
 use crate::{Job, Result, Store};
 
 /// A line stays open this long after a waiter came, because a worker soon waits again.
@@ -63,6 +63,9 @@ async fn serve(store: &Arc<Store>, row: &Bytes, due: &Due) {
     loop {
         due.notified().await;
         while store.lines.lock().has_waiters(row) {
+            if store.is_forwarded(row) && forwarded::serve(store, row).await {
+                break;
+            }
             // The job only declares the row. Its batch runs the waiters.
             let job = Job::from_fn(Vec::new(), vec![row.clone()], |_| Box::pin(async { Ok(()) }));
             if store.run_one(&store.background, job).await.is_ok() {

@@ -9,7 +9,7 @@ use drover_kv::{Error, Reason};
 use drover_txn::is_conflict;
 
 use super::{Attempt, WaiterId};
-use crate::job::Receipt;
+use crate::job::Committed;
 use crate::{Result, Store, Txn};
 
 /// The pause before a line is served again after a failure.
@@ -72,7 +72,7 @@ impl Woken {
         let result = attempt.run(txn).await;
         if result == Ok(false) {
             txn.rollback(savepoint);
-            self.put_back(id, attempt);
+            self.store.put_back(id, attempt);
             return id.past_competitors();
         }
         self.note(txn.written_since(&savepoint));
@@ -80,10 +80,10 @@ impl Woken {
             Ok(()) => self.served.push((id, attempt)),
             Err(error) if is_temporary(&error) || (error.reason == Reason::BatchTooLarge && !is_first) => {
                 self.has_failed = true;
-                self.put_back(id, attempt);
+                self.store.put_back(id, attempt);
                 return id.past_competitors();
             }
-            Err(error) => self.answer(id, attempt, Err(error)),
+            Err(error) => self.store.answer_waiter(id, attempt, Err(error)),
         }
         id
     }
@@ -94,11 +94,11 @@ impl Woken {
     }
 
     /// Answers the served waiters. They wait again if the transaction was abandoned (`None`) or failed temporarily.
-    pub fn finish(mut self, outcome: Option<&Result<Receipt>>) {
+    pub fn finish(mut self, outcome: Option<&Result<Committed>>) {
         for (id, attempt) in std::mem::take(&mut self.served) {
             match outcome.filter(|outcome| !outcome.as_ref().is_err_and(is_temporary)) {
-                Some(outcome) => self.answer(id, attempt, outcome.clone()),
-                None => self.put_back(id, attempt),
+                Some(outcome) => self.store.answer_waiter(id, attempt, outcome.clone()),
+                None => self.store.put_back(id, attempt),
             }
         }
         // What this transaction took is still there, and no further change may come to report it.
@@ -107,18 +107,6 @@ impl Woken {
                 tokio::time::sleep(BACKOFF).await;
                 self.visited.iter().for_each(|row| self.store.lines.lock().retry(row));
             });
-        }
-    }
-
-    fn answer(&self, id: WaiterId, attempt: Box<dyn Attempt>, outcome: Result<Receipt>) {
-        self.store.lines.lock().remove(id);
-        attempt.answer(Some(outcome));
-    }
-
-    fn put_back(&self, id: WaiterId, attempt: Box<dyn Attempt>) {
-        let stopped = self.store.lines.lock().put_back(id, attempt);
-        if let Some(attempt) = stopped {
-            attempt.answer(None);
         }
     }
 }

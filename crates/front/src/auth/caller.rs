@@ -88,7 +88,11 @@ impl Caller {
         self.principal().map(Principal::name)
     }
 
-    fn principal(&self) -> Option<&Principal> {
+    pub(super) fn remote(&self) -> Option<SocketAddr> {
+        self.known.as_ref()?.remote
+    }
+
+    pub(super) fn principal(&self) -> Option<&Principal> {
         self.known.as_ref().map(|known| &known.principal)
     }
 

@@ -8,7 +8,8 @@
 //!
 //! # Invariants
 //!
-//! - Only the node that receives a request authorizes it. It calls other nodes as a node.
+//! - The node that receives a request authorizes it, and calls other nodes as a node. Only a forwarded command takes its
+//!   caller along, in a `delegation`.
 //! - The policy allows only scrapes of the metrics once its proof from the catalog's leader is a minute old, and a
 //!   user's request is denied only by a policy that was proven after the request arrived.
 //! - A user's idempotency keys and transaction ids never equal another user's, whether or not the node enforces.
@@ -17,6 +18,7 @@
 mod authority;
 mod caller;
 mod credentials;
+mod delegation;
 mod denials;
 mod footprint;
 mod key_set;
@@ -33,6 +35,7 @@ pub mod token;
 pub use authority::Authority;
 pub use caller::{Caller, Identity};
 pub use credentials::Credentials;
+pub(crate) use delegation::Delegation;
 pub(crate) use footprint::Footprint;
 pub use operation::{Operation, Privilege};
 pub use permissions::Permissions;

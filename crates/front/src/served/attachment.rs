@@ -105,6 +105,10 @@ impl Attachment {
         Session::new(Caller::anonymous().bound(Binding::background(self.clone())), self.0.memory.clone())
     }
 
+    pub(super) fn memory(&self) -> &Memory {
+        &self.0.memory
+    }
+
     pub(super) fn front(&self) -> &Front {
         &self.0.front
     }

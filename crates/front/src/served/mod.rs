@@ -13,6 +13,7 @@
 
 mod attachment;
 mod binding;
+mod forward;
 mod large;
 mod state;
 

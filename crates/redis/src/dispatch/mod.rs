@@ -24,7 +24,7 @@ pub(crate) use call::call;
 use drover_adapter::Txn;
 use drover_front::Operation;
 use drover_hlc::Timestamp;
-pub(crate) use space::Admission;
+pub(crate) use space::{Admission, take_changes};
 
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, Reply, Result, blocking};

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 
 use super::work::{self, Abandonment, Work};
 use crate::error::denied;
+use crate::forward::{Unit, Words};
 use crate::rows::{decode_string, encode_string, head_key, is_long};
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Reply, Result, script};
@@ -19,14 +20,15 @@ const MAX_COMMANDS: usize = 1024;
 struct Single {
     spec: &'static Spec,
     command: Vec<Bytes>,
+    /// What the client gave instead of the source.
+    script_name: Option<Bytes>,
 }
 
 impl Single {
     async fn prepare(client: &Client, spec: &'static Spec, mut command: Vec<Bytes>) -> Result<Self> {
-        if spec.has(Flag::Script) {
-            Box::pin(script::prepare(client, &mut command)).await?;
-        }
-        Ok(Self { spec, command })
+        let script_name =
+            if spec.has(Flag::Script) { Box::pin(script::prepare(client, &mut command)).await? } else { None };
+        Ok(Self { spec, command, script_name })
     }
 }
 
@@ -37,6 +39,21 @@ impl Work for Single {
 
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>> {
         super::call(db, &self.command)
+    }
+
+    fn has(&self, flag: Flag) -> bool {
+        self.spec.has(flag)
+    }
+
+    fn unit(&self, is_whole: bool) -> Unit {
+        let mut command = Words::from(&self.command[..]);
+        match self.script_name.clone() {
+            Some(name) if !is_whole => {
+                command.words[1] = name;
+                Unit::NamedScript(command)
+            }
+            script_name => Unit::Single(Words { script_name, ..command }),
+        }
     }
 }
 

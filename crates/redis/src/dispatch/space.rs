@@ -23,6 +23,7 @@ use drover_adapter::{Purpose, Txn};
 use parking_lot::Mutex;
 
 use super::taken::Taken;
+use crate::forward::Changes;
 use crate::{Context, Reply};
 
 /// A connection's allowance for updates, and the most credit that earlier removals leave.
@@ -183,6 +184,14 @@ pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], r
     with_account(context, |account| account.tally.add(name, command, reply_bytes));
 }
 
+/// Ends a unit of another node's connection.
+pub(crate) fn take_changes(context: &Context) -> Changes {
+    let mut tally = Tally::default();
+    with_account(context, |account| tally = std::mem::take(&mut account.tally));
+    let Tally { pops, unschedules, removed_bytes, added_bytes, .. } = tally;
+    Changes { pops, unschedules, removed_bytes: removed_bytes as u64, added_bytes: added_bytes as u64 }
+}
+
 /// The admission of one unit. It earns or pays once, however often it runs.
 #[derive(Default)]
 pub(crate) struct Admission {
@@ -205,6 +214,22 @@ impl Admission {
             let purpose = self.decide(&std::mem::take(tally), balance, &SHARED, has_space);
             txn.admit_as(purpose);
         });
+    }
+
+    /// Accounts for a unit that another node has run, which it does only while there is space.
+    pub fn end_forwarded(&self, context: &Context, changes: &Changes, reply: &Reply) {
+        let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
+        let tally = Tally {
+            pops: changes.pops,
+            unschedules: changes.unschedules,
+            removed_bytes,
+            added_bytes,
+            ..Tally::default()
+        };
+        if tally.pops {
+            SHARED.taken.lock().remember(reply);
+        }
+        with_account(context, |account| _ = self.decide(&tally, &mut account.balance, &SHARED, || true));
     }
 
     fn decide(&self, tally: &Tally, balance: &mut Balance, shared: &Shared, has_space: impl Fn() -> bool) -> Purpose {

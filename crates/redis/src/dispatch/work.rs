@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Job, Store, Txn};
+use drover_adapter::{Command, Job, Portable, Store, Txn};
+use drover_front::Session;
 use drover_kv::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Admission;
+use crate::forward::{self, Unit};
+use crate::table::Flag;
 use crate::{Client, Context, Db, Error, Reply, Result};
 
 /// One command, or the commands of an `EXEC`.
@@ -19,6 +22,17 @@ pub(crate) trait Work: Send + Sync + 'static {
 
     /// It may run several times. An error that is not fatal must leave no writes behind.
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>>;
+
+    /// Whether any of its commands has the flag.
+    fn has(&self, flag: Flag) -> bool;
+
+    /// Whether another node can run it. A scan gains nothing there.
+    fn is_portable(&self) -> bool {
+        !self.has(Flag::Scans)
+    }
+
+    /// See [`Portable::encode`].
+    fn unit(&self, is_whole: bool) -> Unit;
 }
 
 /// A command can wait for minutes behind a large transaction. If its client has given up, a pop would lose its element.
@@ -48,11 +62,16 @@ impl Abandonment {
     }
 }
 
-struct InContext<W>(W, Context, Admission, Abandonment);
+struct InContext<W> {
+    work: W,
+    context: Context,
+    admission: Admission,
+    abandonment: Abandonment,
+}
 
 impl<W: Work> Command<Reply> for InContext<W> {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
-        let Self(work, context, admission, abandonment) = self;
+        let Self { work, context, admission, abandonment } = self;
         Box::pin(async move {
             // A client that resends after each timeout would never see a large command finish.
             if abandonment.has_happened() && !txn.is_large() {
@@ -64,11 +83,38 @@ impl<W: Work> Command<Reply> for InContext<W> {
             Ok(reply)
         })
     }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        self.work.is_portable().then_some(self)
+    }
+
+    fn read_output(&self, output: Bytes) -> Option<Reply> {
+        forward::read_output(&self.context, &self.admission, output).map(|(reply, _)| reply)
+    }
+}
+
+impl<W: Work> Portable for InContext<W> {
+    fn user(&self) -> &Session {
+        self.context.user()
+    }
+
+    fn encode(&self, is_whole: bool) -> Bytes {
+        forward::encode(&self.context, self.work.unit(is_whole))
+    }
+
+    fn has_undeclared_reads(&self) -> bool {
+        self.work.has(Flag::Script)
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.abandonment.has_happened()
+    }
 }
 
 pub(super) fn job(client: &Client, work: impl Work) -> Job<Reply> {
     let (reads, writes) = work.rows();
-    Job::new(reads, writes, InContext(work, client.context(), Admission::default(), Abandonment::of(client)))
+    let (context, abandonment) = (client.context(), Abandonment::of(client));
+    Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment })
 }
 
 /// Runs `work` in `store`, which is the result of [`Databases::existing`](crate::databases::Databases::existing).

@@ -5,13 +5,16 @@ use futures::future::BoxFuture;
 
 use super::{Multi, Queued, Watches, discarded};
 use crate::dispatch::work::{self, Work};
-use crate::table::{Flag, Function};
+use crate::forward::{Exec, Unit, Words};
+use crate::table::{self, Flag, Function};
 use crate::{Args, Client, Db, Error, Reply, Result, dispatch, script};
 
-struct Transaction {
+pub(crate) struct Transaction {
     watches: Watches,
     /// Only the data commands.
     commands: Vec<Queued>,
+    /// Whether its watches were void from the start, which only this node knows.
+    is_doomed: bool,
 }
 
 pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
@@ -52,7 +55,7 @@ async fn commit(client: &Client, watches: Watches, queue: &[Queued]) -> Result<R
         }
     }
     let store = client.node.databases.existing(client.db).await?;
-    work::run(client, store, Transaction { watches, commands }).await
+    work::run(client, store, Transaction { is_doomed: watches.are_void(), watches, commands }).await
 }
 
 impl Work for Transaction {
@@ -81,9 +84,32 @@ impl Work for Transaction {
             }
         })
     }
+
+    fn has(&self, flag: Flag) -> bool {
+        self.commands.iter().any(|(spec, _)| spec.has(flag))
+    }
+
+    fn is_portable(&self) -> bool {
+        !self.has(Flag::Scans) && !self.is_doomed
+    }
+
+    fn unit(&self, _: bool) -> Unit {
+        let commands = self.commands.iter().map(|(_, command)| command[..].into()).collect();
+        Unit::Exec(Exec { commands, watches: self.watches.to_messages() })
+    }
 }
 
 impl Transaction {
+    /// Reads another node's transaction.
+    pub fn open(Exec { commands, watches }: Exec) -> Option<Self> {
+        let commands = commands.into_iter().map(|Words { words, .. }| Some((table::resolve(&words).ok()?, words)));
+        Some(Self {
+            watches: Watches::from_messages(watches),
+            commands: commands.collect::<Option<_>>()?,
+            is_doomed: false,
+        })
+    }
+
     async fn run_commands(&self, db: &mut Db<'_>) -> Result<Reply> {
         if self.watches.have_changed(db.txn).await? {
             return Ok(Reply::NullArray);

@@ -12,7 +12,7 @@ mod watch;
 use bytes::Bytes;
 use drover_front::budget::SMALL_BYTES;
 use drover_front::{Memory, Received};
-pub(crate) use exec::exec;
+pub(crate) use exec::{Transaction, exec};
 use watch::Watches;
 pub(crate) use watch::{unwatch, watch};
 

@@ -10,6 +10,7 @@ use drover_keys::Interval;
 
 use super::Multi;
 use crate::error::denied;
+use crate::forward::Watch;
 use crate::rows::{head_key, head_keys};
 use crate::{Args, Client, Error, Reply, Result};
 
@@ -38,9 +39,23 @@ impl Watches {
         }
     }
 
+    pub fn to_messages(&self) -> Vec<Watch> {
+        self.heads.iter().map(|(head, since)| Watch { head: head.clone(), since: since.raw() }).collect()
+    }
+
+    pub fn from_messages(watches: Vec<Watch>) -> Self {
+        let heads = watches.into_iter().map(|Watch { head, since }| (head, Timestamp::from_raw(since))).collect();
+        Self { heads, ..Self::default() }
+    }
+
+    /// Whether the keys count as changed, whatever their rows say.
+    pub fn are_void(&self) -> bool {
+        self.is_broken || self.store.as_ref().is_some_and(|store| store.attachment().has_ended())
+    }
+
     /// Whether a key was written, deleted or expired since it was watched.
     pub async fn have_changed(&self, txn: &mut Txn) -> Result<bool> {
-        if self.is_broken || self.store.as_ref().is_some_and(|store| store.attachment().has_ended()) {
+        if self.are_void() {
             return Ok(true);
         }
         for (head, since) in &self.heads {

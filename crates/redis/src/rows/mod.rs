@@ -10,6 +10,7 @@
 //! | `N`, the [`Head`] | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
+//! | `N 00 "receipt" …` | the adapter's receipt of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |

@@ -30,7 +30,7 @@ struct Entry {
 }
 
 impl Scripts {
-    pub(super) fn get(&self, name: &[u8], now: Instant) -> Option<Bytes> {
+    pub fn get(&self, name: &[u8], now: Instant) -> Option<Bytes> {
         let mut generations = self.0.lock();
         if let Some(entry) = generations.old.remove(name) {
             generations.insert(name, entry);
@@ -40,7 +40,7 @@ impl Scripts {
     }
 
     /// Copies `source`, which may be a part of a large buffer.
-    pub(super) fn insert(&self, name: &[u8], source: &[u8], read_at: Option<Instant>) {
+    pub fn insert(&self, name: &[u8], source: &[u8], read_at: Option<Instant>) {
         self.0.lock().insert(name, Entry { source: Bytes::copy_from_slice(source), read_at });
     }
 

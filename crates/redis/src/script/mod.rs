@@ -34,9 +34,9 @@ const PREFIX: &[u8] = b"\0\0s";
 const NAME_BYTES: usize = 40;
 
 /// Checks that the user may run scripts, and turns `EVALSHA` of a known script into `EVAL`. The command itself reports an
-/// unknown or invalid script, because that must not abort a `MULTI`.
-pub(crate) async fn prepare(client: &Client, command: &mut [Bytes]) -> Result<()> {
-    let [verb, script, ..] = command else { return Ok(()) };
+/// unknown or invalid script, because that must not abort a `MULTI`. Returns the name that it has replaced.
+pub(crate) async fn prepare(client: &Client, command: &mut [Bytes]) -> Result<Option<Bytes>> {
+    let [verb, script, ..] = command else { return Ok(None) };
     let is = |name: &str| verb.eq_ignore_ascii_case(name.as_bytes());
     if is("eval") || is("eval_ro") {
         authorize(client, "EVAL").await?;
@@ -44,10 +44,11 @@ pub(crate) async fn prepare(client: &Client, command: &mut [Bytes]) -> Result<()
     } else if is("evalsha") || is("evalsha_ro") {
         authorize(client, "EVALSHA").await?;
         if let Some(source) = find(client, script).await? {
-            (*verb, *script) = (if is("evalsha") { "eval" } else { "eval_ro" }.into(), source);
+            *verb = if is("evalsha") { "eval" } else { "eval_ro" }.into();
+            return Ok(Some(std::mem::replace(script, source)));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 pub(crate) async fn script(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {

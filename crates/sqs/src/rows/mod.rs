@@ -6,6 +6,7 @@
 //! | Key | Value | Expires |
 //! |---|---|---|
 //! | `Q` | [`Head`] | never |
+//! | `Q 00 "receipt" …` | The adapter's receipt of a forwarded request | soon |
 //! | `Q t` | [`Tags`] | never |
 //! | `G b sequence` | [`Message`], written once | with the message |
 //! | `G s sequence` | [`Delivery`], from the first receive on | with the message |

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::{StreamExt, stream};
 
 use super::*;
-use crate::redis::{Redis, dial, pipeline, text};
+use crate::redis::{Redis, dial, forwarding, pipeline, text};
 
 /// Commands, and their arguments. `$r` is a key that needs the read grant, `$w` the write grant, and `$b` both.
 const DATA: &[(&str, &str)] = &[
@@ -194,4 +194,21 @@ async fn a_denial_changes_nothing_and_a_cached_row_is_no_exception() {
     create(&root, "everywhere", &[Grant::WriteIn("*".into(), "".into())]).await;
     assert_eq!(pipeline(&mut open(&redis, Some("everywhere")).await, "SELECT 1; SET b 1").await, "OK; OK");
     assert!(text(&mut plain, "GET b").await.contains("no read grant on the key 'b'"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_script_has_only_the_grants_of_its_user() {
+    let redis = forwarding::start(Cluster::builder().with_tls()).await;
+    let root = as_user(&redis.cluster, 1, "root").await;
+    root.create_role("redis-scripts", &[Grant::WriteIn("redis".into(), "w".into())]).await.unwrap();
+    root.create_user("scripter", &["redis-scripts"]).await.unwrap();
+    let mut client = open(&redis, Some("scripter")).await;
+    assert_eq!(text(&mut client, "SET w v").await, "OK");
+    forwarding::make_busy(&redis, "w").await;
+    let before = forwarding::forwarded(&redis.cluster, 1, "ran").await;
+    for (command, expected) in [("SET w2 v", "OK"), ("GET w", "NOPERM"), ("SET other v", "NOPERM")] {
+        let reply = text(&mut client, &format!("EVAL return(redis.call(unpack(ARGV))) 1 w {command}")).await;
+        assert!(reply.starts_with(expected), "{command}: {reply}");
+    }
+    assert_eq!(forwarding::forwarded(&redis.cluster, 1, "ran").await, before + 3);
 }

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::cli::Cli;
+use crate::redis::forwarding::forwarded;
 
 /// A queue on one node.
 struct Queue(Client, &'static str);
@@ -97,6 +98,7 @@ async fn compete(aws: &Aws, name: &'static str, per_group: usize) {
         }
         assert_eq!(numbers, Vec::from_iter(0..per_group), "{name}");
     }
+    assert_ne!(join_all([1, 2, 3].map(|node| forwarded(&aws.cluster, node, "ran"))).await, [0; 3]);
 }
 
 /// A message is delayed, times out and becomes a dead letter in another group, while long polls wait on other nodes.
@@ -115,11 +117,11 @@ async fn dead_letter(aws: &Aws) {
 
     dead.call("PurgeQueue", json!({})).await;
     let native = aws.native_sqs().await;
-    let swept = async || match native.count(Interval::prefix("dead"), None).await.unwrap() {
-        1 => Ok(()),
+    let swept = async || match native.count(Interval::prefix("dead\0\x01g"), None).await.unwrap() {
+        0 => Ok(()),
         rows => Err(format!("{rows} rows")),
     };
-    wait_until("the sweeper to leave only the head", TIMEOUT, swept).await.unwrap();
+    wait_until("the sweeper to delete the messages", TIMEOUT, swept).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

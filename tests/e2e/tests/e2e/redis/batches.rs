@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::{GroupId, NodeId};
+use drover_keys::NodeId;
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
-use super::{Redis, head_key, pipeline, show, text};
+use super::{Redis, pipeline, show, text};
 
 pub const UNSENT: CrashPoint = CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent);
 
@@ -46,13 +46,8 @@ pub async fn wait_expired(client: &mut Client, name: &str) {
     wait_until("the expiry", TIMEOUT, is_gone).await.unwrap();
 }
 
-/// Three nodes. Node 1 leads the default group, and node 2 the group that has the keys.
 async fn with_remote_leader(deadline: &str) -> Redis {
-    let redis = Redis::start(Cluster::builder().data_groups(1).set("limits.default_deadline_ms", deadline)).await;
-    let group = redis.churn().await.split(&head_key("a")).await.unwrap();
-    redis.cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
-    redis.cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
-    redis
+    super::forwarding::start(Cluster::builder().set("limits.default_deadline_ms", deadline)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

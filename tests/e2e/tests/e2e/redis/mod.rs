@@ -8,6 +8,7 @@ mod collections;
 mod connection;
 mod databases;
 mod differential;
+pub mod forwarding;
 mod import;
 mod large;
 mod names;

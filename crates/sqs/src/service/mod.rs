@@ -1,19 +1,23 @@
 //! Authorizes a request, runs its steps as jobs of the adapter, and waits between those of a long poll.
 
+mod forward;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Command, Done, Job, Store, Txn};
+use bytes::Bytes;
+use drover_adapter::{Command, Done, Job, Portable, Store, Txn};
 use drover_aws::{Api, Call, Dialect, Error, Reply, Result, Service};
-use drover_front::Session;
+use drover_front::{Permissions, Session};
 use drover_hlc::Timestamp;
 use futures::future::BoxFuture;
+use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::conditions::{Conditions, Suspended};
 use crate::name::Name;
-use crate::operations::{self, Actor, Grants, OPERATIONS, Progress, Step};
+use crate::operations::{self, Actor, Grants, OPERATIONS, Operation, Progress, Step};
 use crate::request::Request;
 use crate::rows;
 use crate::settings::WAIT_S;
@@ -35,11 +39,14 @@ struct Sqs(Arc<Store>, Suspended);
 
 impl Service for Sqs {
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
-        Box::pin(async move { Arc::new(Driver::new(&self, call).await?).run().await })
+        Box::pin(async move { Arc::new(Driver::of_call(&self, call).await?).run().await })
     }
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move { self.0.sweep(&Sweep(&self.0)).await })
+        Box::pin(async move {
+            let sweep = Sweep(&self.0);
+            tokio::join!(self.0.sweep(&sweep), forward::execute(&self.0));
+        })
     }
 }
 
@@ -55,16 +62,27 @@ struct Driver {
 }
 
 impl Driver {
-    async fn new(Sqs(store, suspended): &Sqs, call: Call) -> Result<Self> {
-        let (store, conditions) = (Arc::clone(store), Conditions::new(Arc::clone(suspended)));
+    async fn of_call(Sqs(store, suspended): &Sqs, call: Call) -> Result<Self> {
         let Call { operation, body, session: user, endpoint, region, stopping, .. } = call;
         let operation = operations::find(operation).expect("the port refuses other operations");
-        let keyspace = store.attachment().id();
         // A listing omits queues instead of refusing, so nothing else would make it notice a new grant.
         let rights = match operation.name {
             "ListQueues" | "ListDeadLetterSourceQueues" => user.caller().listing_permissions().await?,
             _ => user.caller().permissions()?,
         };
+        let conditions = Conditions::new(Arc::clone(suspended));
+        Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), conditions)? })
+    }
+
+    fn new(
+        store: &Arc<Store>,
+        (user, rights): (Session, Arc<Permissions>),
+        operation: &'static Operation,
+        body: Map<String, Value>,
+        (endpoint, region): (String, String),
+        conditions: Conditions,
+    ) -> Result<Self> {
+        let keyspace = store.attachment().id();
         let may_list = Box::new(move |name: &Name| {
             let (grants, range) = (rights.keys.of(keyspace), rows::queue_range(name));
             grants.read.covers(&range) || grants.write.covers(&range)
@@ -73,7 +91,7 @@ impl Driver {
         let request = Request { operation, body, endpoint, region, sender, may_list, conditions };
         let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
-        Ok(Self { store, request, queue, user, actor, stopping })
+        Ok(Self { store: Arc::clone(store), request, queue, user, actor, stopping: CancellationToken::new() })
     }
 
     /// A receive that may have failed because of its dead-letter queue runs once more, without that queue.
@@ -166,6 +184,14 @@ impl Command<Result<Step>> for Run {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Step>>> {
         Box::pin(async move { separate(operations::step(txn, &self.0.request, &self.1).await) })
     }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        forward::takes(self.0.request.operation).then_some(self)
+    }
+
+    fn read_output(&self, output: Bytes) -> Option<Result<Step>> {
+        forward::read_step(output).map(Ok)
+    }
 }
 
 /// A parked receive.
@@ -181,5 +207,13 @@ impl Command<Option<Result<Step>>> for Poll {
             };
             Ok(Some(separate(result)?).filter(|result| !matches!(result, Ok(Step::Empty { .. }))))
         })
+    }
+
+    fn portable(&self) -> Option<&dyn Portable> {
+        Some(self)
+    }
+
+    fn read_output(&self, output: Bytes) -> Option<Option<Result<Step>>> {
+        forward::read_step(output).map(|step| Some(Ok(step)))
     }
 }

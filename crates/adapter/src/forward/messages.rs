@@ -1,0 +1,72 @@
+//! What an origin and its executor send each other.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::receipt::Ticket;
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Request {
+    #[prost(message, required, tag = "1")]
+    pub ticket: Ticket,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub reads: Vec<Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub writes: Vec<Bytes>,
+    /// One for each user of the request.
+    #[prost(message, repeated, tag = "4")]
+    pub pipelines: Vec<Commands>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Commands {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub commands: Vec<Bytes>,
+}
+
+/// The default returns all commands to their origin.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Response {
+    #[prost(fixed64, tag = "1")]
+    pub snapshot: u64,
+    /// For the first pipelines. The others did not fit the transaction.
+    #[prost(message, repeated, tag = "2")]
+    pub outcomes: Vec<Outcome>,
+    /// Nothing ran, because the executor could not read a command.
+    #[prost(bool, tag = "3")]
+    pub is_unreadable: bool,
+}
+
+/// What became of one pipeline. The default returns it to its origin.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Outcome {
+    /// For its first commands. The others had no effect.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub outputs: Vec<Bytes>,
+    /// It is a waiter, and must go on waiting.
+    #[prost(bool, tag = "2")]
+    pub found_nothing: bool,
+}
+
+impl Outcome {
+    pub fn is_returned(&self) -> bool {
+        self.outputs.is_empty() && !self.found_nothing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_have_these_bytes() {
+        let ticket = Ticket { row: "k".into(), time: 1, number: 2, not_after: 3, secret: "s".into() };
+        let pipelines = vec![Commands { commands: vec!["c".into()] }];
+        let request = Request { ticket, reads: vec!["r".into()], writes: vec!["w".into()], pipelines };
+        let bytes = b"\x0a\x0c\x0a\x01k\x10\x01\x18\x02\x20\x03\x2a\x01s\x12\x01r\x1a\x01w\x22\x03\x0a\x01c";
+        assert_eq!(request.encode_to_vec(), bytes);
+        let outcomes = vec![Outcome { outputs: vec!["o".into()], found_nothing: true }];
+        let response = Response { snapshot: 1, outcomes, is_unreadable: true };
+        assert_eq!(response.encode_to_vec(), b"\x09\x01\0\0\0\0\0\0\0\x12\x05\x0a\x01o\x10\x01\x18\x01");
+    }
+}

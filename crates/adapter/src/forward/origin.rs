@@ -1,0 +1,153 @@
+//! Chooses what to forward, and where.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_keys::NodeId;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
+
+use super::receipt::{self, Ticket};
+use crate::Store;
+use crate::job::Pipeline;
+use crate::queue::Keys;
+
+/// A row stops being busy after one or two of these without a forwarded command.
+const BUSY_PERIOD: Duration = Duration::from_secs(10);
+/// A period ends early with this many busy rows.
+const MAX_BUSY_ROWS: usize = 4096;
+/// How many rows of one batch become busy.
+const BUSY_ROWS_PER_BATCH: usize = 16;
+/// How long a node that has declined a request gets no other.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Each request in flight takes a stream of a peer's connection. Further commands run on their origin.
+const MAX_REQUESTS: usize = 256;
+
+/// What a store knows as an origin. Does no I/O.
+#[derive(Default)]
+pub(crate) struct Origin {
+    /// The rows whose batches were shared, had a conflict or read other rows, in this period and the last.
+    busy: [HashSet<Bytes>; 2],
+    period_end: Option<Instant>,
+    paused: HashMap<NodeId, Instant>,
+    /// The newest timestamp seen, and when.
+    clock: Option<(Timestamp, Instant)>,
+    tickets: u64,
+    /// The receipt rows of the requests in flight.
+    slots: HashSet<Bytes>,
+    /// By anchor.
+    pub(super) senders: HashMap<Bytes, UnboundedSender<Pipeline>>,
+}
+
+impl Origin {
+    fn is_busy(&mut self, row: &Bytes, now: Instant) -> bool {
+        self.age(now);
+        self.busy.iter().any(|rows| rows.contains(row))
+    }
+
+    fn note_busy(&mut self, row: &Bytes, now: Instant) {
+        self.age(now);
+        if !self.busy[0].contains(row) {
+            // A row may be a slice of a large request.
+            self.busy[0].insert(Bytes::copy_from_slice(row));
+        }
+    }
+
+    fn age(&mut self, now: Instant) {
+        let end = *self.period_end.get_or_insert(now);
+        if now >= end || self.busy[0].len() >= MAX_BUSY_ROWS {
+            let last = Some(std::mem::take(&mut self.busy[0])).filter(|_| now < end + BUSY_PERIOD);
+            (self.busy[1], self.period_end) = (last.unwrap_or_default(), Some(now + BUSY_PERIOD));
+        }
+    }
+
+    pub(super) fn pause(&mut self, node: NodeId, now: Instant) {
+        self.paused.insert(node, now + PAUSE);
+    }
+
+    pub(super) fn has_clock(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// The first timestamp must be a fresh one, so that the tickets exceed those from before a restart.
+    pub(super) fn observe(&mut self, time: Timestamp, now: Instant) {
+        self.clock = self.clock.max(Some((time, now)));
+    }
+
+    /// Takes a slot until [`Origin::release`]. The request must commit within about `lifetime`.
+    pub(super) fn issue(&mut self, anchor: &Bytes, me: NodeId, now: Instant, lifetime: Duration) -> Option<Ticket> {
+        let (time, seen) = self.clock.filter(|_| self.slots.len() < MAX_REQUESTS)?;
+        let row =
+            (0..=u8::MAX).map(|slot| receipt::row(anchor, me, slot)).find(|row| self.slots.insert(row.clone()))?;
+        let not_after =
+            Timestamp::new(time.physical().saturating_add_ms((now - seen + lifetime).as_millis() as u64), 0);
+        self.note_busy(anchor, now);
+        self.tickets += 1;
+        let secret = Bytes::copy_from_slice(&rand::random::<[u8; 32]>());
+        Some(Ticket { row, time: time.raw(), number: self.tickets, not_after: not_after.raw(), secret })
+    }
+
+    pub(super) fn release(&mut self, ticket: &Ticket) {
+        self.slots.remove(&ticket.row);
+    }
+}
+
+impl Store {
+    /// Lets later commands on these rows go to their leader.
+    pub(crate) fn note_busy(&self, rows: &Keys) {
+        let (mut origin, now) = (self.origin.lock(), Instant::now());
+        rows.iter().take(BUSY_ROWS_PER_BATCH).for_each(|row| origin.note_busy(row, now));
+    }
+
+    /// Whether the commands on this row currently run on another node.
+    pub(crate) fn is_forwarded(&self, row: &Bytes) -> bool {
+        let is_busy = self.origin.lock().is_busy(row, Instant::now());
+        is_busy && self.executor_of(row).is_some()
+    }
+
+    /// Returns `None` if the pipeline should run here. On idle rows, forwarding would save one round trip and cost a row.
+    pub(crate) fn anchor_of(&self, pipeline: &Pipeline) -> Option<Bytes> {
+        let mut steps = pipeline.steps.iter().map_while(|step| Some((step, step.call.portable()?)));
+        let anchor = steps.find_map(|(step, command)| match command.has_undeclared_reads() {
+            true => step.writes.first().or(step.reads.first()),
+            false => step.writes.iter().find(|row| self.origin.lock().is_busy(row, pipeline.arrived)),
+        })?;
+        (self.executor_of(anchor).is_some() && self.may_write(&pipeline.session, anchor)).then(|| anchor.clone())
+    }
+
+    /// The leader of `anchor`, if it is another node that could store a receipt.
+    pub(super) fn executor_of(&self, anchor: &Bytes) -> Option<NodeId> {
+        let attachment = self.attachment();
+        let leader = attachment.remote_leader(anchor)?;
+        attachment.limits().check_key(&receipt::row(anchor, attachment.node(), 0)).ok()?;
+        self.background.check_space(attachment.id(), [anchor].into_iter(), 0).ok()?;
+        self.origin.lock().paused.get(&leader).is_none_or(|until| *until <= Instant::now()).then_some(leader)
+    }
+
+    /// How long a command may wait for its executor's batches. It then has most of its time left to run on its origin.
+    pub(super) fn forwarding_timeout(&self) -> Duration {
+        self.attachment().default_timeout() / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_stays_busy_while_it_is_forwarded_and_its_slots_get_ascending_tickets() {
+        let (mut origin, row, start) = (Origin::default(), Bytes::from("k"), Instant::now());
+        let issue = |origin: &mut Origin, periods| origin.issue(&row, NodeId(1), start + BUSY_PERIOD * periods, PAUSE);
+        assert_eq!(issue(&mut origin, 0), None);
+        origin.observe(Timestamp::from_raw(7), start);
+        let [first, second] = [0, 1].map(|periods| issue(&mut origin, periods).unwrap());
+        origin.release(&first);
+        origin.observe(Timestamp::ZERO, start);
+        let third = issue(&mut origin, 2).unwrap();
+        assert!(first.row != second.row && first.row == third.row);
+        assert!((first.time, first.number) < (third.time, third.number) && first.not_after < third.not_after);
+        assert!(origin.is_busy(&row, start + BUSY_PERIOD * 3) && !origin.is_busy(&row, start + BUSY_PERIOD * 4));
+    }
+}

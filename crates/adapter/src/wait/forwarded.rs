@@ -1,0 +1,94 @@
+//! Serves a line through the leader of its row.
+//!
+//! The waiters stay on this node, and only single attempts travel. If they waited on the leader, those of a dead node
+//! would each take an element that no client gets.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+
+use super::{Attempt, WaiterId};
+use crate::forward::{Outcome, Outgoing};
+use crate::job::Committed;
+use crate::{Result, Store};
+
+/// The waiters in the first request. Each further one has twice as many, up to the maximum.
+const FIRST_WAITERS: usize = 16;
+const MAX_WAITERS: usize = 256;
+
+/// Returns false if a batch of this node must still serve the line.
+pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
+    let (mut place, mut count) = (WaiterId::default(), FIRST_WAITERS);
+    loop {
+        let (mut attempts, row) = (Attempts { store: Arc::clone(store), claimed: Vec::new() }, row.clone());
+        attempts.claim(&row, place, count);
+        if attempts.claimed.is_empty() {
+            return true;
+        }
+        // The waiters need their outcomes even if the line closes.
+        let request = tokio::spawn(async move {
+            let (outcomes, committed) =
+                attempts.store.exchange(&row, &attempts.outgoing(), &|| attempts.is_abandoned()).await;
+            attempts.finish(outcomes, &committed)
+        });
+        let Ok(Some(next)) = request.await else { return false };
+        (place, count) = (next, MAX_WAITERS.min(2 * count));
+    }
+}
+
+/// The waiters in one request, each with the row that woke it. Must end with [`Attempts::finish`].
+pub(crate) struct Attempts {
+    store: Arc<Store>,
+    claimed: Vec<(Bytes, WaiterId, Box<dyn Attempt>)>,
+}
+
+impl Attempts {
+    /// Claims a waiter for each write of its row, so that a push and its pop still share a commit.
+    pub fn after<'a>(store: &Arc<Store>, writes: impl Iterator<Item = &'a Bytes>) -> Self {
+        let (mut attempts, mut counts) = (Self { store: Arc::clone(store), claimed: Vec::new() }, BTreeMap::new());
+        for row in writes.filter(|row| store.lines.lock().has_waiters(row)) {
+            *counts.entry(row).or_default() += 1;
+        }
+        counts.into_iter().for_each(|(row, count)| attempts.claim(row, WaiterId::COMPETITORS, count));
+        attempts
+    }
+
+    fn claim(&mut self, row: &Bytes, mut place: WaiterId, count: usize) {
+        let mut lines = self.store.lines.lock();
+        // The executor's snapshot will be later than any that a waiter has seen.
+        let free = std::iter::from_fn(|| lines.claim(row, place, Timestamp::MAX).inspect(|(id, _)| place = *id));
+        self.claimed.extend(free.take(count).map(|(id, attempt)| (row.clone(), id, attempt)));
+    }
+
+    pub fn outgoing(&self) -> Vec<Vec<Outgoing<'_>>> {
+        let commands =
+            self.claimed.iter().map_while(|(row, _, attempt)| Some((slice::from_ref(row), attempt.portable()?)));
+        commands.map(|(writes, command)| vec![Outgoing { command, reads: &[], writes }]).collect()
+    }
+
+    pub fn is_abandoned(&self) -> bool {
+        self.claimed.iter().any(|(_, _, attempt)| attempt.is_abandoned())
+    }
+
+    /// Returns the place at which the line continues, unless a waiter must run on this node.
+    pub fn finish(self, outcomes: Vec<Outcome>, committed: &Result<Committed>) -> Option<WaiterId> {
+        let last =
+            self.claimed.iter().zip(&outcomes).next_back().filter(|_| !outcomes.iter().any(Outcome::is_returned));
+        let place = last.map(|((_, id, _), outcome)| if outcome.found_nothing { id.past_competitors() } else { *id });
+        let mut outcomes = outcomes.into_iter();
+        for (_, id, mut attempt) in self.claimed {
+            match outcomes.next().map(|mut outcome| outcome.outputs.pop()) {
+                Some(Some(output)) => {
+                    let outcome = attempt.read_output(output).and(committed.clone());
+                    self.store.answer_waiter(id, attempt, outcome);
+                }
+                Some(None) if committed.is_err() => self.store.answer_waiter(id, attempt, committed.clone()),
+                _ => self.store.put_back(id, attempt),
+            }
+        }
+        place
+    }
+}
