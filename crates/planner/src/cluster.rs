@@ -56,6 +56,8 @@ pub(crate) struct Node<'a> {
     pub peak_percent: u64,
     /// How long the node has been short of CPU.
     pub shortage: Duration,
+    /// Whether the node has given up a range since it last had CPU to spare.
+    pub has_shed: bool,
 }
 
 pub(crate) struct Group<'a> {
@@ -136,6 +138,7 @@ impl<'a> Cluster<'a> {
             cpu: status.and_then(Cpu::of),
             peak_percent: record.map_or(0, |record| record.peak_percent()),
             shortage: record.map_or(Duration::ZERO, |record| record.shortage),
+            has_shed: record.is_some_and(|record| record.has_shed),
         });
     }
 

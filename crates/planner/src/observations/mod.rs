@@ -204,7 +204,11 @@ impl Observations {
         }
         match action.step {
             Step::TransferLeader { from, .. } => self.reset_shortage(Some(from)),
-            Step::Move { source, .. } => self.reset_shortage(self.leader(source)),
+            Step::Move { source, .. } => {
+                if let Some(record) = self.leader(source).and_then(|node| self.nodes.get_mut(&node)) {
+                    (record.shortage, record.has_shed) = (Duration::ZERO, true);
+                }
+            }
             _ => {}
         }
         for group in action.step.groups() {

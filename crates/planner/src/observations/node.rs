@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_catalog::{NodeEntry, Policy, PolicySetting};
 use drover_wire::proto::v1;
 
-use crate::cpu::Cpu;
+use crate::cpu::{Cpu, SPARE_PERCENT};
 
 /// The polls in a row that a node must miss before it can be dead, however short `dead_after` is.
 const MIN_MISSED_POLLS: u32 = 3;
@@ -28,6 +28,8 @@ pub(crate) struct NodeRecord {
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
     pub shortage: Duration,
+    /// Whether the node has given up a range since it last had CPU to spare.
+    pub has_shed: bool,
     /// How busy the CPU was at the last polls, oldest first.
     busy_percents: VecDeque<u64>,
     missed_polls: u32,
@@ -61,6 +63,7 @@ impl NodeRecord {
         if self.busy_percents.len() > SPARE_POLLS {
             self.busy_percents.pop_front();
         }
+        self.has_shed &= self.peak_percent() >= SPARE_PERCENT;
         self.shortage = match cpu.is_some_and(Cpu::is_short) {
             true => (self.shortage + elapsed).min(2 * shortage_wait(policy)),
             false => self.shortage.saturating_sub(elapsed),

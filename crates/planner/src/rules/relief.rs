@@ -1,4 +1,4 @@
-//! Moves load from a node that stays short of CPU to one that has some to spare.
+//! Moves load from a node that stays short of CPU to one that has some to spare, or that leads a smaller share.
 //!
 //! More groups need more log entries for the same writes. So a range goes to a group that the other node already leads,
 //! and a group is created only for a node that leads no suitable one. Leader swaps are cheaper still, and have had
@@ -44,7 +44,14 @@ pub(super) fn run(round: &mut Round) {
         } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
             (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| step))
         } else {
-            continue;
+            // A node that has shed load may be slower than the others. If it took load back, the moves might never end.
+            let takers = nodes.iter().filter(|one| !one.node.has_shed);
+            let offers = takers.filter_map(|one| Some((one.node, donor.share.imbalance(one.share, level)?)));
+            let offers: Vec<_> = offers.take(SEARCHES).collect();
+            if offers.is_empty() {
+                continue;
+            }
+            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
         };
         let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
         let need =
@@ -56,6 +63,9 @@ pub(super) fn run(round: &mut Round) {
 /// Refuses while the shortage may pass by itself.
 fn check_lasting(round: &Round, node: &Node) -> Result<(), String> {
     if node.shortage < shortage_wait(round.cluster.policy) {
+        // A range that is leaving keeps restarting the timer.
+        let led = node.leads.iter().map(|id| &round.cluster.groups[id]);
+        led.filter(|group| group.is_moving()).try_for_each(|group| round.check_free(group))?;
         return Err("waiting until that has lasted for leader_cooldown".to_owned());
     }
     for group in round.cluster.groups_on(node) {

@@ -4,11 +4,13 @@
 //! it can, so a tenth of the load may take most of the CPU time that all of it would. Nodes therefore aim at shares of
 //! the load in proportion to their limits.
 
-use crate::cpu::{Cpu, GAP_PERCENT};
+use crate::cpu::{Cpu, GAP_PERCENT, SPARE_PERCENT};
 use crate::figures::{GAIN_PERCENT, is_below};
 
 /// A node this many points busier than another sheds load whatever their shares, because its requests cost more.
 const WIDE_GAP_PERCENT: u64 = 50;
+/// Nodes within this many points of each other are equally busy.
+const NOISE_PERCENT: u64 = 5;
 
 /// An amount of something on some nodes, and their limits in millicores.
 #[derive(Debug, Clone, Copy)]
@@ -57,16 +59,30 @@ impl Share {
         Some(self.surplus_by_load(receiver, cluster)).filter(is_worthwhile).or_else(by_cpu)
     }
 
+    /// The load to hand to a `receiver` that leads less than its share, yet looks as busy. Requests cost less in larger
+    /// batches, so it can serve more. That does not hold if other processes or compactions keep either node busy.
+    pub fn imbalance(self, receiver: Self, cluster: Level) -> Option<u64> {
+        let is_serving = |node: Self| node.cpu.own_percent() >= SPARE_PERCENT && node.cpu.is_due_to(node.load);
+        let can_take = receiver.load < cluster.at(receiver.cpu.limit)
+            && receiver.cpu.percent() <= self.cpu.percent() + NOISE_PERCENT;
+        let load = self.excess(receiver, cluster);
+        (is_serving(self) && is_serving(receiver) && can_take && !is_below(load, GAIN_PERCENT, self.load))
+            .then_some(load)
+    }
+
     /// Stopping at either node's share saves a second move of the same keys.
-    fn surplus_by_load(self, receiver: Self, cluster: Level) -> u64 {
+    fn excess(self, receiver: Self, cluster: Level) -> u64 {
         let level = self.level();
         let excess = level.excess_over(cluster).min(level.excess_over(level.plus(receiver.level())));
         let deficit = cluster.at(receiver.cpu.limit).saturating_sub(receiver.load);
-        let wanted = if deficit >= (excess / 2).max(self.load / 8) { excess.min(deficit) } else { excess };
+        if deficit >= (excess / 2).max(self.load / 8) { excess.min(deficit) } else { excess }
+    }
+
+    fn surplus_by_load(self, receiver: Self, cluster: Level) -> u64 {
         // A follower's work shrinks once it has to compete, because entries then grow. That of a leader may not.
         let Cpu { limit, busy, own } = receiver.cpu;
         let taken = if receiver.load == 0 { busy.saturating_sub(own) } else { busy };
-        wanted.min(self.load_of((limit - taken) * 3 / 4))
+        self.excess(receiver, cluster).min(self.load_of((limit - taken) * 3 / 4))
     }
 
     fn surplus_by_cpu(self, receiver: Self) -> Option<u64> {

@@ -9,8 +9,10 @@ use rand::rngs::StdRng;
 use crate::world::{Costs, Key, World, spread};
 
 const ABC: &[u64] = &[1, 2, 3];
-const READS: Costs = Costs { leader: 100, follower: 0, oracle: 0 };
-const WRITES: Costs = Costs { leader: 100, follower: 50, oracle: 3 };
+const READS: Costs = Costs { leader: 100, follower: 0, oracle: 0, unbatched: 1 };
+const WRITES: Costs = Costs { leader: 100, follower: 50, oracle: 3, unbatched: 1 };
+/// A seventh of the load that a node can serve keeps it over 90% busy.
+const BATCHED_READS: Costs = Costs { unbatched: 7, ..READS };
 
 /// Three nodes and one data group, whose leader can serve a load of 10,000/s.
 fn cluster(costs: Costs, load: u64) -> World {
@@ -102,33 +104,60 @@ fn a_node_that_idles_briefly_takes_no_load() {
 
 #[test]
 fn a_saturated_cluster_grows_with_its_nodes() {
-    (0..2).for_each(grow);
+    (0..3).for_each(grow);
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn many_saturated_clusters_grow_with_their_nodes() {
-    (2..40).for_each(grow);
+    (3..60).for_each(grow);
 }
 
 fn grow(seed: u64) {
-    let costs = [READS, WRITES][seed as usize % 2];
+    let costs = [READS, WRITES, BATCHED_READS][seed as usize % 3];
     let mut world = cluster(costs, 200_000);
     (world.noise_percent, world.speed, world.rng) = (4, 0.7, StdRng::seed_from_u64(seed));
     hurry(&mut world);
     for nodes in [3, 6, 9] {
         (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
-        if seed % 4 >= 2 {
+        if seed % 6 >= 3 {
             world.zones(&"abcabcabc"[..nodes as usize]);
         }
         settle(&mut world);
         let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
         let context =
             format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
-        assert!(cores >= 0.75 * nodes as f64, "{context}: {:#?}", world.plan());
+        assert!(cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "{context}: {:#?}", world.plan());
         assert!(world.catalog.groups().count() as u64 <= nodes + 3, "{context}");
         assert!(world.count("move") as u64 <= 3 * nodes, "{context}");
         assert!(spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "{context}");
+    }
+}
+
+#[test]
+fn busy_nodes_even_out_their_shares_unless_they_share_a_machine() {
+    let shared: fn(&mut v1::NodeStatus) = |status| status.resources.as_mut().unwrap().cpu_used_millicores = Some(330);
+    for (loads, edit, moves) in [([15, 10, 5], None, 1), ([11, 10, 10], None, 0), ([15, 10, 5], Some(shared), 0)] {
+        let mut world = World::new(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
+        (world.costs, world.noise_percent) = (Some(BATCHED_READS), 4);
+        for (node, load) in (1..).zip(loads) {
+            world.load(node + 1, load * 1_000);
+            world.machine(node as u64).edit = edit;
+        }
+        hurry(&mut world);
+        settle(&mut world);
+        assert_eq!(world.log.len(), moves, "{loads:?}: {:#?}", world.log);
+    }
+}
+
+#[test]
+fn load_does_not_move_back_and_forth_between_a_slow_node_and_fast_ones() {
+    for slower_percent in [50, 150, 300] {
+        let mut world = cluster(READS, 100_000);
+        (world.machine(3).slower_percent, world.noise_percent) = (slower_percent, 4);
+        hurry(&mut world);
+        settle(&mut world);
+        assert!(world.log.len() <= 20, "{slower_percent}: {:#?}", world.log);
     }
 }
 

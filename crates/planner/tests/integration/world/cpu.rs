@@ -13,6 +13,8 @@ pub struct Costs {
     pub leader: u64,
     pub follower: u64,
     pub oracle: u64,
+    /// How many times as much a unit costs on a node that is too lightly loaded to form batches.
+    pub unbatched: u64,
 }
 
 impl World {
@@ -26,7 +28,7 @@ impl World {
             let cost = |node| if leader(route.group) == Some(node) { costs.leader } else { costs.follower };
             let replicas = self.catalog.group(route.group).unwrap().replicas.keys().map(|node| (*node, cost(*node)));
             for (node, cost) in replicas.chain(leader(GroupId::DEFAULT).map(|node| (node, costs.oracle))) {
-                *demand.entry(node).or_default() += load * cost / 1_000;
+                *demand.entry(node).or_default() += load * cost * (100 + self.machines[&node].slower_percent) / 100_000;
             }
         }
         demand
@@ -43,6 +45,8 @@ impl World {
         let (demand, served) = (self.demand(), self.served());
         let reports = self.machines.iter().filter(|_| self.costs.is_some()).map(|(node, machine)| {
             let used = demand.get(node).map_or(0, |need| (*need as f64 * served) as u64);
+            let unbatched = used * self.costs.map_or(1, |costs| costs.unbatched);
+            let used = unbatched.min((9 * machine.millicores + used) / 10);
             let resources = v1::NodeResources {
                 cpu_used_millicores: Some(used),
                 cpu_limit_millicores: machine.millicores,

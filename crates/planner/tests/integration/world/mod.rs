@@ -35,6 +35,8 @@ pub struct Machine {
     pub zone: &'static str,
     pub capacity: u64,
     pub millicores: u64,
+    /// How much more CPU time than usual its work takes.
+    pub slower_percent: u64,
     /// Disk use besides the voting replicas.
     pub other_bytes: u64,
     /// Whether joins on this node never complete.
