@@ -10,7 +10,7 @@
 #   ROUNDS=3               measurements of each figure, of SECONDS_EACH=4
 #   REST_SECONDS=20        time without a change after which the cluster counts as settled
 #   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
-#   POLICY="interval=2s group_cooldown=10s leader_cooldown=5s max_pause=5s"    and statistics windows of WINDOW=1500ms
+#   POLICY="interval=2s group_cooldown=10s leader_cooldown=5s"    and statistics windows of WINDOW=1500ms
 #   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
 
 # shellcheck shell=bash
@@ -25,7 +25,7 @@ ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-4}"
 REST_SECONDS="${REST_SECONDS:-20}"
 SETTLE_SECONDS="${SETTLE_SECONDS:-300}"
-POLICY="${POLICY:-interval=2s group_cooldown=10s leader_cooldown=5s max_pause=5s}"
+POLICY="${POLICY:-interval=2s group_cooldown=10s leader_cooldown=5s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
@@ -73,7 +73,7 @@ cpu_times() {
 }
 
 planner_actions() {
-    cat "$NODES"/node-*.log | sed -n 's/ .*the planner started an action//p' | sort
+    cat "$NODES"/node-*.log | sed -n 's/ .*\(the planner started an action\|commits are slow;\)//p' | sort
 }
 
 # Prints the data groups, the share of the load that the oracle's node leads, and the percentage of their quota that it
@@ -116,6 +116,7 @@ settle() {
     ((changed - began <= SETTLE_SECONDS)) || SETTLED[$1:$2]=never
     LAYOUT[$1:$2]="$(describe_layout)"
     say "$1, $2 nodes: ${SETTLED[$1:$2]} | ${LAYOUT[$1:$2]}"
+    drover route hot --limit 1000 >&2 || true
     drover balance plan >&2 || true
     is_at_rest || drover --json job list >&2 || true
     stop_helpers

@@ -117,7 +117,7 @@ settings! {
     LeaderCooldown "leader_cooldown" Millis MINUTE, 0..=MONTH, "wait after a leader transfer or a node's restart";
     MergeAfter "merge_after" Millis 30 * MINUTE, SECOND..=MONTH, "time that routes stay small and idle before they merge";
     JoinTimeout "join_timeout" Millis 10 * MINUTE, SECOND..=MONTH, "time without progress after which a join is cancelled";
-    MaxPause "max_pause" Millis SECOND, 10..=MINUTE, "longest projected write pause of the planner's moves";
+    MaxPause "max_pause" Millis SECOND, 10..=MINUTE, "longest projected write pause of the planner's moves, once set; until then, slow commits raise it";
 }
 
 impl PolicySetting {

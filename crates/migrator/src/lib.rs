@@ -13,7 +13,7 @@
 //!
 //! If the copy does not catch up with the range's writers, the driver throttles them through a short lease on the
 //! source leader ([`convergence`], [`throttle`]). Jobs beyond the concurrency limit wait ([`admission`]), and a job
-//! that makes no progress eventually fails ([`stall`]).
+//! that makes no progress eventually fails ([`stall`]). Slow commits raise a [`budget`] that no operator chose.
 //!
 //! The same leader drives the adoption and removal of keyspaces ([`keyspace`]).
 //!
@@ -31,6 +31,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
 mod admission;
+mod budget;
 mod chunk_size;
 mod cluster;
 mod convergence;

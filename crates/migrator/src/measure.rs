@@ -35,6 +35,8 @@ pub struct Measurements {
     held: Option<Held>,
     /// When the job stalled, if it is stalled.
     stalled_since: Option<Instant>,
+    /// The budget that the finished copy has missed, in milliseconds, and when it first did.
+    missed: Option<(u32, Instant)>,
     /// The age of the range's locks.
     pub(crate) locks: Locks,
     /// Durations of the last pause.
@@ -208,6 +210,20 @@ impl Measurements {
     /// How long writes have been paused.
     pub fn fenced_for(&self, now: Instant) -> Duration {
         self.held.map_or(Duration::ZERO, |held| now - held.writes)
+    }
+
+    /// Records that the copy is finished, but its projected pause exceeds `budget_ms`. Another budget starts afresh.
+    pub fn miss(&mut self, budget_ms: u32, now: Instant) {
+        self.missed = self.missed.filter(|(known, _)| *known == budget_ms).or(Some((budget_ms, now)));
+    }
+
+    pub fn forget_miss(&mut self) {
+        self.missed = None;
+    }
+
+    /// The time since the first miss. A projection that fits briefly, without leading to a fence, does not reset it.
+    pub fn missed_for(&self, now: Instant) -> Duration {
+        self.missed.map_or(Duration::ZERO, |(_, at)| now - at)
     }
 
     /// Records whether the job is stalled, and returns how long it has been.

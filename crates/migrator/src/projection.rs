@@ -37,7 +37,12 @@ pub struct Estimate {
 
 /// The projected duration of the write pause.
 pub fn projected_pause(estimate: &Estimate) -> Duration {
-    copy_time(estimate) + estimate.commit * COMMITS + estimate.target_commit * TARGET_COMMITS + estimate.drain
+    copy_time(estimate) + commit_time(estimate) + estimate.drain
+}
+
+/// The part of the pause that remains without a backlog and locks.
+pub fn commit_time(estimate: &Estimate) -> Duration {
+    estimate.commit * COMMITS + estimate.target_commit * TARGET_COMMITS
 }
 
 fn copy_time(estimate: &Estimate) -> Duration {

@@ -7,9 +7,10 @@ use drover_fsm::moving::ImportJob;
 use tokio::time::Instant;
 
 use crate::MigratorOptions;
+use crate::budget::LASTING_MISS;
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize, estimate};
-use crate::projection::{EtaInputs, eta, projected_pause};
+use crate::projection::{EtaInputs, commit_time, eta, projected_pause};
 use crate::stall::commits_are_slow;
 
 /// The inputs of a report, apart from the observed source and target.
@@ -30,9 +31,12 @@ impl Report<'_> {
         let (tracked_left, backlog_bytes) = observation.backlog();
         let (bytes_copied, bytes_total) = self.sizes(import, backlog_bytes);
         let projected = observation.projected(self.measures);
-        let commits_are_slow = commits_are_slow(step, observation.obstacle(self.job, self.measures));
+        let obstacle = observation.obstacle(self.job, self.measures);
+        let is_stuck = obstacle.is_some() && self.limit.is_none() && self.measures.missed_for(now) >= LASTING_MISS;
+        let misses_pause =
+            commits_are_slow(step, obstacle) || (is_stuck && *step == JobStep::CopyTracked { close: false });
         let eta = match self.job.phase {
-            JobPhase::Planned | JobPhase::Backfill if has_eta(step) && !commits_are_slow => {
+            JobPhase::Planned | JobPhase::Backfill if has_eta(step) && !misses_pause => {
                 self.eta(import, bytes_total - bytes_copied, projected)
             }
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover if self.measures.bytes_per_second() > 0 => {
@@ -43,7 +47,7 @@ impl Report<'_> {
         let pauses = self.measures.last_pauses;
         JobProgress {
             job: self.job.id,
-            waits_for: match commits_are_slow {
+            waits_for: match misses_pause {
                 true => self.pause_that_fits(projected),
                 false => self.waits_for(projected, step),
             },
@@ -86,7 +90,12 @@ impl Report<'_> {
 
     fn pause_that_fits(&self, projected: Duration) -> String {
         let (likely, allowed) = (projected.as_millis(), self.job.options.max_pause_ms);
-        format!("a write pause within budget: {likely} ms are projected, and {allowed} ms are allowed")
+        let estimate = estimate(0, self.measures);
+        let (commits, locks) = (commit_time(&estimate).as_millis(), estimate.drain.as_millis());
+        format!(
+            "a write pause within budget: {likely} ms are projected, and {allowed} ms are allowed (commits take \
+             {commits} ms, and locks {locks} ms)"
+        )
     }
 
     /// The copied and total bytes.

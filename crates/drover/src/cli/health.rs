@@ -14,6 +14,8 @@ use super::{ENDPOINTS_ADVICE, Global, notice};
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a node that has already failed to respond to a peer.
 const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+/// One page of a listing.
+const RECENT_JOBS: usize = 100;
 
 /// A cluster's status and what follows from it.
 pub struct Report {
@@ -51,10 +53,12 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
         direct.node_status(&node.grpc_address).await.ok().filter(|found| found.node_id == node.node_id)
     });
     let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
-    let (policy, groups, jobs, keyspaces, reached) = tokio::join!(
+    let recent = JobFilter { limit: Some(RECENT_JOBS), ..JobFilter::default() };
+    let (policy, groups, jobs, recent, keyspaces, reached) = tokio::join!(
         client.balance_policy(),
         client.cached_groups(),
         client.jobs(&failed),
+        client.jobs(&recent),
         client.keyspaces(false),
         join_all(silent)
     );
@@ -62,6 +66,7 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     (observed.nodes, observed.policy, observed.groups) = (status.nodes.clone(), policy.ok(), groups.ok());
     observed.reached_directly = reached.into_iter().flatten().collect();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
+    observed.recent_jobs = recent.ok();
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
     Ok(Report { status, health: assess(&observed), policy: observed.policy })

@@ -57,6 +57,10 @@ impl Driver {
         if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
             let round = tracker_progress.since(&before, now.saturating_duration_since(began));
             state.measures.written(round.written_per_second());
+            // A backlog of many rounds takes as long as it needs, provided that it shrinks.
+            if round.converges() && tracker_progress.copied_rows < before.listed.rows {
+                state.measures.forget_miss();
+            }
             if round.is_significant() {
                 state.falls_behind = !round.converges();
             }

@@ -1,19 +1,24 @@
 //! Measurements around a fence: probes commit latency before it, defers it while latency is unstable, and records its
 //! pause afterwards.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::job::{JobEvent, JobPhase, JobStep, SplitJob};
+use drover_catalog::Catalog;
+use drover_catalog::job::{JobAdjustment, JobEvent, JobPhase, JobStep, SplitJob};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Chunk, ChunkRows, MoveStep};
 use drover_keys::JobId;
 use drover_kv::{Error, Reason};
+use tokio::sync::watch;
 
 use super::state::DriverState;
 use super::{BACKOFF, Driver, STEP_TIMEOUT, StepResult, missing_state, source};
+use crate::budget;
 use crate::deferral::DeferCause;
 use crate::measure::Measurements;
-use crate::observation::Observation;
+use crate::observation::{Observation, estimate};
+use crate::projection::commit_time;
 
 impl Driver {
     /// Runs a probe instead of `step`. Defers a fence if the probe shows that the disks are busy.
@@ -42,6 +47,31 @@ impl Driver {
         StepResult::Waits(BACKOFF)
     }
 
+    /// Raises the job's budget if [`budget`] allows it, and returns whether it did.
+    pub(super) async fn raise_budget(
+        &self,
+        job: &SplitJob,
+        state: &mut DriverState,
+        catalog: &watch::Receiver<Arc<Catalog>>,
+    ) -> Result<bool, Error> {
+        // An operator may have chosen a budget during the observation.
+        let latest = Arc::clone(&catalog.borrow());
+        let is_automatic =
+            latest.job(job.id).is_some_and(|job| budget::is_automatic(job, latest.policy(), &state.own_budgets_ms));
+        let commits = commit_time(&estimate(0, &state.measures));
+        let Some(max_pause_ms) = budget::raised(job.options.max_pause_ms, commits).filter(|_| is_automatic) else {
+            return Ok(false);
+        };
+        let to = JobAdjustment { max_pause_ms: Some(max_pause_ms), max_bytes_per_second: None };
+        let result = self.event(job, JobEvent::Adjust(to)).await;
+        // After an error, either budget may be the job's.
+        state.own_budgets_ms =
+            [max_pause_ms].into_iter().chain(result.is_err().then_some(job.options.max_pause_ms)).collect();
+        result?;
+        tracing::info!(job = %job.id, ?commits, max_pause_ms, "commits are slow; raised the move's maximum pause");
+        Ok(true)
+    }
+
     /// Records a finished fence's pause in the job's catalog record. Returns whether there was a pause to record.
     pub(super) async fn record_pause(&self, job: &SplitJob, measures: &mut Measurements) -> Result<bool, Error> {
         use JobPhase::{Abandoning, Backfill, Cleanup, Failed, Planned};
@@ -56,6 +86,10 @@ impl Driver {
             notified => notified?,
         }
         measures.recorded();
+        let (pause_ms, max_pause_ms) = (pause.write_us / 1_000, job.options.max_pause_ms);
+        if pause_ms > max_pause_ms.into() {
+            tracing::info!(job = %job.id, pause_ms, max_pause_ms, "a fence exceeded the move's maximum pause");
+        }
         Ok(true)
     }
 

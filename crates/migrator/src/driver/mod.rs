@@ -30,6 +30,7 @@ use tokio::sync::watch;
 
 use self::state::DriverState;
 use crate::MigratorOptions;
+use crate::budget::LASTING_MISS;
 use crate::cluster::Cluster;
 use crate::deferral::{DeferCause, Deferral};
 use crate::observation::Observation;
@@ -140,6 +141,10 @@ impl Driver {
         let step = next_step(job, &observed);
         tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "next job step");
         self.update_throttle(job, &observation, state, now);
+        let missed = state.track_miss(job, observation.obstacle(job, &state.measures), now);
+        if missed.is_some_and(|time| time >= LASTING_MISS) && self.raise_budget(job, state, catalog).await? {
+            return Ok(Some(StepResult::Next));
+        }
         let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
         if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {

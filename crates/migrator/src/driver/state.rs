@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::job::{JobStep, Observed, SplitJob};
+use drover_catalog::job::{JobPhase, JobStep, Observed, SplitJob};
 use drover_fsm::moving::ImportJob;
 use drover_keys::ShardId;
 use drover_mvcc::CopyMarks;
@@ -16,8 +16,9 @@ use crate::copy::PacingDelay;
 use crate::deferral::{Deferral, is_stable};
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerProgress};
+use crate::projection::Obstacle;
 use crate::report::Report;
-use crate::stall::{ProgressSignals, should_fail, stall};
+use crate::stall::{ProgressSignals, Stall, should_fail, stall};
 use crate::throttle::Throttle;
 
 /// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
@@ -48,6 +49,8 @@ pub(super) struct DriverState {
     pub(super) probed_at: Option<Instant>,
     /// How long the next fence has been deferred.
     pub(super) deferral: Deferral,
+    /// The budgets that this driver's last raise may have left the job with.
+    pub(super) own_budgets_ms: Vec<u32>,
     /// The last step's error, if it failed.
     pub(super) failing: Option<String>,
     /// The target's import progress at the last observation.
@@ -91,6 +94,17 @@ impl DriverState {
         (self.left_before, self.probed_at, self.failing) = (None, None, None);
     }
 
+    /// Times a finished copy that an `obstacle` keeps from its fence. Returns for how long, if one does so now.
+    pub(super) fn track_miss(&mut self, job: &SplitJob, obstacle: Option<Obstacle>, now: Instant) -> Option<Duration> {
+        if job.phase != JobPhase::Backfill || job.paused || job.base.is_none() {
+            self.measures.forget_miss();
+            return None;
+        }
+        obstacle?;
+        self.measures.miss(job.options.max_pause_ms, now.into());
+        Some(self.measures.missed_for(now.into()))
+    }
+
     /// Records the job's progress. Returns the failure message if the job should fail now.
     pub(super) fn should_fail(
         &mut self,
@@ -111,15 +125,44 @@ impl DriverState {
         self.last_import = import.cloned().or(self.last_import.take());
         let stall = stall(job, step, signals);
         let stalled = self.measures.track_stall(stall.is_some(), now.into());
-        let cause = should_fail(job, stall, stalled, options.catch_up, self.measures.lifted())?;
+        // Short rounds look like progress, even if each leaves too much for the pause.
+        let missed = signals.obstacle.filter(|_| self.measures.missed_for(now.into()) > options.catch_up);
+        let cause = should_fail(job, stall, stalled, options.catch_up, self.measures.lifted())
+            .or(missed.map(|obstacle| stall.unwrap_or(Stall::Pause(obstacle))))?;
         Some(cause.explain(job, &self.measures, observation.projected(&self.measures)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use drover_catalog::job::BaseChecksum;
+
     use super::*;
     use crate::projection::{Estimate, is_worth_a_round};
+    use crate::test_job::job;
+
+    #[test]
+    fn a_job_that_keeps_missing_its_pause_fails_although_it_fits_now_and_then() {
+        let (began, options, seen) = (Instant::now(), MigratorOptions::default(), Observation::default());
+        let (mut state, mut job) = (DriverState::default(), job(1, JobPhase::Backfill));
+        job.base = Some(BaseChecksum { armed_at: 1, hash: 0, rows: 0 });
+        // Columns: the minute, the budget, the latency of a commit, and whether the job fails.
+        for (minute, budget_ms, commit_ms, fails) in [
+            (0, 100, 50, false),
+            (5, 100, 1, false),
+            (11, 200, 50, false),
+            (15, 200, 1, false),
+            (20, 200, 50, false),
+            (22, 200, 50, true),
+        ] {
+            let (now, step) = (began + Duration::from_secs(60 * minute), JobStep::CopyTracked { close: false });
+            job.options.max_pause_ms = budget_ms;
+            (0..20).for_each(|_| state.measures.committed(Duration::from_millis(commit_ms)));
+            state.track_miss(&job, seen.obstacle(&job, &state.measures), now);
+            let observed = seen.observed(&job, &state.measures, None, &options, now.into());
+            assert_eq!(state.should_fail(&job, &seen, &step, &observed, &options, now).is_some(), fails, "{minute}");
+        }
+    }
 
     #[test]
     fn slower_commits_defer_the_fence_unless_writers_are_throttled() {

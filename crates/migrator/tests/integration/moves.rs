@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drover_catalog::job::{JobAdjustment, JobEvent, JobOptions, JobPhase, SplitJob};
-use drover_catalog::{CatalogCommandKind, MOVES_RANGES};
+use drover_catalog::{CatalogCommandKind, MOVES_RANGES, PLANNER_ACTOR};
 use drover_coordinator::Replica;
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::MoveStep;
@@ -425,4 +425,21 @@ async fn a_copy_uses_the_log_in_an_older_cluster_and_if_its_files_do_not_arrive(
         assert_eq!((job.phase, job.starts), (JobPhase::Done, 1));
         assert_eq!(!fixture.groups[&LEFT].fsm().tables().is_empty(), has_files, "{held:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_commits_raise_the_planners_default_pause_and_fail_an_operators_move() {
+    let mut fixture = Fixture::new(Duration::from_millis(600)).await;
+    let budget = JobOptions { max_pause_ms: 1_000, max_bytes_per_second: 0 };
+    let manual = fixture.start(range("", "m"), SPARE, budget).await;
+    fixture.actor = PLANNER_ACTOR;
+    let planned = fixture.start(range("x", ""), SPARE, budget).await;
+    let _driven = fixture.drive(MigratorOptions { catch_up: Duration::from_secs(8), ..MigratorOptions::default() });
+    let stopped = |job: &SplitJob| ended(job) || job.phase == JobPhase::Failed;
+
+    let planned = fixture.job(planned, stopped).await;
+    assert!(planned.phase == JobPhase::Done && planned.options.max_pause_ms >= 2_400, "{planned:?}");
+    let manual = fixture.job(manual, stopped).await;
+    assert_eq!((manual.phase, manual.fences, manual.options), (JobPhase::Failed, 0, budget));
+    assert!(manual.failure.unwrap().why.contains("1000 ms are allowed; a commit takes"));
 }

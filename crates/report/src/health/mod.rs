@@ -6,6 +6,7 @@
 mod cluster;
 mod fixes;
 mod healing;
+mod moves;
 mod problems;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,7 @@ use std::fmt;
 
 use cluster::Cluster;
 pub use cluster::leader_of;
-use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob};
+use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -34,6 +35,8 @@ pub struct Observation {
     pub policy: Option<BalancePolicy>,
     /// The jobs in the failed phase.
     pub failed_jobs: Option<Vec<SplitJob>>,
+    /// The latest jobs in any phase, newest first.
+    pub recent_jobs: Option<Vec<SplitJobStatus>>,
     /// The keyspaces.
     pub keyspaces: Option<Vec<Keyspace>>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.

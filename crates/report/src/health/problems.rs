@@ -10,7 +10,7 @@ use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
-use super::{Problem, ProblemKind as Kind, balance_summary, fixes};
+use super::{Problem, ProblemKind as Kind, balance_summary, fixes, moves};
 use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
@@ -196,6 +196,8 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     if observed.groups.is_none() {
         warnings.push("only the groups on responding nodes were checked; run `drover group list`".to_owned());
     }
+    let now_ms = cluster.clock().unwrap_or(observed.clock_unix_ms);
+    warnings.extend(observed.recent_jobs.iter().flat_map(|jobs| moves::warnings(jobs, now_ms)));
     if observed.failed_jobs.is_none() {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
     }

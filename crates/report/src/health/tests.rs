@@ -34,6 +34,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
         groups: Some(listed.collect()),
         policy: Some(BalancePolicy { mode: "full".into(), paused: false, available: true, settings }),
         failed_jobs: Some(Vec::new()),
+        recent_jobs: Some(Vec::new()),
         keyspaces: Some(vec![Keyspace { holds_gc: true, ..Default::default() }]),
         clock_unix_ms: NOW,
     }

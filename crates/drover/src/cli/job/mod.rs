@@ -241,6 +241,13 @@ fn pause_line(job: &SplitJob, pause: &SplitJobPause) -> String {
     format!("fence {} held writes for {about}{writes}, reads for {about}{reads}{lifted}", pause.fence)
 }
 
+/// Reports the longest write pause if it exceeded the budget, which limits only the projection.
+fn excess_line(job: &SplitJob) -> Option<String> {
+    let (id, allowed) = (job.job_id, u64::from(job.max_pause_ms));
+    let ms = job.pauses.iter().map(|pause| pause.write_us / 1_000).max().filter(|ms| *ms > allowed)?;
+    Some(format!("job {id} held writes for {ms} ms, above its maximum pause of {allowed} ms"))
+}
+
 /// Whether a fence was lifted without a cutover. Only a job's last fence can lead to one.
 fn is_lifted(job: &SplitJob, pause: &SplitJobPause) -> bool {
     job.handed_over_version == 0 || pause.fence < job.fences
@@ -386,6 +393,9 @@ impl Printer {
         if let Some(failure) = &job.failure {
             let (at, phase) = (format_time(failure.at_unix_ms), phase_name(failure.retry_phase()));
             output.line(&format!("failed {at}: {}; a retry resumes at {phase}", failure.why))?;
+        }
+        if let Some(excess) = excess_line(job) {
+            output.line(&excess)?;
         }
         for pause in &job.pauses {
             output.line(&pause_line(job, pause))?;
@@ -548,7 +558,8 @@ mod tests {
             ..job()
         };
         let text = printed(|output| TEXT.job(output, done.clone()));
-        let lines = "fence 1 held writes for about 1000.4 ms, reads for about 0.0 ms, then it was lifted\n\
+        let lines = "held writes for 1000 ms, above its maximum pause of 100 ms\n\
+                     fence 1 held writes for about 1000.4 ms, reads for about 0.0 ms, then it was lifted\n\
                      fence 2 held writes for 41.5 ms, reads for 9.0 ms\n";
         assert!(text.ends_with(lines), "{text}");
         let json: Value = serde_json::from_str(&printed(|output| JSON.job(output, done))).unwrap();

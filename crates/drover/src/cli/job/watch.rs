@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, JobId, JobPhase, Reason, SplitJob, SplitJobProgress, SplitJobStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{Printer, details, headline, line};
+use super::{Printer, details, excess_line, headline, line};
 use crate::cli::exit::Exit;
 use crate::cli::notice;
 use crate::cli::output::Output;
@@ -107,6 +107,10 @@ impl View<'_> {
         let now = Instant::now();
         if !is_due(self.printed.as_ref(), status, now) {
             return Ok(());
+        }
+        let stopped = status.job.as_ref().filter(|job| !self.printer.json && exit_for(job).is_some());
+        if let Some(excess) = stopped.and_then(excess_line) {
+            output.line(&excess)?;
         }
         match self.printer.json {
             true => output.json(&self.printer.json_status(status))?,

@@ -177,6 +177,8 @@ pub struct Fixture {
     pub groups: BTreeMap<GroupId, Arc<Group>>,
     pub directory: Arc<GroupDirectory>,
     pub here: Arc<LocalService>,
+    /// Who sends the catalog commands.
+    pub actor: &'static str,
     version: Version,
     clock: Arc<Clock>,
     cluster: Arc<Cluster>,
@@ -281,7 +283,8 @@ impl Fixture {
             here: Arc::clone(&here) as Arc<dyn NodeService>,
         });
         let (_stop, _log, _dir) = (stop.drop_guard(), log, dir);
-        let fixture = Self { coordinator, groups, directory, here, version, clock, cluster, _stop, _log, _dir };
+        let fixture =
+            Self { coordinator, groups, directory, here, actor: "test", version, clock, cluster, _stop, _log, _dir };
         fixture.found().await;
         fixture
     }
@@ -332,7 +335,7 @@ impl Fixture {
 
     pub async fn catalog(&self, kind: CatalogCommandKind) -> CatalogReply {
         let request = RequestId(rand::random());
-        self.coordinator.catalog(request, "test".to_owned(), kind, soon()).await.unwrap()
+        self.coordinator.catalog(request, self.actor.to_owned(), kind, soon()).await.unwrap()
     }
 
     /// Starts a job that moves `interval` to `target`.

@@ -80,10 +80,11 @@ struct NodeReport {
 pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
-    let (status, policy, jobs, keyspaces) = tokio::join!(
+    let (status, policy, jobs, recent, keyspaces) = tokio::join!(
         services.cluster.status(Default::default()),
         services.balance.policy(v1::GetPolicyRequest { timeout_ms }),
         services.distribution.jobs.list(failed),
+        services.distribution.jobs.list(v1::ListSplitJobsRequest { timeout_ms, ..Default::default() }),
         services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
     );
     let view = services.nodes.view();
@@ -92,6 +93,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.groups = present(encode_topology(&view.topology.current()).groups);
     observed.policy = policy.ok();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
+    observed.recent_jobs = recent.ok().map(|recent| recent.jobs);
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
