@@ -400,6 +400,13 @@ pub const MUTANTS: &[Mutant] = &[
         settings: &["oracle.ceiling_ahead_ms=10s"],
         ..STRICT_PROBED
     },
+    Mutant {
+        guards: "ProofExpires,ProofCoversTimestamp",
+        masking: "ProofExpires",
+        probes: &["old-proof"],
+        nodes: 5,
+        ..LIGHT_PROBED
+    },
     Mutant { guards: "OwnerAfterRead", probes: &["slow-scan"], settings: COLLECTING, time_s: 25, ..STRICT_PROBED },
     Mutant { guards: "SafePointAfterRead", probes: &["outlived"], settings: COLLECTING, time_s: 25, ..STRICT_PROBED },
     Mutant { guards: "OneView", probes: &["emptied"], time_s: 25, ..LIGHT_PROBED },
@@ -667,6 +674,8 @@ mod tests {
         Guard::FailedJobRolledBack,
         Guard::JobWritesAuthorized,
         Guard::LostCommitSettled,
+        Guard::ForwardedOutcomeKept,
+        Guard::LateForwardRefused,
         Guard::GuardingRowValidated,
         Guard::LeaseBoundsCommit,
         Guard::OverdueRowDeleted,
@@ -682,7 +691,10 @@ mod tests {
         Guard::SweepSparesLive,
         Guard::IndexFollowsItem,
         Guard::ReceiptIsLatest,
+        // A snapshot that is served too late still has the right values.
+        Guard::ProofExpires,
         // No mutant runs an adoption.
+        Guard::ProofCoversMap,
         Guard::KeyspaceVersionRequired,
         Guard::SwitchInItsPause,
         Guard::SwitchAfterDrain,
@@ -720,6 +732,10 @@ mod tests {
         // No mutant sets a timestamp step.
         Guard::StepInOracle,
         Guard::StepInBatch,
+        Guard::UnknownKeyspaceHasStep,
+        Guard::CommitHasRevision,
+        // A lock that expires early or late only aborts or delays transactions.
+        Guard::LockTimeIsFresh,
         // No mutant uses large values, an older release or an adoption.
         Guard::AtomicBytesReserved,
         Guard::AtomicWaitsForVersion,

@@ -2,14 +2,20 @@
 //!
 //! openraft announces each commit in a message of its own unless an entry is ready, which doubles the messages of a
 //! write. Clients wait only for the leader's apply, so the announcement can wait briefly. Entries are never delayed.
+//!
+//! The announcement also waits until the follower has acknowledged the last entry. openraft cannot tell the two
+//! responses apart, so the transport would withhold the first until the second arrives, and delay that entry's commit.
+//! Dropping the announcement is no remedy, because openraft dates the lease from when it creates a request.
+//! One can still slip out between the append of an entry and its release to the streams, which costs only time.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use drover_raftlog::GroupLogReader;
+use tokio::sync::watch;
 
-/// How much later a follower may learn of a commit. It exceeds the gap between a busy group's entries.
-const MAX_DELAY: Duration = Duration::from_millis(25);
+/// How long an announcement waits for an entry. It exceeds the gap between a busy group's entries.
+const DELAY: Duration = Duration::from_millis(25);
 
 /// Pauses a replication stream that has sent all entries. It does nothing until it is enabled.
 #[derive(Default)]
@@ -20,10 +26,39 @@ impl CommitDelay {
         self.0.get_or_init(|| log);
     }
 
-    /// Waits for the entry after index `sent`, but at most [`MAX_DELAY`].
-    pub async fn after(&self, sent: u64) {
-        if let Some(log) = self.0.get() {
-            let _ = tokio::time::timeout(MAX_DELAY, log.wait_for_entry_after(sent)).await;
+    /// Waits for the entry after index `sent`, or until [`DELAY`] has passed and `sent` is `acknowledged`.
+    pub async fn after(&self, sent: u64, acknowledged: &mut watch::Receiver<u64>) {
+        let Some(log) = self.0.get() else { return };
+        let may_announce = async {
+            tokio::time::sleep(DELAY).await;
+            // An error means that the stream has ended.
+            let _ = acknowledged.wait_for(|index| *index >= sent).await;
+        };
+        tokio::select! {
+            biased;
+            () = log.wait_for_entry_after(sent) => {}
+            () = may_announce => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_keys::GroupId;
+    use drover_raftlog::{LogOptions, NodeLog};
+    use openraft::storage::RaftLogStorage;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_commit_is_announced_until_the_last_entry_is_acknowledged() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
+        let (delay, (acknowledge, mut acknowledged)) = (CommitDelay::default(), watch::channel(6));
+        delay.enable(log.group(GroupId(2)).get_log_reader().await);
+        let mut paused = std::pin::pin!(delay.after(7, &mut acknowledged));
+        tokio::time::timeout(3 * DELAY, &mut paused).await.unwrap_err();
+        acknowledge.send_replace(7);
+        paused.await;
     }
 }

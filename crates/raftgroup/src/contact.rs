@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use crate::commit_delay::CommitDelay;
 use crate::group::{Group, GroupRaft};
+use crate::round_trips::RoundTrips;
 
 /// How often waiting work checks whether the replica has withdrawn or returned.
 pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
@@ -36,6 +37,7 @@ pub(crate) struct Contact {
     withdrawn: AtomicBool,
     metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
     pub commit_delay: CommitDelay,
+    pub round_trips: Mutex<RoundTrips>,
 }
 
 impl Contact {
@@ -105,12 +107,18 @@ impl Group {
                         break;
                     }
                     group.check_quorum(elected);
+                    group.measure_round_trip();
                     if group.raft.trigger().heartbeat().await.is_err() {
                         return;
                     }
                 }
             }
         }));
+    }
+
+    fn measure_round_trip(&self) {
+        let is_quorum = |others: &[NodeId]| self.is_quorum(|node| node == self.node || others.contains(&node));
+        self.contact.round_trips.lock().update(Instant::now(), is_quorum);
     }
 
     /// Switches between heartbeats and probes.

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::chunk_order::ChunkOrder;
 use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
+use crate::proven::Proven;
 use crate::reservations::Reservations;
 use crate::throttle::Throttle;
 use crate::transfer::Handover;
@@ -25,6 +26,8 @@ pub struct Leadership {
     pub leader_id: LeaderId<u64, u64>,
     /// Writes in flight.
     pub pending: PendingRegistry,
+    /// The snapshots that need no new proof of leadership.
+    pub(crate) proven: Proven,
     /// Ranges whose writes are throttled.
     pub(crate) throttle: Throttle,
     /// Keys reserved by starved transactions.
@@ -63,6 +66,7 @@ impl Leadership {
             term: leader_id.term,
             leader_id,
             pending: PendingRegistry::default(),
+            proven: Proven::default(),
             throttle: Throttle::default(),
             reservations: Reservations::default(),
             chunks: ChunkOrder::default(),

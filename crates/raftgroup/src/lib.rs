@@ -20,7 +20,8 @@
 //! - A request for a range that is about to be activated here waits for the activation first, and only then proves
 //!   leadership and runs all checks.
 //! - Writes are throttled before admission, never in apply, and only while the move driver renews the throttle.
-//! - The leader trusts a lease only if openraft's linearizer confirmed it after the request arrived.
+//! - The leader trusts a lease only if openraft's linearizer confirmed it after the request arrived or, for a
+//!   snapshot read, after its timestamp and its route map existed.
 //!
 //! This crate knows nothing of the wire, routes, other groups, or how a request reached it.
 
@@ -44,13 +45,17 @@ mod membership;
 mod moving;
 mod network;
 mod options;
+mod pace;
 mod pending;
 mod proposer;
+mod proven;
 mod read;
 mod released;
 mod reservations;
 mod retention;
+mod round_trips;
 mod shared_proof;
+mod stamps;
 mod stats;
 mod step;
 mod suspend;

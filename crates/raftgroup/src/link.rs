@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Instant;
 
+use drover_keys::NodeId;
 use drover_rafttypes::{SnapshotDir, TypeConfig, Vote};
 use futures::{FutureExt, StreamExt, stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -12,7 +14,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::contact::{Contact, WITHDRAWAL_POLL};
 use crate::network::{AppendResponses, Link, RpcFuture, Sending};
@@ -48,11 +50,13 @@ impl AnyLink {
                 false => Err(unreachable("the leader has no quorum")),
             };
         }
+        let sent = Instant::now();
         match self.link.append_entries(request, option).await? {
             // A heartbeat names only an entry that the follower has acknowledged.
             AppendEntriesResponse::Conflict => Err(reverted()),
             response => {
                 self.contact.record_response(self.target);
+                self.contact.round_trips.lock().record(NodeId(self.target), sent, Instant::now());
                 Ok(response)
             }
         }
@@ -98,23 +102,29 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         if self.for_heartbeats {
             return stream_append_sequential(self, input, option);
         }
-        // Entries renew the follower's lease as heartbeats do, so hold them back too.
-        let input = stream::unfold((input, Arc::clone(&self.contact), None), |(mut input, contact, sent)| async move {
+        let (acknowledge, acknowledged) = watch::channel(0);
+        let start = (input, Arc::clone(&self.contact), None, acknowledged);
+        let input = stream::unfold(start, |(mut input, contact, sent, mut acknowledged)| async move {
             if let Some(sent) = sent {
-                contact.commit_delay.after(sent).await;
+                contact.commit_delay.after(sent, &mut acknowledged).await;
             }
             let request = input.next().await?;
             let sent = request.entries.last().map(|entry| entry.log_id.index);
+            // Entries renew the follower's lease as heartbeats do, so hold them back too.
             while contact.is_withdrawn() {
                 tokio::time::sleep(WITHDRAWAL_POLL).await;
             }
-            Some((request, (input, contact, sent)))
+            Some((request, (input, contact, sent, acknowledged)))
         });
         let (target, contact, left_behind) = (self.target, Arc::clone(&self.contact), Arc::clone(&self.left_behind));
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);
         Box::pin(async move {
             let responses = responses.await?.map(move |response| match response {
                 Ok(Err(StreamAppendError::Conflict(at))) if contact.has_acknowledged(target, at) => Err(reverted()),
+                Ok(Ok(Some(matched))) => {
+                    acknowledge.send_replace(matched.index);
+                    Ok(Ok(Some(matched)))
+                }
                 response => response,
             });
             Ok(until_left_behind(responses.boxed(), left_behind))

@@ -38,7 +38,7 @@ pub struct GroupOptions {
     pub max_entry_ops: usize,
     /// Maximum entries in flight, from their timestamp request until apply. A new entry must be full or at least as
     /// large as those in flight combined, so writes do not wait under light load and entries are large under heavy
-    /// load.
+    /// load. Long links allow four times as many entries and timestamp requests, of any size.
     pub max_entries_inflight: usize,
     /// Maximum timestamp requests in flight.
     pub max_timestamp_requests: usize,

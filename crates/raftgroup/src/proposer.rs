@@ -3,11 +3,11 @@
 //! Each group runs one pipeline task. Writes that arrive while others are in flight are batched into one log entry. The
 //! task starts a new entry when the queue is at least as large as the entries in flight combined. Under light load
 //! writes thus do not wait for each other's fsync, and under heavy load they share entries. A busy group also
-//! [waits briefly](crate::linger) for more writes.
+//! [waits briefly](crate::linger) for more writes. On long links, the [pace](crate::pace) limits both waits.
 //!
 //! Several timestamp requests may be in flight, overlapping the fsync of earlier entries. The task handles their
-//! responses in request order. If a batch gets timestamps below those of an entry already in the log, it requests new
-//! ones.
+//! responses in request order. If a batch gets timestamps below those of an entry already in the log, it and the
+//! batches behind it request new ones. A batch that [needs none](crate::stamps) goes first.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, TimedWrite, TxnCrash};
 use drover_guards::{self as guards, Guard, Moment, Place};
-use drover_hlc::{Issued, Timestamp};
+use drover_hlc::{Issued, Step, Timestamp};
 use drover_kv::{Error, OpResult, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
 use drover_wire::atomic::reserved_bytes;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
-use futures::{FutureExt, StreamExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::WriteRequest;
@@ -31,7 +31,9 @@ use crate::group::{GroupRaft, LeadershipCell};
 use crate::leadership::Leadership;
 use crate::linger::Linger;
 use crate::options::GroupOptions;
+use crate::pace::Pace;
 use crate::pending::{Footprint, Ticket};
+use crate::stamps::{Demand, Need};
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::timestamps::SharedTimestamps;
@@ -69,7 +71,15 @@ impl Proposer {
         let capacity = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity(max_bytes) as usize)));
         let contact = Arc::clone(&parts.contact);
         tokio::spawn(
-            Pipeline { parts, linger: Linger::default(), last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming),
+            Pipeline {
+                parts,
+                linger: Linger::default(),
+                pace: Pace::default(),
+                last_ts: Timestamp::ZERO,
+                last_term: 0,
+                step: Step::ONE,
+            }
+            .run(incoming),
         );
         Self { queue, capacity, max_bytes, contact }
     }
@@ -130,8 +140,11 @@ struct Batch {
     /// The number of writes when the batch was formed.
     operations: usize,
     writes: Vec<Queued>,
+    demand: Demand,
     ticket: Ticket,
     began: Instant,
+    /// How long it waited for timestamps and admission.
+    waited: Duration,
 }
 
 impl Batch {
@@ -165,9 +178,12 @@ enum ProposalOutcome {
 struct Pipeline {
     parts: ProposerParts,
     linger: Linger,
+    pace: Pace,
     /// Highest timestamp that was put into the log in `last_term`.
     last_ts: Timestamp,
     last_term: u64,
+    /// The oracle's step, once a response has stated it.
+    step: Step,
 }
 
 type TimestampRequest = BoxFuture<'static, (Batch, Result<Issued, Error>)>;
@@ -177,10 +193,17 @@ impl Pipeline {
     async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Queued>) {
         let mut requested: FuturesOrdered<TimestampRequest> = FuturesOrdered::new();
         let mut proposed: FuturesUnordered<Proposed> = FuturesUnordered::new();
-        let mut queue = Queue::default();
+        let (mut queue, mut overtaken) = (Queue::default(), Vec::new());
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            let lingers = self.begin_entries(&mut incoming, &mut queue, &mut requested, proposed.len()).await;
+            // If one batch asked again alone, it would overtake the next, and so on for as long as writes arrive.
+            if requested.is_empty() {
+                requested.extend(overtaken.drain(..).map(|batch| self.request_timestamps(batch)));
+            }
+            let lingers = match overtaken.is_empty() {
+                true => self.begin_entries(&mut incoming, &mut queue, &mut requested, proposed.len()).await,
+                false => None,
+            };
             if let Some(until) = lingers.filter(|until| *until != timer.deadline()) {
                 timer.as_mut().reset(until);
             }
@@ -188,7 +211,9 @@ impl Pipeline {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
                     queue.in_flight -= batch.operations;
-                    self.linger.entry_finished(batch.began.elapsed());
+                    let took = batch.began.elapsed();
+                    self.linger.entry_finished(took);
+                    self.pace.entry_finished(took.saturating_sub(batch.waited));
                     self.finish(batch, outcome);
                 }
                 Some((batch, issued)) = requested.next() => match issued {
@@ -196,9 +221,8 @@ impl Pipeline {
                         queue.in_flight -= batch.operations;
                         batch.fail(&error);
                     }
-                    Ok(issued) if self.is_out_of_order(&batch, issued.first) => {
-                        requested.push_front(self.request_timestamps(batch));
-                    }
+                    Ok(issued) if self.is_out_of_order(&batch, issued.first) => overtaken.push(batch),
+                    Ok(_) if batch.demand.count > 0 && !overtaken.is_empty() => overtaken.push(batch),
                     Ok(issued) => {
                         let operations = batch.operations;
                         match self.propose(batch, issued).await {
@@ -237,21 +261,32 @@ impl Pipeline {
         receive(queue);
         let now = tokio::time::Instant::now();
         self.linger.observe(queue.unfinished(), now);
-        while queue.may_begin(requested.len(), requested.len() + proposed, &self.parts.options) {
-            if self.linger.is_concurrent() && !queue.fills_entry(&self.parts.options) {
-                if let Some(until) = self.linger.wait_until(queue.len(), now) {
-                    return Some(until);
+        let round_trip = self.parts.contact.round_trips.lock().to_quorum();
+        loop {
+            let (entries, options) = (requested.len() + proposed, &self.parts.options);
+            let due = self.pace.due(round_trip).filter(|_| queue.may_begin_paced(requested.len(), entries, options));
+            let may_wait = due.is_none_or(|due| now < due);
+            if may_wait && !queue.may_begin(requested.len(), entries, options) {
+                return due;
+            }
+            if self.linger.is_concurrent() && !queue.fills_entry(options) {
+                if may_wait && let Some(until) = self.linger.wait_until(queue.len(), now) {
+                    return Some(due.map_or(until, |due| due.min(until)));
                 }
                 // The first write of a frame wakes this task before the frame's other writes have run.
                 tokio::task::yield_now().await;
                 receive(queue);
             }
-            if let Some(batch) = self.gather(queue) {
-                requested.push_back(self.request_timestamps(batch));
+            match self.gather(queue) {
+                Some(batch) if batch.demand.count == 0 => {
+                    requested.push_front(std::future::ready((batch, Ok(Issued::consecutive(self.last_ts)))).boxed());
+                }
+                Some(batch) => requested.push_back(self.request_timestamps(batch)),
+                None => {}
             }
             self.linger.entry_began(queue.unfinished());
+            self.pace.entry_began(now);
         }
-        None
     }
 
     /// Takes up to one entry's worth of queued writes and registers them.
@@ -267,20 +302,42 @@ impl Pipeline {
         if writes.is_empty() {
             return None;
         }
-        let early = if guards::on(Guard::RegisterFirst) { footprints(&writes) } else { Vec::new() };
+        let demand = self.demand(&writes, &leadership);
+        let early = if guards::on(Guard::RegisterFirst) { footprints(&writes, &demand) } else { Vec::new() };
         let ticket = leadership.pending.register(early);
         queue.in_flight += writes.len();
-        Some(Batch { leadership, operations: writes.len(), writes, ticket, began: Instant::now() })
+        Some(Batch {
+            leadership,
+            operations: writes.len(),
+            writes,
+            demand,
+            ticket,
+            began: Instant::now(),
+            waited: Duration::ZERO,
+        })
+    }
+
+    fn demand(&self, writes: &[Queued], leadership: &Leadership) -> Demand {
+        let routes = self.parts.timestamps.routes();
+        let need = |write: &Queued| match routes.as_ref().map(|routes| Need::of(&write.op.kind, routes.keyspaces())) {
+            // A new leadership has no timestamp to repeat.
+            Some(Need::Nothing) if leadership.term != self.last_term => Need::Fresh,
+            need => need.unwrap_or(Need::Multiple(None)),
+        };
+        Demand::new(writes.iter().map(need).collect(), self.step)
     }
 
     /// Requests a batch's timestamps. Its keys must already be registered.
     fn request_timestamps(&self, batch: Batch) -> TimestampRequest {
         let deadline = Instant::now() + self.parts.options.timestamp_timeout;
-        let count = u32::try_from(batch.writes.len()).expect("an entry has at most max_entry_ops operations");
         let timestamps = Arc::clone(&self.parts.timestamps);
         async move {
+            let request = match batch.demand.in_multiples {
+                true => timestamps.issue(batch.demand.count, deadline).left_future(),
+                false => timestamps.timestamps(batch.demand.count, deadline).map_ok(Issued::consecutive).right_future(),
+            };
             let issued = tokio::select! {
-                issued = timestamps.issue(count, deadline) => issued,
+                issued = request => issued,
                 () = batch.leadership.over.cancelled() => Err(Error::definite(
                     Reason::NotLeader,
                     "the leadership of the group ended before the write was proposed; nothing happened",
@@ -293,22 +350,34 @@ impl Pipeline {
 
     /// Whether `first` is not above everything that this leadership has put into the log.
     fn is_out_of_order(&self, batch: &Batch, first: Timestamp) -> bool {
-        batch.leadership.term == self.last_term && first <= self.last_ts && guards::on(Guard::LogInTimestampOrder)
+        batch.demand.count > 0
+            && batch.leadership.term == self.last_term
+            && first <= self.last_ts
+            && guards::on(Guard::LogInTimestampOrder)
     }
 
     /// Proposes a batch as one entry, bound to the leadership that registered it.
     async fn propose(&mut self, mut batch: Batch, issued: Issued) -> Option<Proposed> {
         reached(Place::WriteTimestamped).await;
         if !guards::on(Guard::RegisterFirst) {
-            batch.ticket = batch.leadership.pending.register(footprints(&batch.writes));
+            batch.ticket = batch.leadership.pending.register(footprints(&batch.writes, &batch.demand));
         }
+        if batch.demand.in_multiples {
+            self.step = issued.step;
+        }
+        let stamps = match batch.demand.assign(issued, self.last_ts) {
+            Ok(stamps) => stamps,
+            Err(error) => {
+                batch.fail(&error);
+                return None;
+            }
+        };
         batch.leadership.pending.assign(&batch.ticket, issued.first);
         batch.leadership.admission().await;
         let mut operations = Vec::with_capacity(batch.writes.len());
         let mut kept = Vec::with_capacity(batch.writes.len());
-        for (offset, write) in (0..).zip(std::mem::take(&mut batch.writes)) {
+        for (commit_ts, write) in stamps.into_iter().zip(std::mem::take(&mut batch.writes)) {
             if write.stage.compare_exchange(QUEUED, PROPOSED, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
-                let commit_ts = issued.skip(offset).first;
                 self.last_ts = commit_ts;
                 operations.push(TimedWrite { op: write.op.clone(), commit_ts });
                 kept.push(write);
@@ -319,6 +388,7 @@ impl Pipeline {
             return None;
         }
         batch.writes = kept;
+        batch.waited = batch.began.elapsed();
         self.last_term = batch.leadership.term;
         self.parts.stats.entry_proposed(operations.len());
         let command = match Command::Write(operations).encode(batch.leadership.term) {
@@ -390,9 +460,11 @@ fn to_response(result: OpResult) -> Result<Outcome, Error> {
     result.map_err(|refusal| drover_wire::refusal_to_error(&refusal))
 }
 
-/// Returns the footprint of each write, in entry order.
-fn footprints(writes: &[Queued]) -> Vec<Footprint> {
-    writes.iter().map(|write| footprint(&write.op.kind)).collect()
+/// Returns the footprint of each write that gets a timestamp, in entry order. Readers derive a lower bound on that
+/// timestamp from the position.
+fn footprints(writes: &[Queued], demand: &Demand) -> Vec<Footprint> {
+    let timed = writes.iter().zip(&demand.needs).filter(|(_, need)| **need != Need::Nothing);
+    timed.map(|(write, _)| footprint(&write.op.kind)).collect()
 }
 
 fn footprint(kind: &WriteKind) -> Footprint {

@@ -5,8 +5,10 @@
 //! proof. The proof follows the timestamp, so any later leader gives its writes higher timestamps. So does this leader
 //! for writes that register after the timestamp was issued. A read therefore waits only once, for the writes that were
 //! pending when it arrived.
+//!
+//! Gets and scans of a snapshot [reuse a recent proof](crate::proven), and then need no other task.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_fsm::{At, ReadError, ReadOutcome};
@@ -25,6 +27,7 @@ use crate::group::Group;
 use crate::leadership::Leadership;
 use crate::load::Request;
 use crate::pending::{PendingWrite, first_per_entry};
+use crate::proven::Snapshot;
 use crate::step::reached;
 
 /// Reads of up to this many keys run inline, like a single-key read. Handing off the worker thread would cost more than
@@ -59,7 +62,7 @@ pub(crate) enum Scope<'a> {
 }
 
 impl Group {
-    /// Serves one read from this replica if it leads.
+    /// Serves one read from this replica if it leads. The oracle must have issued the read's timestamp.
     ///
     /// # Errors
     /// All definite: a read has no effect.
@@ -96,7 +99,7 @@ impl Group {
                 ))
             }
             ReadOp::BatchGet { keys, read_ts } => {
-                self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
+                self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, deadline).await?;
                 let _turn =
                     if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
                 let limits = &self.options.limits;
@@ -106,7 +109,8 @@ impl Group {
                 Ok(ReadReply::BatchGet { versions })
             }
             ReadOp::Scan(request) => {
-                self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
+                let snapshot = Snapshot { at: request.read_ts, observed };
+                self.admit_snapshot(&Scope::Interval(&request.interval), snapshot, deadline).await?;
                 let _turn = self.bulk_read_turn(deadline).await?;
                 let page = blocking::here(|| self.fsm.scan(&request, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
@@ -195,7 +199,7 @@ impl Group {
         observed: Option<CatalogVersion>,
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
-        self.admit_read(&Scope::Key(key), Some(at), deadline).await?;
+        self.admit_snapshot(&Scope::Key(key), Snapshot { at, observed }, deadline).await?;
         let version = self.snapshot_get(key, at, observed)?;
         self.record_load(&Request::get(key, version.as_ref()));
         Ok(ReadReply::Get { version, read_ts: Some(at) })
@@ -250,17 +254,46 @@ impl Group {
     ) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
+        let waited = self.wait_for_writes(&leadership, scope, at, deadline).await?;
+        if waited {
+            self.prove_leadership(&leadership, deadline).await?;
+        }
+        reached(Place::ReadAdmitted).await;
+        Ok(waited)
+    }
+
+    /// Like [`Group::admit_read`] for a read that returns only the data of `snapshot`. It needs at most one proof.
+    async fn admit_snapshot(&self, scope: &Scope<'_>, snapshot: Snapshot, deadline: Instant) -> Result<(), Error> {
+        // A loop of reads might otherwise never yield its worker.
+        tokio::task::consume_budget().await;
+        let (leadership, now) = (self.leadership()?, Instant::now());
+        if !leadership.proven.covers(snapshot, now) {
+            self.prove_leadership(&leadership, deadline).await?;
+            // An isolated leader thus stops serving by the time that its voters' promises end.
+            leadership.proven.record(snapshot, now, now + Duration::from_millis(self.options.lease_margin_ms));
+        }
+        self.wait_for_writes(&leadership, scope, Some(snapshot.at), deadline).await?;
+        reached(Place::ReadAdmitted).await;
+        Ok(())
+    }
+
+    /// Waits for the pending writes that a proven read may see. Returns whether there were any.
+    async fn wait_for_writes(
+        &self,
+        leadership: &Leadership,
+        scope: &Scope<'_>,
+        at: Option<Timestamp>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
         reached(Place::ReadProven).await;
-        let blocking = blocking(&leadership, scope, at);
+        let blocking = blocking(leadership, scope, at);
         let waits = !blocking.is_empty() && guards::on(Guard::ReadsWait);
         if waits {
             self.stats.read_waited();
             for write in &blocking {
                 leadership.wait(deadline, write.resolved(at)).await?;
             }
-            self.prove_leadership(&leadership, deadline).await?;
         }
-        reached(Place::ReadAdmitted).await;
         Ok(waits)
     }
 }

@@ -16,6 +16,9 @@ pub const QUEUED: u8 = 0;
 pub const PROPOSED: u8 = 1;
 pub const CANCELLED: u8 = 2;
 
+/// Multiplies the limits for paced entries. By default, that covers a round trip to the oracle and one to a quorum.
+const PACED_LIMITS: usize = 4;
+
 /// The priority of a write, highest first.
 #[derive(Clone, Copy)]
 pub enum Lane {
@@ -97,6 +100,13 @@ impl Queue {
         free && large && self.len() > 0
     }
 
+    /// Like [`Queue::may_begin`], for an entry that the [pace](crate::pace) makes due.
+    pub fn may_begin_paced(&self, requested: usize, entries: usize, options: &GroupOptions) -> bool {
+        requested / PACED_LIMITS < options.max_timestamp_requests
+            && entries / PACED_LIMITS < options.max_entries_inflight
+            && self.len() > 0
+    }
+
     /// Takes one entry's worth of writes, skipping cancelled ones.
     pub fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
         let (mut writes, mut bytes) = (Vec::new(), 0);
@@ -162,6 +172,15 @@ mod tests {
         let few_bytes = GroupOptions { max_entry_bytes: 12, ..options };
         assert!(queue(2, 9).may_begin(0, 1, &few_bytes), "two payloads of six bytes fill an entry");
         assert!(!queue(1, 9).may_begin(0, 1, &few_bytes));
+    }
+
+    #[test]
+    fn a_paced_entry_has_any_size_and_higher_limits() {
+        let options = GroupOptions { max_timestamp_requests: 2, ..GroupOptions::default() };
+        let table = [(1, 7, 15, true), (0, 0, 0, false), (1, 8, 8, false), (1, 0, 16, false)];
+        for row @ (waiting, requested, entries, begun) in table {
+            assert_eq!(queue(waiting, 100).may_begin_paced(requested, entries, &options), begun, "{row:?}");
+        }
     }
 
     #[test]

@@ -189,6 +189,8 @@ probes! {
     UnknownPut: "unknown-put";
     /// A re-elected leader that missed the term in between must not issue its old timestamps.
     LedAgain: "led-again";
+    /// A deposed leader that reaches the oracle must not reuse a proof for a later snapshot. Needs five nodes.
+    OldProof: "old-proof";
     /// A stalled scan must not miss versions that were collected before its range moved away.
     SlowScan: "slow-scan";
     /// A stalled scan must not miss versions that were collected meanwhile.
@@ -449,6 +451,7 @@ impl Nemesis {
                 Probe::LostAnswer | Probe::LostUnnamed => self.lost_answer(probe, rng).await,
                 Probe::Waited => self.waited(rng).await,
                 Probe::UnknownPut => self.unknown_put(rng).await,
+                Probe::OldProof => self.old_proof(rng).await,
                 Probe::LedAgain => self.led_again().await,
                 Probe::SlowScan | Probe::Outlived => self.slow_scan(probe, rng, stop).await,
                 Probe::TooLate => self.too_late(rng).await,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::floors::LONG_TIMEOUT;
 use super::history::{DELIVERY_TIME, RESUME_TIME};
 use super::replicas::{OWNER, stamp};
-use super::{Held, POLL_INTERVAL, Probe, ProbeResult, REQUEST_TIMEOUT, required};
+use super::{Held, POLL_INTERVAL, Probe, ProbeResult, REQUEST_TIMEOUT, drivers, required};
 use crate::nemesis::Nemesis;
 use crate::net::halves;
 
@@ -101,6 +101,23 @@ impl Nemesis {
         drop(held);
         self.wait_for_job(id, stop).await?;
         Ok(is_old.then(|| format!("{} was put, but the source of job {id} reports it absent", fixture.moves)))
+    }
+
+    /// A leader proves a snapshot and loses its followers, but still learns from the oracle that a later one exists.
+    pub(super) async fn old_proof(&self, rng: &mut StdRng) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let mut voters = self.cluster.replicas(fixture.source.0);
+        let oracle = drivers(&self.cluster).into_iter().find(|node| !voters.contains(node));
+        self.lead(GroupId::DEFAULT, oracle.context("needs five nodes")?).await?;
+        let leader = self.leader_of(fixture.source).await?;
+        voters.retain(|node| *node != leader);
+        let old = self.cluster.plain_client(leader, REQUEST_TIMEOUT).await?;
+        let new = self.cluster.client(Some(*voters.first().context("needs a follower")?), LONG_TIMEOUT).await?;
+        required(old.batch_get(vec![fixture.moves.clone().into()], None).await)?;
+        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[leader], &voters)))?;
+        let put = required(new.put(fixture.moves.clone(), "1").await)?;
+        let is_old = old.get_at(fixture.moves.clone(), put).await == Ok(None);
+        Ok(is_old.then(|| format!("{} was put at {put}, but deposed node {leader} misses it then", fixture.moves)))
     }
 
     /// The oracle regains leadership before noticing that it lost it.

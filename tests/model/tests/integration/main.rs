@@ -6,6 +6,8 @@ mod adoption;
 mod guards;
 mod history;
 mod move_model;
+mod proven;
 mod recovery;
+mod revisions;
 mod rows;
 mod tables;

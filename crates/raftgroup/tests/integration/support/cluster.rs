@@ -43,6 +43,7 @@ struct Links {
     /// How many snapshots were sent.
     snapshots: AtomicUsize,
     delivered: AtomicU64,
+    delay: Mutex<Duration>,
 }
 
 impl Links {
@@ -83,6 +84,10 @@ impl Link {
         let raft = self.links.reach(self.from, self.to)?;
         self.links.delivered.fetch_add(1, Ordering::SeqCst);
         let response = tokio::time::timeout(option.soft_ttl(), deliver(raft)).await;
+        let delay = *self.links.delay.lock();
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         self.links.reach(self.from, self.to)?;
         response.map_err(|error| Unreachable::new(&error))?.map_err(|error| Unreachable::new(&error))
     }
@@ -239,6 +244,11 @@ impl Cluster {
 
     pub fn cut(&self, a: u64, b: u64) {
         self.links.cut.lock().insert((a.min(b), a.max(b)));
+    }
+
+    /// Delays every later response.
+    pub fn delay(&self, delay: Duration) {
+        *self.links.delay.lock() = delay;
     }
 
     /// How many messages have been delivered.
