@@ -8,13 +8,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, Interval,
-    KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
+    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, GroupId,
+    Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
-use drover_keys::Marker;
 use futures::stream::{self, BoxStream, StreamExt};
 
 use crate::format::block::between;
+use crate::plan::locate;
 use crate::{Cursor, Keyspace, Row, Settings};
 
 const PAGE_BYTES: u64 = 2 << 20;
@@ -125,6 +125,14 @@ pub trait Cluster: Send + Sync {
     async fn replace(&self, _snapshot: Timestamp, _rows: &[Row]) -> Result<(), Error> {
         Err(only_empty_ranges())
     }
+    /// The starts of the routes, ascending, with their groups. The default puts all in one group.
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
+        Ok(self.route_starts().await?.into_iter().map(|start| (start, GroupId::DEFAULT)).collect())
+    }
+    /// The connection through which a restore may create groups and move ranges. By default, it does neither.
+    fn connection(&self) -> Option<&Connection> {
+        None
+    }
 }
 
 fn only_empty_ranges() -> Error {
@@ -134,8 +142,8 @@ fn only_empty_ranges() -> Error {
 /// A real cluster.
 #[derive(Debug, Clone)]
 pub struct Connection {
-    client: Client,
-    actor: String,
+    pub(crate) client: Client,
+    pub(crate) actor: String,
 }
 
 impl Connection {
@@ -178,7 +186,7 @@ pub(crate) fn is_temporary(error: &Error) -> bool {
 /// Awaits an idempotent call, and repeats it after temporary failures, so that a long job outlasts an election.
 macro_rules! retry {
     ($call:expr) => {{
-        let mut pauses = BACKOFF_MS.into_iter();
+        let mut pauses = $crate::cluster::BACKOFF_MS.into_iter();
         loop {
             match ($call.await, pauses.next()) {
                 (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
@@ -187,6 +195,7 @@ macro_rules! retry {
         }
     }};
 }
+pub(crate) use retry;
 
 #[async_trait]
 impl Cluster for Connection {
@@ -204,6 +213,25 @@ impl Cluster for Connection {
             return Ok(starts.collect());
         }
         Ok(default_keys(starts, &retry!(self.client.keyspaces(false))?.keyspaces))
+    }
+
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
+        let routes = retry!(self.client.routes())?.routes;
+        if self.client.keyspace_id() != 0 {
+            return Ok(routes.into_iter().map(|route| (route.start, GroupId(route.group_id))).collect());
+        }
+        let keyspaces = retry!(self.client.keyspaces(false))?.keyspaces;
+        // The group may also change where forwarding starts and ends.
+        let forwarded = keyspaces.iter().filter(|one| !one.refuse).map(|one| Interval::prefix(one.prefix.clone()));
+        let bounds = forwarded.flat_map(|keys| [Some(keys.start().clone()), keys.end().as_key().cloned()]).flatten();
+        let mut starts: BTreeSet<_> = bounds.collect();
+        starts.extend(default_keys(routes.iter().map(|route| route.start.clone()), &keyspaces));
+        let group = |start: &Bytes| locate::owner(&routes, &locate::route_key(&keyspaces, None, start)?);
+        Ok(starts.into_iter().filter_map(|start| group(&start).map(|group| (start, group))).collect())
+    }
+
+    fn connection(&self) -> Option<&Connection> {
+        Some(self)
     }
 
     async fn holds(&self) -> Result<Holds, Error> {
@@ -362,8 +390,7 @@ impl Cluster for Connection {
 
 /// Converts route starts to ascending keys of `default`, where a forwarded keyspace lies under its prefix.
 fn default_keys(starts: impl Iterator<Item = Bytes>, keyspaces: &[drover_client::Keyspace]) -> Vec<Bytes> {
-    let marker = keyspaces.iter().find_map(|one| Marker::from_bytes(one.route_prefix.get(..size_of::<Marker>())?));
-    let Some(marker) = marker else { return starts.collect() };
+    let Some(marker) = locate::marker(keyspaces) else { return starts.collect() };
     let is_refused = |key: &Bytes| keyspaces.iter().any(|one| one.refuse && key.starts_with(&one.prefix));
     let keys = starts.filter_map(|start| {
         let (id, key) = marker.decode(&start)?;

@@ -46,7 +46,7 @@ impl Runner {
         }
     }
 
-    /// Sets how many spans a backup copies, or how many transactions a restore runs, at once.
+    /// Sets how many spans a backup copies, or at most how many transactions a restore runs in all groups, at once.
     #[must_use]
     pub fn parallel(self, parallel: Option<usize>) -> Self {
         Self { parallel: parallel.map(|parallel| parallel.max(1)), ..self }

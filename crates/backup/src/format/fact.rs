@@ -171,4 +171,12 @@ impl RestoreJob {
             _ => key,
         }
     }
+
+    /// The inverse of [`RestoreJob::target_key`].
+    pub(crate) fn source_key(&self, key: &Bytes) -> Option<Bytes> {
+        if self.range == self.target {
+            return Some(key.clone());
+        }
+        Some([&self.range.start()[..], key.strip_prefix(&self.target.start()[..])?].concat().into())
+    }
 }

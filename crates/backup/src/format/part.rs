@@ -88,14 +88,18 @@ impl Index {
         })
     }
 
+    /// The bounds of its rows, if it has any.
+    pub fn keys(&self) -> Option<Interval> {
+        self.blocks.iter().map(|block| block.keys.clone()).reduce(|all, keys| all.hull(&keys))
+    }
+
     fn entry(&self, encoded: &[u8]) -> PartEntry {
         let sum = |field: fn(&Block) -> u32| self.blocks.iter().map(field).map(u64::from).sum::<u64>();
-        let keys = self.blocks.iter().map(|block| block.keys.clone()).reduce(|all, keys| all.hull(&keys));
         PartEntry {
             span: self.position.span,
             number: self.position.number,
             // No row has the empty key.
-            keys: keys.unwrap_or_else(|| between(b"", b"")),
+            keys: self.keys().unwrap_or_else(|| between(b"", b"")),
             rows: sum(|block| block.rows),
             bytes: encoded.len() as u64 + sum(|block| block.bytes),
             index_bytes: encoded.len() as u32,

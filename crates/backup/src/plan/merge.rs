@@ -12,7 +12,7 @@ use drover_client::{End, Interval, Timestamp};
 use crate::Row;
 
 /// Estimated memory of a pending row besides its key and value.
-const ROW_OVERHEAD_BYTES: usize = 256;
+pub const ROW_OVERHEAD_BYTES: usize = 256;
 
 /// One pass.
 #[derive(Debug)]

@@ -3,19 +3,24 @@
 //! A driver reads the repository's catalog and the cluster's holds and keyspaces. From these, this module chooses a
 //! backup's parent and spans, the source and targets of a restore, the backups to retire, and what is due next. During
 //! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions. `patch`
-//! decides which keys of a range in use are written, and `window` how many batches are in flight.
+//! decides which keys of a range in use are written, and `window` how many batches are in flight. Before that,
+//! `survey` reads sizes from the indexes, `placement` spreads an empty target, and `lanes` divides the work by group.
 //!
 //! Nothing here does I/O or reads a clock: the time is an argument.
 
 pub mod batch;
 pub mod create;
 pub mod failures;
+pub mod lanes;
+pub mod locate;
 pub mod merge;
 pub mod patch;
 pub mod pieces;
+pub mod placement;
 pub mod restore;
 pub mod retention;
 pub mod revert;
 pub mod schedule;
 pub mod served;
+pub mod survey;
 pub mod window;

@@ -8,7 +8,7 @@ use crate::error::refuse;
 use crate::{BackupJob, Catalog, Keyspace, Keyspaces, RestoreJob, Result};
 
 /// A range of one keyspace.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Piece {
     /// The id of the keyspace whose spans have the rows, unless it is `default`.
     pub stored_in: Option<u32>,

@@ -17,7 +17,7 @@ const CLOCK_MARGIN_MS: u64 = 3_600_000;
 pub const MARK_KEY: &[u8] = b"\0\0r";
 
 /// A served keyspace to restore.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ServedPiece {
     /// The source, under its name in the cluster.
     pub target: Keyspace,
@@ -25,7 +25,7 @@ pub struct ServedPiece {
     pub revisions: Option<Revisions>,
     /// Every mapping that the repository has under either name. A later one may have reached higher revisions.
     known: Vec<Revisions>,
-    rules: &'static Protocol,
+    pub rules: &'static Protocol,
 }
 
 /// Whether the rows that `keyspace` had at `at` are not a state that its clients saw under the recorded mapping.

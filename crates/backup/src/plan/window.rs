@@ -14,6 +14,7 @@ const MIN_BATCHES: usize = 2;
 #[derive(Debug)]
 pub struct WriteWindow {
     batches: usize,
+    min_batches: usize,
     max_batches: usize,
     fastest: Duration,
     /// Batches that did not queue since the last change.
@@ -23,7 +24,12 @@ pub struct WriteWindow {
 impl WriteWindow {
     /// Starts at its maximum.
     pub fn new(max_batches: usize) -> Self {
-        Self { batches: max_batches, max_batches, fastest: Duration::MAX, prompt: 0 }
+        Self::starting_at(max_batches, max_batches)
+    }
+
+    /// For one of several writers, which would flood a slow cluster if each started at its maximum.
+    pub(crate) fn starting_at(batches: usize, max_batches: usize) -> Self {
+        Self { batches, min_batches: batches.min(MIN_BATCHES), max_batches, fastest: Duration::MAX, prompt: 0 }
     }
 
     /// The number of batches that may be in flight.
@@ -43,7 +49,7 @@ impl WriteWindow {
     }
 
     fn resize(&mut self, batches: usize) {
-        (self.batches, self.prompt) = (batches.max(MIN_BATCHES).min(self.max_batches), 0);
+        (self.batches, self.prompt) = (batches.max(self.min_batches).min(self.max_batches), 0);
     }
 }
 

@@ -1,38 +1,32 @@
-//! Restores a backup: check the target, record the job, find the files, set up the keyspaces, write the rows, count
-//! them, attach the served keyspaces, record the end.
+//! Restores a backup: check the target, record the job, find the files, set up the keyspaces, place the target,
+//! write the rows, count them, attach the served keyspaces, record the end.
 //!
 //! A resumed restore compares every row again instead of trusting its recorded progress, because the target may have
 //! been changed or rebuilt in between.
 
+mod budget;
 mod in_place;
+mod lanes;
+mod place;
 mod read;
 mod served;
+mod source;
 mod write;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 use drover_keys::escape;
 use futures::TryStreamExt;
-use read::Rows;
-use tokio::time::Instant;
-use write::Writer;
 
 use crate::chain::{PartFile, part_files};
 use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
-use crate::patch::Patcher;
-use crate::plan::batch::Batcher;
-use crate::plan::patch::Rules;
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
 use crate::{Damage, Id, Keyspace, Keyspaces, Outcome, Read, RestoreJob, Result, Row, Runner, Settings, Tally};
-
-/// How often to record the progress and fetch the routes.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What to restore.
 #[derive(Debug, Clone, Default)]
@@ -112,9 +106,11 @@ impl Runner {
             self.give_up(&job.id).await?;
         }
         let (parts, settings) = found?;
-        self.progress.update(|status| status.total = parts.iter().flatten().map(|part| part.entry.bytes).sum());
+        let sources = self.survey(&job, &pieces, parts).await?;
+        let total = sources.iter().flat_map(|source| &source.parts).map(|part| part.entry.bytes).sum();
+        self.progress.update(|status| status.total = total);
         if self.is_dry_run {
-            let tally = self.count_rows(&job, &pieces, parts).await?;
+            let tally = self.write_rows(&job, sources).await?;
             return Ok(Restored::new(job, pieces, tally, warnings));
         }
         for keyspace in &keyspaces {
@@ -122,8 +118,8 @@ impl Runner {
             self.cluster.set_up_keyspace(keyspace).await?;
         }
         let mut open = Vec::new();
-        for (piece, parts) in pieces.iter().zip(parts) {
-            if let Some(served) = &piece.served {
+        for source in sources {
+            if let Some(served) = &source.piece.served {
                 self.check_open(&job.id).await?;
                 if !self.begin_served(&job, served, options.resume).await? {
                     let name = &served.target.name;
@@ -132,17 +128,16 @@ impl Runner {
                     continue;
                 }
             }
-            open.push((piece, parts));
+            open.push(source);
         }
-        let detached: Vec<_> = open.iter().filter_map(|(piece, _)| piece.served.as_ref()).collect();
-        let mut tally = Tally::default();
-        for (piece, parts) in open {
-            let runner = self.in_keyspace(piece.to_keyspace.as_deref()).await?;
-            tally.merge(runner.write_rows(&job, piece, parts, job.in_place.as_ref()).await?);
+        let detached: Vec<_> = open.iter().filter_map(|source| source.piece.served.clone()).collect();
+        if job.in_place.is_none() {
+            warnings.extend(self.place(&job.id, &open).await?);
         }
+        let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
         // The settings may take the right to attach from the caller.
-        for served in detached {
+        for served in &detached {
             self.end_served(&job, served).await?;
         }
         if let Some(settings) = settings {
@@ -153,18 +148,6 @@ impl Runner {
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
         Ok(Restored::new(job, pieces, tally, warnings))
-    }
-
-    /// Takes the rows of a dry run through the same steps, without setting up a keyspace.
-    async fn count_rows(&self, job: &RestoreJob, pieces: &[Piece], parts: Vec<Vec<PartFile>>) -> Result<Tally> {
-        let mut tally = Tally::default();
-        for (piece, parts) in pieces.iter().zip(parts) {
-            let name = piece.to_keyspace.as_deref();
-            let in_place = job.in_place.as_ref().filter(|how| name.is_none_or(|name| how.keyspaces.contains(name)));
-            let runner = self.in_keyspace(in_place.and(name)).await?;
-            tally.merge(runner.write_rows(job, piece, parts, in_place).await?);
-        }
-        Ok(tally)
     }
 
     async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {
@@ -285,47 +268,6 @@ impl Runner {
             }
         }
         Ok((parts, settings))
-    }
-
-    async fn write_rows(
-        &self,
-        job: &RestoreJob,
-        piece: &Piece,
-        parts: Vec<PartFile>,
-        in_place: Option<&InPlace>,
-    ) -> Result<Tally> {
-        let rules =
-            in_place.map(|how| Rules { existing: how.existing, cutoff: how.began, began: how.began, undo: false });
-        let patcher = rules.map(|rules| Patcher {
-            cluster: self.cluster.clone(),
-            rules,
-            receipts: None,
-            dry_run: self.is_dry_run,
-        });
-        let mut source = Rows::new(self, &piece.stored, job.at, parts);
-        let mut batcher = Batcher::new(piece.target.clone(), self.cluster.route_starts().await?, self.batch_rows);
-        let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone(), patcher), Instant::now());
-        while let Some(rows) = source.next().await? {
-            for row in rows {
-                let row = match &piece.served {
-                    Some(served) => served.convert(row),
-                    None => Some(row),
-                };
-                let Some(row) = row else { continue };
-                // The key that equals a prefix belongs to `default`.
-                let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
-                if let Some(batch) = batcher.push(Row { key: job.target_key(key), ..row }) {
-                    writer.start(batch).await?;
-                }
-            }
-            if reported.elapsed() >= REPORT_INTERVAL {
-                self.report(Fact::RestoreProgress { id: job.id.clone(), rows: self.progress.status().rows }).await?;
-                batcher.route_starts = self.cluster.route_starts().await?;
-                reported = Instant::now();
-            }
-        }
-        writer.start(batcher.finish()).await?;
-        writer.finish().await
     }
 
     async fn report(&self, fact: Fact) -> Result<()> {

@@ -8,6 +8,7 @@ use drover_client::{End, Interval, Timestamp};
 use object_store::path::Path;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::budget::Budget;
 use crate::chain::PartFile;
 use crate::format::block::Block;
 use crate::format::part::{self, Index};
@@ -15,16 +16,17 @@ use crate::format::{check, envelope};
 use crate::plan::merge::Merge;
 use crate::{Damage, Repository, Result, Row, Runner};
 
-/// How many indexes, and how many blocks, are read ahead.
+/// How many indexes, and how many blocks, a lane reads ahead. It gets only its share of the indexes.
 const AHEAD: usize = 8;
-/// No further block is requested while this many uncompressed bytes are ahead.
-const AHEAD_BYTES: u64 = 16 << 20;
+/// A lane requests no further block while its share of this many uncompressed bytes is ahead.
+const AHEAD_BYTES: usize = 16 << 20;
 
 type Task<T> = AbortOnDropHandle<Result<T>>;
 
 /// The live rows of a chain at a point in time, in key order.
 pub struct Rows<'a> {
     runner: &'a Runner,
+    budget: &'a Budget,
     range: &'a Interval,
     at: Timestamp,
     /// In order of their first keys.
@@ -44,20 +46,28 @@ struct Pass {
 }
 
 impl<'a> Rows<'a> {
-    pub fn new(runner: &'a Runner, range: &'a Interval, at: Timestamp, mut parts: Vec<PartFile>) -> Self {
+    pub fn new(
+        runner: &'a Runner,
+        budget: &'a Budget,
+        range: &'a Interval,
+        at: Timestamp,
+        mut parts: Vec<PartFile>,
+    ) -> Self {
         parts.sort_by(|one, other| one.entry.keys.start().cmp(other.entry.keys.start()));
-        Self { runner, range, at, parts, pass: Some(Pass::new(Merge::new(range.clone(), at, runner.merge_bytes))) }
+        let merge = Merge::new(range.clone(), at, budget.share(runner.merge_bytes));
+        Self { runner, budget, range, at, parts, pass: Some(Pass::new(merge)) }
     }
 
     /// Returns some more rows, possibly none, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Row>>> {
         let Some(pass) = &mut self.pass else { return Ok(None) };
-        pass.read_ahead(&self.runner.repository, &self.parts).await?;
+        pass.read_ahead(&self.runner.repository, &self.parts, self.budget).await?;
         let window = pass.merge.window().clone();
         let Some((block, read)) = pass.reads.pop_front().filter(|(block, _)| block.keys.overlaps(&window)) else {
             let rows = pass.merge.take_below(&End::Unbounded);
             let rest = window.end().as_key().and_then(|key| Interval::new(key.clone(), self.range.end().clone()).ok());
-            self.pass = rest.map(|rest| Pass::new(Merge::new(rest, self.at, self.runner.merge_bytes)));
+            self.pass =
+                rest.map(|rest| Pass::new(Merge::new(rest, self.at, self.budget.share(self.runner.merge_bytes))));
             return Ok(Some(rows));
         };
         let rows = pass.merge.take_below(&End::Key(block.keys.start().clone()));
@@ -74,10 +84,10 @@ impl Pass {
         Self { next_part: 0, indexes: VecDeque::new(), blocks: BTreeMap::new(), reads: VecDeque::new(), merge }
     }
 
-    async fn read_ahead(&mut self, repository: &Repository, parts: &[PartFile]) -> Result<()> {
-        let raw_bytes = |(block, _): &(Block, _)| u64::from(block.raw_bytes);
-        while self.reads.len() < AHEAD && self.reads.iter().map(raw_bytes).sum::<u64>() < AHEAD_BYTES {
-            self.open_parts(repository, parts).await?;
+    async fn read_ahead(&mut self, repository: &Repository, parts: &[PartFile], budget: &Budget) -> Result<()> {
+        let raw_bytes = |(block, _): &(Block, _)| block.raw_bytes as usize;
+        while self.reads.len() < AHEAD && self.reads.iter().map(raw_bytes).sum::<usize>() < budget.share(AHEAD_BYTES) {
+            self.open_parts(repository, parts, budget.share(AHEAD)).await?;
             let Some(((_, part, offset), block)) = self.blocks.pop_first() else { break };
             let extent = offset..offset + u64::from(block.bytes);
             let read = read_block(repository.clone(), parts[part].path.clone(), extent, block.clone());
@@ -87,10 +97,10 @@ impl Pass {
     }
 
     /// Reads indexes until no unopened part can have a block below the first known one.
-    async fn open_parts(&mut self, repository: &Repository, parts: &[PartFile]) -> Result<()> {
+    async fn open_parts(&mut self, repository: &Repository, parts: &[PartFile], ahead: usize) -> Result<()> {
         let window = self.merge.window();
         loop {
-            while let Some(part) = parts.get(self.next_part).filter(|_| self.indexes.len() < AHEAD) {
+            while let Some(part) = parts.get(self.next_part).filter(|_| self.indexes.len() < ahead) {
                 if part.entry.keys.overlaps(window) {
                     let read = read_index(repository.clone(), part.clone());
                     self.indexes.push_back((self.next_part, Task::new(tokio::spawn(read))));
@@ -109,7 +119,7 @@ impl Pass {
     }
 }
 
-async fn read_index(repository: Repository, PartFile { path, entry }: PartFile) -> Result<Index> {
+pub async fn read_index(repository: Repository, PartFile { path, entry }: PartFile) -> Result<Index> {
     let bytes = repository.get(&path, Some(0..entry.index_bytes.into())).await?;
     let opened = check(&bytes, entry.index_checksum).and_then(|()| envelope::open::<Index>(part::KIND, &bytes));
     let index = opened.and_then(|(index, _)| index.decrypt(&repository.identities));

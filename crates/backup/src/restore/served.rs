@@ -1,8 +1,11 @@
 //! Takes a served keyspace from its clients for a restore, and gives it back.
 
+use std::sync::Arc;
+
 use drover_client::Interval;
 
-use super::write::Writer;
+use super::budget::Budget;
+use super::write::{SharedSnapshot, Writer, Written};
 use crate::error::refuse;
 use crate::plan::batch::Batcher;
 use crate::plan::served::{MARK_KEY, ServedPiece, mark};
@@ -46,12 +49,13 @@ impl Runner {
 
     pub(super) async fn end_served(&self, job: &RestoreJob, piece: &ServedPiece) -> Result<()> {
         if piece.revisions.is_none() {
-            let mut writer = Writer::new(self.in_keyspace(Some(&piece.target.name)).await?, job.id.clone(), None);
+            let target = Arc::new(self.target(job, Some(&piece.target.name), &SharedSnapshot::default()).await?);
+            let mut writer = Writer::new(Budget::new(1), self.parallel);
             let mut batcher = Batcher::new(Interval::point(MARK_KEY), Vec::new(), self.batch_rows);
             for batch in batcher.push(mark(job)).into_iter().chain([batcher.finish()]) {
-                writer.start(batch).await?;
+                writer.start(&target, batch).await?;
             }
-            writer.finish().await?;
+            Written::check(vec![writer.finish().await?], self.parallel).await?;
         }
         let last_revision = piece.last_revision(self.cluster.now().await?);
         Ok(self.cluster.change_served(&piece.target, ServedChange::EndImport { last_revision }).await?)
@@ -60,7 +64,8 @@ impl Runner {
 
 pub(super) fn not_empty<T>(name: &str) -> Result<T> {
     refuse!(
-        "the served keyspace {name} is not empty: it has keys or internal rows; nothing was changed in it; use \
+        "the served keyspace {name} is not empty: it has keys or internal rows, some of which outlast a flush by \
+         minutes; nothing was changed in it; use \
          --keyspace with --to-keyspace and a new name, or stop its clients and delete it with `drover keyspace detach \
          {name}` and `drover keyspace drop {name}`, which also deletes the grants on it"
     )

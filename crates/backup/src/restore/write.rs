@@ -1,4 +1,4 @@
-//! Writes the batches of a restore concurrently, and counts the result.
+//! Writes the batches of a lane concurrently, and counts the result.
 //!
 //! A batch commits at a snapshot that was taken before the catalog last showed the job as unfinished. If another runner
 //! completes the job meanwhile, it writes the same keys after that snapshot, so the late commit conflicts.
@@ -14,22 +14,29 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::budget::Budget;
 use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::error::refuse;
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
 use crate::{Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
 
+/// The most batches that one lane has in flight, and what all lanes start with together.
 const DEFAULT_PARALLEL: usize = 16;
-/// Maximum size of the batches in flight, unless there is only one.
+/// Maximum size of the batches that all lanes have in flight, but each may have one.
 const IN_FLIGHT_BYTES: usize = 24 << 20;
 /// How long batches share a snapshot, and so one read of the catalog.
 const SNAPSHOT_AGE: Duration = Duration::from_millis(500);
 /// The final count reads this many batches from one snapshot, which keeps it well within history retention.
 const BATCHES_PER_COUNT: usize = 128;
 
+/// The snapshot that the batches of all lanes use, and when the catalog was read for it.
+pub type SharedSnapshot = Arc<Mutex<Option<(Timestamp, Instant)>>>;
+
 pub struct Writer {
-    shared: Arc<Shared>,
+    budget: Budget,
+    /// The limit on the batches of all lanes.
+    parallel: usize,
     /// Each returns the bytes of its batch, what became of its rows, and its latency.
     tasks: JoinSet<Result<(usize, Tally, Duration)>>,
     window: WriteWindow,
@@ -38,8 +45,15 @@ pub struct Writer {
     expected: Vec<Expected>,
 }
 
+/// The result of a lane, before its rows are counted.
+pub struct Written {
+    tally: Tally,
+    expected: Vec<Expected>,
+}
+
 /// How many rows an interval has after the restore.
 struct Expected {
+    target: Arc<Target>,
     interval: Interval,
     batches: usize,
     rows: u64,
@@ -48,25 +62,35 @@ struct Expected {
     first_expiry: Timestamp,
 }
 
-struct Shared {
-    runner: Runner,
-    id: Id,
-    patcher: Option<Patcher>,
-    snapshot: Mutex<Option<(Timestamp, Instant)>>,
+/// The keyspace that a piece is written to.
+pub struct Target {
+    pub runner: Runner,
+    pub id: Id,
+    pub patcher: Option<Patcher>,
+    pub snapshot: SharedSnapshot,
 }
 
 impl Writer {
-    pub fn new(runner: Runner, id: Id, patcher: Option<Patcher>) -> Self {
-        let window = WriteWindow::new(runner.parallel.unwrap_or(DEFAULT_PARALLEL));
-        let shared = Arc::new(Shared { runner, id, patcher, snapshot: Mutex::default() });
-        Self { shared, tasks: JoinSet::new(), window, bytes: 0, tally: Tally::default(), expected: Vec::new() }
+    pub fn new(budget: Budget, parallel: Option<usize>) -> Self {
+        let most = parallel.unwrap_or(DEFAULT_PARALLEL);
+        let (window, parallel) = (WriteWindow::starting_at(budget.share(most), most), parallel.unwrap_or(usize::MAX));
+        Self {
+            budget,
+            parallel,
+            tasks: JoinSet::new(),
+            window,
+            bytes: 0,
+            tally: Tally::default(),
+            expected: Vec::new(),
+        }
     }
 
     /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
-    pub async fn start(&mut self, batch: Batch) -> Result<()> {
-        self.shared.runner.pace(batch.bytes).await;
+    pub async fn start(&mut self, target: &Arc<Target>, batch: Batch) -> Result<()> {
+        target.runner.pace(batch.bytes).await;
         loop {
-            let is_full = self.tasks.len() >= self.window.batches() || self.bytes + batch.bytes > IN_FLIGHT_BYTES;
+            let is_full = self.tasks.len() >= self.window.batches().min(self.budget.share(self.parallel))
+                || self.bytes + batch.bytes > self.budget.share(IN_FLIGHT_BYTES);
             let done = if is_full { self.tasks.join_next().await } else { self.tasks.try_join_next() };
             let Some(done) = done else { break };
             let (bytes, tally, took) = done??;
@@ -74,17 +98,23 @@ impl Writer {
             self.bytes -= bytes;
             self.tally.merge(tally);
         }
-        if self.shared.patcher.is_none() && !self.shared.runner.is_dry_run {
-            self.note(&batch);
+        if target.patcher.is_none() && !target.runner.is_dry_run {
+            self.note(target, &batch);
         }
         self.bytes += batch.bytes;
-        let (shared, began) = (Arc::clone(&self.shared), Instant::now());
-        self.tasks.spawn(async move { Ok((batch.bytes, shared.restore(batch).await?, began.elapsed())) });
+        let (target, began) = (Arc::clone(target), Instant::now());
+        self.tasks.spawn(async move { Ok((batch.bytes, target.restore(batch).await?, began.elapsed())) });
         Ok(())
     }
 
-    fn note(&mut self, batch: &Batch) {
-        let mut expected = self.expected.pop_if(|last| last.batches < BATCHES_PER_COUNT).unwrap_or_else(|| Expected {
+    fn note(&mut self, target: &Arc<Target>, batch: &Batch) {
+        let continues = |last: &mut Expected| {
+            Arc::ptr_eq(&last.target, target)
+                && last.interval.end().as_key() == Some(batch.interval.start())
+                && last.batches < BATCHES_PER_COUNT
+        };
+        let mut expected = self.expected.pop_if(continues).unwrap_or_else(|| Expected {
+            target: Arc::clone(target),
             interval: batch.interval.clone(),
             batches: 0,
             rows: 0,
@@ -101,19 +131,32 @@ impl Writer {
         self.expected.push(expected);
     }
 
-    /// Waits for all batches, and checks that their rows are still there.
-    pub async fn finish(mut self) -> Result<Tally> {
+    /// Waits for all batches.
+    pub async fn finish(mut self) -> Result<Written> {
         while let Some(done) = self.tasks.join_next().await {
             self.tally.merge(done??.1);
         }
-        let parallel = self.shared.runner.parallel.unwrap_or(DEFAULT_PARALLEL);
-        let counts = stream::iter(self.expected).map(|expected| self.shared.check_count(expected));
-        counts.buffer_unordered(parallel).try_collect::<()>().await?;
-        Ok(self.tally)
+        Ok(Written { tally: self.tally, expected: self.expected })
     }
 }
 
-impl Shared {
+impl Written {
+    /// Checks that the rows of all lanes are still there.
+    pub async fn check(lanes: Vec<Self>, parallel: Option<usize>) -> Result<Tally> {
+        let (mut tally, mut counts) = (Tally::default(), Vec::new());
+        for lane in lanes {
+            tally.merge(lane.tally);
+            counts.extend(lane.expected.into_iter().enumerate());
+        }
+        // The groups take turns, so that they count at the same time.
+        counts.sort_by_key(|(turn, _)| *turn);
+        let counts = stream::iter(counts).map(|(_, expected)| expected.check());
+        counts.buffer_unordered(parallel.unwrap_or(DEFAULT_PARALLEL)).try_collect::<()>().await?;
+        Ok(tally)
+    }
+}
+
+impl Target {
     async fn snapshot(&self, fresh: bool) -> Result<Timestamp> {
         let mut cached = self.snapshot.lock().await;
         if let Some((snapshot, _)) = cached.filter(|(_, checked)| !fresh && checked.elapsed() < SNAPSHOT_AGE) {
@@ -204,15 +247,18 @@ impl Shared {
         }
         Ok(())
     }
+}
 
-    async fn check_count(&self, Expected { interval, rows, expiring, first_expiry, .. }: Expected) -> Result<()> {
-        let found = self.runner.cluster.count(&interval).await?;
+impl Expected {
+    async fn check(self) -> Result<()> {
+        let Self { target, interval, rows, expiring, first_expiry, .. } = self;
+        let found = target.runner.cluster.count(&interval).await?;
         if found == rows
-            || ((rows - expiring..rows).contains(&found) && first_expiry <= self.runner.cluster.now().await?)
+            || ((rows - expiring..rows).contains(&found) && first_expiry <= target.runner.cluster.now().await?)
         {
             return Ok(());
         }
-        self.runner.check_open(&self.id).await?;
+        target.runner.check_open(&target.id).await?;
         refuse!("the target has {found} keys in {interval} instead of {rows}; stop the application that changed them")
     }
 }

@@ -6,6 +6,7 @@ mod damage;
 mod encryption;
 mod in_place;
 mod keyspaces;
+mod lanes;
 mod model;
 mod prune;
 mod redis;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_client::{Error, Interval, Reason, Timestamp};
+use drover_client::{Error, GroupId, Interval, Reason, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -40,6 +40,12 @@ pub struct Data {
     pub version: Option<Version>,
     /// How many commits apply but lose their response.
     pub lost_responses: usize,
+    /// The default is two routes. Each has its own group.
+    pub route_starts: Option<Vec<Bytes>>,
+    /// The first key of each insert that has begun.
+    pub inserts: Vec<Bytes>,
+    /// Inserts wait while a test holds this for writing.
+    pub commit_gate: Arc<tokio::sync::RwLock<()>>,
     versions: BTreeMap<(Bytes, Reverse<Timestamp>), Row>,
 }
 
@@ -182,7 +188,11 @@ impl Cluster for Model {
     }
 
     async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
-        Ok(vec!["".into(), "m".into()])
+        Ok(self.data().route_starts.clone().unwrap_or_else(|| vec!["".into(), "m".into()]))
+    }
+
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
+        Ok(self.route_starts().await?.into_iter().zip((2..).map(GroupId)).collect())
     }
 
     async fn holds(&self) -> Result<Holds, Error> {
@@ -230,6 +240,9 @@ impl Cluster for Model {
     }
 
     async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+        self.data().inserts.push(rows[0].key.clone());
+        let gate = Arc::clone(&self.data().commit_gate);
+        drop(gate.read().await);
         self.transact(snapshot, rows, vec![between(&rows[0].key, &rows[rows.len() - 1].key)]).await
     }
 

@@ -46,7 +46,7 @@ pub struct RepositoryArgs {
 
 #[derive(Debug, Args)]
 pub struct SpeedArgs {
-    /// Ranges to back up [default: 4], or transactions to restore [default: 16], at once
+    /// Ranges to back up [default: 4], or transactions to restore [default: up to 16 per group], at once
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
     /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit

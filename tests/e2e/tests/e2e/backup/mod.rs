@@ -3,6 +3,7 @@
 mod commands;
 mod keyspaces;
 mod pairs;
+mod placement;
 mod schedule;
 mod stores;
 mod undo;

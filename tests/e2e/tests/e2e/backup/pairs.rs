@@ -55,7 +55,7 @@ fn expected_keys(scan: &ScanQuery, forwards: bool) -> Vec<Bytes> {
 
 impl Site {
     /// Starts a backup or a restore, and kills it before its first row. Returns the id of a backup.
-    async fn interrupt(&self, line: &str, repository: &str) -> String {
+    pub(super) async fn interrupt(&self, line: &str, repository: &str) -> String {
         let mut child = self.command(&format!("{line} --max-rate 1")).kill_on_drop(true).spawn().unwrap();
         let has_begun = async || {
             let listed = self.command(&format!("backup list {repository}")).output().await.unwrap();

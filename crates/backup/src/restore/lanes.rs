@@ -1,0 +1,143 @@
+//! Runs the lanes of a restore side by side. Each reads, merges and writes the rows of one group, in all keyspaces.
+//!
+//! The lanes follow the routes at the start. A later move costs speed at most, because the cluster routes each batch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::budget::Budget;
+use super::read::Rows;
+use super::source::Source;
+use super::write::{SharedSnapshot, Target, Writer, Written};
+use crate::format::fact::Fact;
+use crate::patch::Patcher;
+use crate::plan::batch::Batcher;
+use crate::plan::lanes::{Segment, at_once, segments};
+use crate::plan::patch::Rules;
+use crate::{RestoreJob, Result, Row, Runner, Tally};
+
+/// How often to record the progress and fetch the routes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Both ends of one piece.
+struct Transfer {
+    job: RestoreJob,
+    source: Source,
+    target: Arc<Target>,
+    route_starts: Vec<Bytes>,
+}
+
+type Lane = Vec<(Arc<Transfer>, Segment)>;
+
+impl Runner {
+    pub(super) async fn write_rows(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Tally> {
+        let lane_bytes = sources.iter().map(|source| source.lane_bytes).max().unwrap_or(0);
+        let lanes = self.lanes(job, sources).await?;
+        let count = at_once(lanes.len(), lane_bytes, self.merge_bytes, self.parallel);
+        let (queue, budget) = (Arc::new(Mutex::new(lanes.into_iter())), Budget::new(count));
+        let mut workers: JoinSet<_> =
+            (0..count).map(|_| work(Arc::clone(&queue), budget.clone(), self.parallel)).collect();
+        let (mut written, mut due, mut reported) = (Vec::new(), Instant::now() + REPORT_INTERVAL, 0);
+        loop {
+            match tokio::time::timeout_at(due, workers.join_next()).await {
+                Ok(Some(lanes)) => written.extend(lanes??),
+                Ok(None) => return Written::check(written, self.parallel).await,
+                Err(_) => {
+                    let rows = self.progress.status().rows;
+                    if rows > reported {
+                        self.report(Fact::RestoreProgress { id: job.id.clone(), rows }).await?;
+                    }
+                    (due, reported) = (Instant::now() + REPORT_INTERVAL, rows);
+                }
+            }
+        }
+    }
+
+    async fn lanes(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Vec<Lane>> {
+        let (mut lanes, snapshot) = (BTreeMap::<_, Lane>::new(), SharedSnapshot::default());
+        for source in sources {
+            let target = Arc::new(self.target(job, source.piece.to_keyspace.as_deref(), &snapshot).await?);
+            let routes = target.runner.cluster.route_groups().await?;
+            let route_starts = routes.iter().map(|(start, _)| start.clone()).collect();
+            let transfer = Arc::new(Transfer { job: job.clone(), source, target, route_starts });
+            for segment in segments(job, &transfer.source.piece, &routes) {
+                lanes.entry(segment.group).or_default().push((Arc::clone(&transfer), segment));
+            }
+        }
+        Ok(lanes.into_values().collect())
+    }
+
+    pub(super) async fn target(
+        &self,
+        job: &RestoreJob,
+        mut name: Option<&str>,
+        snapshot: &SharedSnapshot,
+    ) -> Result<Target> {
+        let mut in_place = job.in_place.as_ref();
+        // A dry run has set up no keyspace, and reads only those that were in use.
+        if self.is_dry_run {
+            in_place = in_place.filter(|how| name.is_none_or(|name| how.keyspaces.contains(name)));
+            name = in_place.and(name);
+        }
+        let runner = self.in_keyspace(name).await?;
+        let patcher = in_place.map(|how| Patcher {
+            cluster: runner.cluster.clone(),
+            rules: Rules { existing: how.existing, cutoff: how.began, began: how.began, undo: false },
+            receipts: None,
+            dry_run: self.is_dry_run,
+        });
+        Ok(Target { runner, id: job.id.clone(), patcher, snapshot: Arc::clone(snapshot) })
+    }
+}
+
+/// Runs one lane after another until none is left.
+async fn work(
+    queue: Arc<Mutex<std::vec::IntoIter<Lane>>>,
+    budget: Budget,
+    parallel: Option<usize>,
+) -> Result<Vec<Written>> {
+    let (next, mut written) = (|| queue.lock().next(), Vec::new());
+    while let Some(lane) = next() {
+        let mut writer = Writer::new(budget.clone(), parallel);
+        for (transfer, segment) in lane {
+            transfer.copy(segment, &mut writer, &budget).await?;
+        }
+        written.push(writer.finish().await?);
+    }
+    budget.release();
+    Ok(written)
+}
+
+impl Transfer {
+    async fn copy(&self, segment: Segment, writer: &mut Writer, budget: &Budget) -> Result<()> {
+        let (Source { piece, parts, .. }, runner) = (&self.source, &self.target.runner);
+        let parts = parts.iter().filter(|part| part.entry.keys.overlaps(&segment.stored)).cloned().collect();
+        let mut source = Rows::new(runner, budget, &segment.stored, self.job.at, parts);
+        let mut batcher = Batcher::new(segment.target, self.route_starts.clone(), runner.batch_rows);
+        let mut fetched = Instant::now();
+        while let Some(rows) = source.next().await? {
+            for row in rows {
+                let row = match &piece.served {
+                    Some(served) => served.convert(row),
+                    None => Some(row),
+                };
+                let Some(row) = row else { continue };
+                // The key that equals a prefix belongs to `default`.
+                let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
+                if let Some(batch) = batcher.push(Row { key: self.job.target_key(key), ..row }) {
+                    writer.start(&self.target, batch).await?;
+                }
+            }
+            if fetched.elapsed() >= REPORT_INTERVAL {
+                (batcher.route_starts, fetched) = (runner.cluster.route_starts().await?, Instant::now());
+            }
+        }
+        writer.start(&self.target, batcher.finish()).await
+    }
+}

@@ -1,0 +1,53 @@
+//! Reads the indexes of a restore's parts before it writes.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::read::read_index;
+use crate::chain::PartFile;
+use crate::plan::pieces::Piece;
+use crate::plan::survey::{Sample, Survey};
+use crate::{RestoreJob, Result, Runner};
+
+const INDEXES_AT_ONCE: usize = 32;
+
+/// A piece, with the parts that hold its rows and what their [`Survey`] found.
+pub struct Source {
+    pub piece: Piece,
+    pub parts: Vec<PartFile>,
+    pub samples: Vec<Sample>,
+    pub lane_bytes: usize,
+}
+
+impl Runner {
+    pub(super) async fn survey(
+        &self,
+        job: &RestoreJob,
+        pieces: &[Piece],
+        parts: Vec<Vec<PartFile>>,
+    ) -> Result<Vec<Source>> {
+        let (count, mut sources) = (parts.iter().map(Vec::len).sum(), Vec::new());
+        for (piece, listed) in pieces.iter().zip(parts) {
+            let reads = stream::iter(listed).map(|part| async move {
+                let read = AbortOnDropHandle::new(tokio::spawn(read_index(self.repository.clone(), part.clone())));
+                read.await?.map(|index| (part, index))
+            });
+            let (mut reads, mut survey, mut parts) = (reads.buffered(INDEXES_AT_ONCE), Survey::default(), Vec::new());
+            while let Some((mut part, index)) = reads.try_next().await? {
+                survey.add(job, piece, &index, count);
+                // Only its index has the bounds of an encrypted part.
+                if let Some(keys) = index.keys().filter(|keys| keys.overlaps(&piece.stored)) {
+                    part.entry.keys = keys;
+                    parts.push(part);
+                }
+            }
+            sources.push(Source {
+                piece: piece.clone(),
+                parts,
+                samples: survey.samples(),
+                lane_bytes: survey.lane_bytes(),
+            });
+        }
+        Ok(sources)
+    }
+}
