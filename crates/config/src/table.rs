@@ -481,7 +481,7 @@ group = 3
         /// Most compares of a Txn, and most operations of each branch, like etcd's `--max-txn-ops`.
         "max_txn_ops" => max_txn_ops: u64, default "128", range 16..=16_384;
         /// Timestamps per revision, a power of two. The first etcd keyspace fixes it for the life of the cluster,
-        /// which then issues at most 65,536,000 / step timestamps a second. Defaults to 512, which keeps revisions
+        /// which then takes at most 65,536,000 / step etcd commits a second. Defaults to 512, which keeps revisions
         /// below 10^14 for 24 years; 16 keeps them below 2^53 for 69 years.
         "timestamp_step" => timestamp_step: Option<u64>, range 1..=4096;
     }

@@ -45,7 +45,7 @@ impl Coordinator {
                     *clock = self.enforce_step(clock.0, deadline).await?;
                 }
                 ServedCommand::Attach { restart: Some((_, origin)), .. } => {
-                    *origin = self.fresh_timestamp(deadline).await?
+                    *origin = self.fresh_multiple(deadline).await?
                 }
                 _ => {}
             }

@@ -6,14 +6,13 @@ use drover_catalog::keyspace::{KeyspaceCommand, STEP_SINCE};
 use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId};
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::GroupId;
-use drover_kv::{Error, Reason};
+use drover_kv::{Error, Mutation, Reason};
 use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::Coordinator;
 
 impl Coordinator {
-    /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh timestamp. That
-    /// timestamp and all higher ones that the oracle issues are multiples of the step.
+    /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh multiple of it.
     ///
     /// # Errors
     /// If `step` is invalid or the cluster version is too low, or as [`Coordinator::catalog`]. A retry is safe.
@@ -44,6 +43,20 @@ impl Coordinator {
     /// All errors are definite.
     pub async fn newest_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
         self.issue(0, deadline).await.map(|issued| issued.first)
+    }
+
+    /// Fetches a fresh timestamp at which `mutations`, in route keys, may commit.
+    pub(crate) async fn commit_timestamp(&self, mutations: &[Mutation], deadline: Instant) -> Result<Timestamp, Error> {
+        let routes = self.routes().current();
+        match mutations.iter().all(|mutation| routes.keyspaces().step_of(&mutation.key) == Some(1)) {
+            true => self.fresh_timestamp(deadline).await,
+            false => self.fresh_multiple(deadline).await,
+        }
+    }
+
+    /// Fetches a fresh timestamp that has a revision of its own.
+    pub(crate) async fn fresh_multiple(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        self.issue(1, deadline).await.map(|issued| issued.first)
     }
 
     async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {

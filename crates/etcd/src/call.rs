@@ -85,7 +85,9 @@ impl Call {
 
     /// The keyspace at its current revision.
     pub async fn now(&self) -> Result<View<'_>> {
-        Ok(self.at(self.session.newest_timestamp(self.timeout()).await?))
+        let (newest, revisions) = (self.session.newest_timestamp(self.timeout()).await?, self.store.revisions);
+        // The timestamps between two revisions belong to other keyspaces.
+        Ok(self.at(revisions.timestamp(revisions.revision(newest))))
     }
 
     /// The keyspace at an issued timestamp.

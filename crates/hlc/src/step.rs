@@ -4,14 +4,14 @@ use drover_guards::{self as guards, Guard};
 
 use crate::Timestamp;
 
-/// The number of which every issued timestamp is a multiple. It is a power of two, so it divides each millisecond.
+/// The distance between the timestamps of two revisions. It is a power of two, so it divides each millisecond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Step(u64);
 
 impl Step {
     /// The step of a cluster that has not set one.
     pub const ONE: Step = Step(1);
-    /// The largest step, which leaves 16,000 timestamps a second.
+    /// The largest step, which leaves 16,000 revisions a second.
     pub const MAX: Step = Step(4_096);
 
     /// Returns `None` unless `ticks` is a power of two up to [`Step::MAX`].

@@ -15,8 +15,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::Oracle;
 use crate::core::OracleCore;
+use crate::service::Spacing;
 
-/// Maximum remote requests in flight per node. More than one, so that a lost response does not stall the node.
+/// Maximum remote requests in flight per lane. More than one, so that a lost response does not stall the node.
 const REQUESTS_IN_FLIGHT: usize = 4;
 
 /// Timeout for one attempt. It applies to the local oracle too, which may be deposed without knowing it.
@@ -37,6 +38,16 @@ pub trait OracleNetwork: Send + Sync + 'static {
     /// Like [`OracleNetwork::ask`], for an oracle that may have a step. See [`Oracle::issue`].
     fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
         self.ask(node, count, deadline).map_ok(Issued::consecutive).boxed()
+    }
+
+    /// Like [`OracleNetwork::issue`], for timestamps that need not be multiples of the step.
+    fn issue_consecutive(
+        &self,
+        node: NodeId,
+        count: u32,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.issue(node, count, deadline)
     }
 }
 
@@ -87,6 +98,13 @@ impl Prefetched {
 /// A caller never joins a request that has already been sent, so its timestamps are always issued after its call.
 pub struct OracleClient {
     local: Arc<Local>,
+    multiples: Lane,
+    consecutive: Lane,
+}
+
+/// The callers of one spacing. They share no request with the others, so that the step's rate limit delays only its own.
+struct Lane {
+    spacing: Spacing,
     queue: mpsc::UnboundedSender<Waiting>,
     prefetched: Arc<Prefetched>,
 }
@@ -94,10 +112,13 @@ pub struct OracleClient {
 impl OracleClient {
     /// Starts a client that uses `network` until a local oracle is attached. Requires a tokio runtime.
     pub fn start(network: Arc<dyn OracleNetwork>) -> Arc<Self> {
-        let (queue, incoming) = mpsc::unbounded_channel();
-        let (local, prefetched) = (Arc::<Local>::default(), Arc::<Prefetched>::default());
-        tokio::spawn(gather(incoming, network, Arc::clone(&local), Arc::clone(&prefetched)));
-        Arc::new(Self { local, queue, prefetched })
+        let local = Arc::<Local>::default();
+        let [multiples, consecutive] = [Spacing::Multiples, Spacing::Consecutive].map(|spacing| {
+            let ((queue, incoming), prefetched) = (mpsc::unbounded_channel(), Arc::<Prefetched>::default());
+            tokio::spawn(gather(incoming, spacing, Arc::clone(&network), Arc::clone(&local), Arc::clone(&prefetched)));
+            Lane { spacing, queue, prefetched }
+        });
+        Arc::new(Self { local, multiples, consecutive })
     }
 
     /// Attaches this node's oracle.
@@ -110,9 +131,19 @@ impl OracleClient {
         *self.local.write() = Weak::new();
     }
 
-    fn request(&self, count: u32, deadline: Instant) -> impl Future<Output = Result<Issued, Error>> + use<> {
+    /// Like [`TimestampSource::issue`], but ignores the step and its rate limit. Needs cluster version 0.5.
+    pub fn issue_consecutive(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.request(&self.consecutive, count, deadline).boxed()
+    }
+
+    fn request(
+        &self,
+        lane: &Lane,
+        count: u32,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Issued, Error>> + use<> {
         let local = leading(&self.local);
-        let (queue, prefetched) = (self.queue.clone(), Arc::clone(&self.prefetched));
+        let (spacing, queue, prefetched) = (lane.spacing, lane.queue.clone(), Arc::clone(&lane.prefetched));
         async move {
             if !guards::on(Guard::TimestampsNotKept)
                 && let Some(first) = prefetched.take(count)
@@ -120,7 +151,7 @@ impl OracleClient {
                 return Ok(first);
             }
             if let Some(oracle) = local {
-                match oracle.issue(count, attempt_deadline(deadline)).await {
+                match oracle.issue_spaced(count, spacing, attempt_deadline(deadline)).await {
                     Err(error) if error.reason == Reason::NotLeader => {}
                     Err(error) if error.reason == Reason::Timeout && Instant::now() < deadline => {}
                     response => return response,
@@ -140,11 +171,11 @@ impl OracleClient {
 
 impl TimestampSource for OracleClient {
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        self.request(count, deadline).map_ok(|issued| issued.first).boxed()
+        self.request(&self.multiples, count, deadline).map_ok(|issued| issued.first).boxed()
     }
 
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.request(count, deadline).boxed()
+        self.request(&self.multiples, count, deadline).boxed()
     }
 }
 
@@ -155,6 +186,7 @@ fn no_oracle(why: &str) -> Error {
 
 async fn gather(
     mut incoming: mpsc::UnboundedReceiver<Waiting>,
+    spacing: Spacing,
     network: Arc<dyn OracleNetwork>,
     local: Arc<Local>,
     prefetched: Arc<Prefetched>,
@@ -162,7 +194,7 @@ async fn gather(
     let in_flight = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
     // The last node that responded: a hint for nodes that do not know the default group's leader.
     let last_responder = Arc::new(Mutex::new(None));
-    let has_step = Arc::new(AtomicBool::new(false));
+    let can_share = Arc::new(AtomicBool::new(spacing == Spacing::Consecutive));
     while let Some(first) = incoming.recv().await {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let mut count = first.count;
@@ -173,16 +205,17 @@ async fn gather(
             callers.push(next);
         }
         let (network, local, last_responder) = (Arc::clone(&network), Arc::clone(&local), Arc::clone(&last_responder));
-        let (prefetched, has_step) = (Arc::clone(&prefetched), Arc::clone(&has_step));
-        // Older releases refuse a count of zero. A step proves that none is left.
-        let count = if has_step.load(Ordering::Relaxed) { count } else { count.max(1) };
+        let (prefetched, can_share) = (Arc::clone(&prefetched), Arc::clone(&can_share));
+        // Older releases refuse a count of zero. A step or a consecutive request proves that none is left.
+        let count = if can_share.load(Ordering::Relaxed) { count } else { count.max(1) };
         tokio::spawn(async move {
             let deadline = callers.iter().map(|caller| caller.deadline).max().expect("there is a caller");
             let response =
-                request_with_retry(&*network, &local, &last_responder, count + Prefetched::more(), deadline).await;
+                request_with_retry(&*network, &local, &last_responder, count + Prefetched::more(), spacing, deadline)
+                    .await;
             drop(permit);
             if let Ok(issued) = &response {
-                has_step.fetch_or(issued.step != Step::ONE, Ordering::Relaxed);
+                can_share.fetch_or(issued.step != Step::ONE, Ordering::Relaxed);
                 prefetched.put(issued.skip(count), Prefetched::more());
             }
             distribute(callers, &response);
@@ -207,6 +240,7 @@ async fn request_with_retry(
     local: &Local,
     last_responder: &Mutex<Option<NodeId>>,
     count: u32,
+    spacing: Spacing,
     deadline: Instant,
 ) -> Result<Issued, Error> {
     let mut hint: Option<NodeId> = *last_responder.lock();
@@ -214,7 +248,7 @@ async fn request_with_retry(
     let mut last = String::from("no candidate node is known");
     loop {
         if let Some(oracle) = leading(local) {
-            match oracle.issue(count, attempt_deadline(deadline)).await {
+            match oracle.issue_spaced(count, spacing, attempt_deadline(deadline)).await {
                 Ok(issued) => return Ok(issued),
                 Err(error) => last = error.message,
             }
@@ -227,7 +261,11 @@ async fn request_with_retry(
         // Try the most likely node first, then the others in turn.
         let node = nodes.get(round as usize % nodes.len().max(1)).copied();
         if let Some(node) = node {
-            match network.issue(node, count, attempt_deadline(deadline)).await {
+            let request = match spacing {
+                Spacing::Multiples => network.issue(node, count, attempt_deadline(deadline)),
+                Spacing::Consecutive => network.issue_consecutive(node, count, attempt_deadline(deadline)),
+            };
+            match request.await {
                 Ok(issued) => {
                     *last_responder.lock() = Some(node);
                     return Ok(issued);

@@ -98,9 +98,12 @@ impl OracleCore {
         self.issue_multiples(now, count, Step::ONE)
     }
 
-    /// Returns the newest issued timestamp. Issues one if that is old or, as in a new term, not a multiple of `step`.
+    /// Returns the newest issued timestamp. Issues one if that is old, not a multiple of `step`, or not of this term.
     pub(crate) fn newest(&mut self, now: PhysicalMs, step: Step) -> Result<Timestamp, CoreError> {
-        let is_shareable = step.round_up(self.last) == Some(self.last) && self.last.physical() <= self.ceiling;
+        // A term starts at the end of a millisecond. After a recovery, the revision of that timestamp is compacted.
+        let is_shareable = self.last.logical() != u16::MAX
+            && step.round_up(self.last) == Some(self.last)
+            && self.last.physical() <= self.ceiling;
         if is_shareable && self.last.physical().saturating_add_ms(MAX_SHARED_AGE_MS) >= now {
             return Ok(self.last);
         }
@@ -197,6 +200,17 @@ mod tests {
             assert_eq!(core.newest(ms(now), step), Ok(Timestamp::new(ms(9_001), 1_024)));
         }
         assert_eq!(core.newest(ms(10_002), step), Ok(Timestamp::new(ms(10_002), 0)));
+    }
+
+    #[test]
+    fn consecutive_timestamps_use_up_no_multiple() {
+        let (mut core, step, now) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap(), ms(9_000));
+        core.raise_ceiling(ms(12_000));
+        let at = |logical| Ok(Timestamp::new(ms(9_001), logical));
+        assert_eq!(core.newest(now, Step::ONE), at(0));
+        assert_eq!(core.issue(now, 511), at(1));
+        assert_eq!(core.newest(now, Step::ONE), at(511));
+        assert_eq!(core.issue_multiples(now, 1, step), at(512));
     }
 
     #[test]

@@ -8,8 +8,9 @@
 //! state the old leader lost. (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in
 //! Raft.) Before a leadership transfer, the leader lowers the ceiling to the present, so that time does not jump.
 //!
-//! Once the catalog has a *step*, the oracle issues only its multiples, and delays requests that would use them up
-//! faster than time passes. Readers can share the newest timestamp instead of using one.
+//! Once the catalog has a *step*, the oracle issues its multiples, and delays requests that would use them up faster
+//! than time passes. A caller that needs no revision asks for consecutive timestamps, which come from the same sequence
+//! without a delay. Readers can share the newest timestamp instead of using one.
 //!
 //! # Invariants
 //!

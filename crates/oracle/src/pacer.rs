@@ -24,9 +24,14 @@ impl Pacer {
         if delay > deadline.saturating_duration_since(now) {
             return None;
         }
-        let cost = Duration::from_nanos((u64::from(count) * step.get() * 1_000_000).div_ceil(TICKS_PER_MS));
-        self.busy_until = Some(now + backlog + cost);
+        self.charge(count, step, now);
         Some(delay)
+    }
+
+    /// Counts timestamps against later requests.
+    pub fn charge(&mut self, count: u32, step: Step, now: Instant) {
+        let cost = Duration::from_nanos((u64::from(count) * step.get() * 1_000_000).div_ceil(TICKS_PER_MS));
+        self.busy_until = Some(self.busy_until.map_or(now, |until| until.max(now)) + cost);
     }
 }
 

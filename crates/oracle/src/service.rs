@@ -24,6 +24,13 @@ use crate::voters::{self, VoterClocks};
 /// Timeout for transferring leadership away from a wrong clock. The ceiling is not renewed meanwhile.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Whether a request follows the cluster's step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Spacing {
+    Multiples,
+    Consecutive,
+}
+
 /// Settings of the oracle.
 #[derive(Debug, Clone)]
 pub struct OracleOptions {
@@ -174,10 +181,25 @@ impl Oracle {
     /// # Errors
     /// As [`Oracle::timestamps`], or [`Reason::Timeout`] if the step's rate limit delays the request for too long.
     pub async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
+        self.issue_spaced(count, Spacing::Multiples, deadline).await
+    }
+
+    /// Like [`Oracle::issue`], but ignores the step and its rate limit.
+    ///
+    /// # Errors
+    /// As [`Oracle::timestamps`].
+    pub async fn issue_consecutive(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
+        self.issue_spaced(count, Spacing::Consecutive, deadline).await
+    }
+
+    pub(crate) async fn issue_spaced(&self, count: u32, spacing: Spacing, deadline: Instant) -> Result<Issued, Error> {
         if count > OracleCore::MAX_COUNT {
             return Err(invalid_count(count));
         }
-        self.pace(count, deadline).await?;
+        match spacing {
+            Spacing::Multiples => self.pace(count, deadline).await?,
+            Spacing::Consecutive => self.pacer.lock().charge(count, Step::ONE, Instant::now()),
+        }
         loop {
             let leadership = self.group.leadership()?;
             if guards::on(Guard::OracleProvesLeadership) {
@@ -187,7 +209,7 @@ impl Oracle {
             let raised = self.raised.notified();
             tokio::pin!(raised);
             raised.as_mut().enable();
-            if let Some(issued) = self.try_issue(&leadership, count) {
+            if let Some(issued) = self.try_issue(&leadership, count, spacing) {
                 self.stats.issued.fetch_add(u64::from(count), Ordering::Relaxed);
                 self.stats.requests.fetch_add(1, Ordering::Relaxed);
                 return Ok(issued);
@@ -219,14 +241,14 @@ impl Oracle {
 
     /// Issues timestamps from memory. Returns `None` if the caller must wait for a renewal: the leadership is new, the
     /// ceiling is reached, or time may be about to jump, which would cut short a TTL that starts now.
-    fn try_issue(&self, leadership: &Leadership, count: u32) -> Option<Issued> {
+    fn try_issue(&self, leadership: &Leadership, count: u32, spacing: Spacing) -> Option<Issued> {
         self.with_state(leadership, |state| {
             let reading = state.read_clock(self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
             if reading.jumped && !state.clock_rejected {
                 return None;
             }
             // Read under the lock, so that no response without the step follows one with it.
-            let step = self.step();
+            let step = if spacing == Spacing::Multiples { self.step() } else { Step::ONE };
             let first = match count {
                 0 => state.core.newest(reading.time, step),
                 _ => state.core.issue_multiples(reading.time, count, step),

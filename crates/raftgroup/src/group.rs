@@ -34,7 +34,7 @@ use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
 use crate::timestamps::SharedTimestamps;
-use crate::{arrival, incomplete};
+use crate::{arrival, incomplete, stamps};
 
 /// The Raft node of one replica.
 pub type GroupRaft = Raft<TypeConfig, FsmStateMachine>;
@@ -372,6 +372,12 @@ impl Group {
 
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
         let leadership = self.leadership()?;
+        if let WriteKind::Txn(step) = &op.kind
+            && let TxnWrite::Decide(decide) = step.as_ref()
+            && let Some(routes) = self.timestamps.routes()
+        {
+            stamps::check_decision(decide, routes.keyspaces())?;
+        }
         self.check_horizon(&op, deadline).await?;
         self.throttle_write(&leadership, &op.kind, deadline).await;
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;

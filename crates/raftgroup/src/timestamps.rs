@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use drover_catalog::RouteMap;
 use drover_hlc::{Issued, Timestamp};
 use drover_kv::Error;
 use futures::TryFutureExt;
@@ -14,7 +15,7 @@ pub trait TimestampSource: Send + Sync + 'static {
     /// All errors are definite: no timestamp was used. The source retries transient errors until `deadline`.
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>>;
 
-    /// Like [`TimestampSource::timestamps`], with the step that separates the timestamps. With a `count` of zero,
+    /// Like [`TimestampSource::timestamps`], but returns multiples of the cluster's step. With a `count` of zero,
     /// `first` is at or above all that were issued before this call, and may belong to another caller.
     ///
     /// The default suits a source that never has a step.
@@ -23,6 +24,12 @@ pub trait TimestampSource: Send + Sync + 'static {
     /// As [`TimestampSource::timestamps`].
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
         Box::pin(self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive))
+    }
+
+    /// The map that tells which writes need a multiple of the step. It may be stale. Without one, as below cluster
+    /// version 0.5, every operation gets its own multiple.
+    fn routes(&self) -> Option<Arc<RouteMap>> {
+        None
     }
 }
 

@@ -164,8 +164,13 @@ impl Inbound {
         match Arc::clone(&self.calls).try_acquire_owned() {
             Ok(permit) => {
                 let service = Arc::clone(&self.service);
-                let v1::TimestampRequest { count, pass_on } = request;
-                let issued = async move { timestamps(service.issue(count, pass_on).await) };
+                let v1::TimestampRequest { count, pass_on, consecutive } = request;
+                let issued = async move {
+                    timestamps(match consecutive {
+                        true => service.issue_consecutive(count, pass_on).await,
+                        false => service.issue(count, pass_on).await,
+                    })
+                };
                 self.spawn(id, permit, issued);
             }
             Err(_) => self.respond(id, timestamps(Err(overloaded()))).await,

@@ -244,7 +244,20 @@ impl PeerPool {
     /// # Errors
     /// As [`PeerPool::timestamps`].
     pub async fn issue(&self, node: NodeId, count: u32, pass_on: bool, deadline: Instant) -> Result<Issued, Error> {
-        let request = LinkBody::TimestampRequest(v1::TimestampRequest { count, pass_on });
+        self.ask_oracle(node, v1::TimestampRequest { count, pass_on, consecutive: false }, deadline).await
+    }
+
+    /// Sends any request for timestamps.
+    ///
+    /// # Errors
+    /// As [`PeerPool::timestamps`].
+    pub async fn ask_oracle(
+        &self,
+        node: NodeId,
+        request: v1::TimestampRequest,
+        deadline: Instant,
+    ) -> Result<Issued, Error> {
+        let request = LinkBody::TimestampRequest(request);
         match self.peer(node)?.connection(deadline).await?.control.call(request, deadline).await? {
             LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step }) => match body {
                 v1::timestamp_response::Body::First(raw) => {

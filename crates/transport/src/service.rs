@@ -47,6 +47,11 @@ pub trait NodeService: Send + Sync + 'static {
         self.timestamps(count, pass_on).await.map(Issued::consecutive)
     }
 
+    /// Like [`NodeService::issue`], for timestamps that need not be multiples of the step.
+    async fn issue_consecutive(&self, count: u32, pass_on: bool) -> Result<Issued, drover_kv::Error> {
+        self.issue(count, pass_on).await
+    }
+
     /// Streams the rows of an outgoing range in chunks.
     fn export(
         &self,

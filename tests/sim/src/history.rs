@@ -112,8 +112,13 @@ pub enum EventKind {
     MoveChange(String),
     /// A client requested adding or removing a replica.
     MembershipChange(String),
-    /// The cluster confirmed this timestamp step.
-    StepSet(u64),
+    /// A client wrote a keyspace with revisions.
+    RevisionWritten {
+        /// The keyspace's step.
+        step: u64,
+        /// The commit timestamp.
+        at: Timestamp,
+    },
 }
 
 /// A client event with its simulated start and end times.

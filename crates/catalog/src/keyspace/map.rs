@@ -204,6 +204,30 @@ impl Keyspaces {
         Some(Interval::prefix(Marker::from_bytes(self.marker()?)?.prefix_of(KeyspaceId(id))))
     }
 
+    /// The number of which a commit timestamp of the route key `key` must be a multiple. It is 1 without revisions, and
+    /// `None` if the key may belong to a keyspace that this map lacks. No later map gives another number.
+    pub fn step_of(&self, key: &Bytes) -> Option<u64> {
+        if key.first() != Some(&u8::MAX) {
+            return Some(1);
+        }
+        let marker = Marker::from_bytes(self.marker().filter(|_| self.is_reserved)?)?;
+        let served = match marker.decode(key)? {
+            (KeyspaceId::DEFAULT, _) => None,
+            (KeyspaceId(id), _) => self.get(id)?.served.as_ref(),
+        };
+        Some(served.and_then(|served| served.revisions).map_or(1, |revisions| revisions.step))
+    }
+
+    /// Like [`Keyspaces::step_of`], for all keys of `interval`. Also `None` if they may lie in different keyspaces.
+    pub fn step_within(&self, interval: &Interval) -> Option<u64> {
+        let marked = self.marker().filter(|_| self.is_reserved).cloned().unwrap_or(Bytes::from_static(&[u8::MAX]));
+        if !interval.overlaps(&Interval::prefix(marked.clone())) {
+            return Some(1);
+        }
+        let (KeyspaceId(id), _) = Marker::from_bytes(&marked)?.decode(interval.start())?;
+        self.step_of(interval.start()).filter(|_| self.primary(id).is_some_and(|primary| primary.covers(interval)))
+    }
+
     /// Checks the invariants of the type.
     ///
     /// # Errors

@@ -2,14 +2,14 @@
 
 use drover_hlc::Timestamp;
 
-/// A revision is `base + (timestamp - origin) / step`. From `origin` on, the oracle issues only multiples of `step`, so
+/// A revision is `base + (timestamp - origin) / step`. The keyspace's commit timestamps are multiples of `step`, so
 /// no two commits share a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Revisions {
     /// The revision of `origin`.
     pub base: i64,
-    /// A timestamp that was issued with the step in force.
+    /// An issued multiple of `step`.
     pub origin: Timestamp,
     /// The distance between the timestamps of consecutive revisions. Never zero.
     pub step: u64,

@@ -1,6 +1,8 @@
 //! Applies transaction steps: runs the gates in order, then writes the effect.
 //!
-//! For a one-phase commit, the entry's timestamp is the commit timestamp. For every other step it is the current time.
+//! For a one-phase commit, the entry's timestamp is the commit timestamp. For a prepare, a heartbeat and a rollback it
+//! is the current time. The other steps must not use it, because the leader gives them an old one.
+//!
 //! If the transaction's outcome is already recorded, the step returns that outcome and changes nothing.
 
 use std::ops::ControlFlow;

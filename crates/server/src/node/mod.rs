@@ -38,6 +38,7 @@ mod serve;
 mod stall;
 mod strays;
 mod tables;
+mod timestamps;
 mod version_floor;
 
 use std::sync::Arc;
@@ -86,6 +87,7 @@ use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, TimeParts};
 use reversion::Reversion;
 use stall::StallMonitor;
+use timestamps::NodeTimestamps;
 use version_floor::VersionFloor;
 
 /// The outcome of a requested shutdown.
@@ -192,7 +194,8 @@ pub(crate) async fn run_node(
     let oracle =
         OracleClient::start(Arc::new(OraclePeers::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers))));
     let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
-    let timestamps: SharedTimestamps = Arc::new(Observed::new(oracle.clone(), Arc::clone(&clock)));
+    let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes));
+    let timestamps: SharedTimestamps = Arc::new(Observed::new(source.clone(), Arc::clone(&clock)));
     let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
     coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
@@ -282,7 +285,9 @@ pub(crate) async fn run_node(
     )?;
 
     let version_floor = VersionFloor::new(version);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(version_floor.clone().follow(Arc::clone(front.coordinator()))));
+    let following =
+        version_floor.clone().follow(Arc::clone(front.coordinator()), move |read| source.set_cluster_version(read));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     let parts = ReplicaParts {
         version_floor,
         data: Arc::clone(&data),

@@ -139,6 +139,24 @@ impl PeerService {
     pub fn set_oracle(&self, oracle: Option<Arc<Oracle>>) {
         *self.oracle.write() = oracle;
     }
+
+    async fn serve_timestamps(&self, request: v1::TimestampRequest) -> Result<Issued, Error> {
+        let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
+        if request.pass_on
+            && let Some(oracle) = self.remote_leader(GroupId::DEFAULT)
+        {
+            let request = v1::TimestampRequest { pass_on: false, ..request };
+            return self.peers.ask_oracle(oracle, request, deadline.into()).await;
+        }
+        let oracle = self.oracle.read().clone();
+        let issued = match oracle {
+            Some(oracle) if request.consecutive => oracle.issue_consecutive(request.count, deadline).await?,
+            Some(oracle) => oracle.issue(request.count, deadline).await?,
+            None => return Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group")),
+        };
+        self.clock.observe(issued.first);
+        Ok(issued)
+    }
 }
 
 #[tonic::async_trait]
@@ -210,19 +228,11 @@ impl NodeService for PeerService {
     }
 
     async fn issue(&self, count: u32, pass_on: bool) -> Result<Issued, Error> {
-        if pass_on && let Some(oracle) = self.remote_leader(GroupId::DEFAULT) {
-            let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
-            return self.peers.issue(oracle, count, false, deadline.into()).await;
-        }
-        let oracle = self.oracle.read().clone();
-        match oracle {
-            Some(oracle) => {
-                let issued = oracle.issue(count, Instant::now() + TIMESTAMP_TIMEOUT).await?;
-                self.clock.observe(issued.first);
-                Ok(issued)
-            }
-            None => Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group")),
-        }
+        self.serve_timestamps(v1::TimestampRequest { count, pass_on, consecutive: false }).await
+    }
+
+    async fn issue_consecutive(&self, count: u32, pass_on: bool) -> Result<Issued, Error> {
+        self.serve_timestamps(v1::TimestampRequest { count, pass_on, consecutive: true }).await
     }
 
     fn export(
@@ -319,6 +329,25 @@ impl OraclePeers {
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>) -> Self {
         Self { node, directory, peers }
     }
+
+    fn send(
+        &self,
+        node: NodeId,
+        request: v1::TimestampRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Issued, Error>> {
+        let peers = Arc::clone(&self.peers);
+        async move {
+            match peers.ask_oracle(node, request, deadline.into()).await {
+                // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
+                Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
+                    peers.ask_oracle(node, v1::TimestampRequest { pass_on: true, ..request }, deadline.into()).await
+                }
+                result => result,
+            }
+        }
+        .boxed()
+    }
 }
 
 impl OracleNetwork for OraclePeers {
@@ -335,16 +364,15 @@ impl OracleNetwork for OraclePeers {
     }
 
     fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        let peers = Arc::clone(&self.peers);
-        async move {
-            match peers.issue(node, count, false, deadline.into()).await {
-                // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
-                Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
-                    peers.issue(node, count, true, deadline.into()).await
-                }
-                result => result,
-            }
-        }
-        .boxed()
+        self.send(node, v1::TimestampRequest { count, pass_on: false, consecutive: false }, deadline)
+    }
+
+    fn issue_consecutive(
+        &self,
+        node: NodeId,
+        count: u32,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.send(node, v1::TimestampRequest { count, pass_on: false, consecutive: true }, deadline)
     }
 }

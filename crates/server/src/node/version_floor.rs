@@ -25,11 +25,12 @@ impl VersionFloor {
     }
 
     /// Follows the cluster version until it has reached this build's.
-    pub async fn follow(self, coordinator: Arc<Coordinator>) {
+    pub async fn follow(self, coordinator: Arc<Coordinator>, on_read: impl Fn(Version)) {
         let own = *self.0.lock();
         loop {
             if let Ok(version) = cluster_version(&coordinator, Instant::now() + READ_TIMEOUT).await {
                 *self.0.lock() = version.unwrap_or_default().min(own);
+                on_read(version.unwrap_or_default());
                 if version >= Some(own) {
                     return;
                 }

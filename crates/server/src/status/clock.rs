@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use drover_catalog::RouteMap;
 use drover_hlc::{Hlc, Issued, PhysicalMs, Timestamp, WallClock};
 use drover_keys::NodeId;
 use drover_kv::Error;
@@ -123,6 +124,10 @@ impl TimestampSource for Observed {
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
         let (request, clock) = (self.source.issue(count, deadline), Arc::clone(&self.clock));
         request.inspect(move |result| result.iter().for_each(|issued| clock.observe(issued.first))).boxed()
+    }
+
+    fn routes(&self) -> Option<Arc<RouteMap>> {
+        self.source.routes()
     }
 }
 

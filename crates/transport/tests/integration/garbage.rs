@@ -120,7 +120,7 @@ async fn invalid_messages_get_errors_and_the_link_keeps_working() {
         message(22, Body::AppendRequest(gap)),
         message(23, Body::AppendClose(v1::AppendClose {})),
     ];
-    let valid = message(50, Body::TimestampRequest(v1::TimestampRequest { count: 1, pass_on: false }));
+    let valid = message(50, Body::TimestampRequest(v1::TimestampRequest { count: 1, ..Default::default() }));
     let frames = vec![v1::LinkFrame { messages: invalid }, v1::LinkFrame::default()];
     let received = peer.exchange([frames, vec![v1::LinkFrame { messages: vec![valid] }]].concat(), 50).await.unwrap();
     let failed = v1::append_response::Kind::Failed;
@@ -160,7 +160,7 @@ async fn a_malformed_frame_closes_only_its_link() {
     let mut responses = grpc.streaming(frames, path, codec).await.unwrap().into_inner();
     let status = timeout(LIMIT, responses.next()).await.unwrap().unwrap().unwrap_err();
     assert_eq!(status.code(), tonic::Code::Internal, "{status}");
-    let valid = message(1, Body::TimestampRequest(v1::TimestampRequest { count: 1, pass_on: false }));
+    let valid = message(1, Body::TimestampRequest(v1::TimestampRequest { count: 1, ..Default::default() }));
     let received = peer.exchange(vec![v1::LinkFrame { messages: vec![valid] }], 1).await.unwrap();
     assert_eq!(received.len(), 1, "another link on the same connection still works");
     assert_healthy(&node).await;

@@ -52,7 +52,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     use v1::link_message::Body;
     let entry = |bytes: Vec<u8>| stored::RaftEntry::decode(&*bytes).expect("a seed decodes");
     let others = [
-        Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true }),
+        Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true, consecutive: true }),
         Body::TimestampResponse(v1::TimestampResponse {
             step: None,
             body: Some(v1::timestamp_response::Body::First(300)),

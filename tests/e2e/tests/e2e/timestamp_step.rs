@@ -1,50 +1,121 @@
-//! Once a cluster has a timestamp step, each commit has its own multiple of it, and so its own revision.
+//! Each commit to a keyspace with revisions has its own multiple of the timestamp step. Other operations need none.
 
-use drover_client::{Client, ServedOptions, Timestamp};
+use drover_client::{AttachOptions, Client, CompatAction, ServedOptions, Timestamp};
 use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 use futures::future::try_join_all;
 
+use crate::upgrade::{cluster_version, replace};
+
 const STEP: u64 = 4_096;
 
-/// Commits batches in two groups and a transaction across both. Checks their timestamps, and returns the highest.
-async fn commit_above(client: &Client, before: Timestamp) -> Timestamp {
-    let keys = (0..100).flat_map(|n| [format!("a{n}"), format!("z{n}")]);
-    let mut commits = try_join_all(keys.map(|key| client.put(key, "v"))).await.unwrap();
-    let across = wait_until("a commit across groups", TIMEOUT, async || {
+fn is_multiple(at: &Timestamp) -> bool {
+    at.raw().is_multiple_of(STEP)
+}
+
+/// Returns a client of a new, detached etcd keyspace.
+async fn create_keyspace(native: &Client) -> Client {
+    let create = async || native.create_served_keyspace("etcd", ServedOptions::new("etcd").step(STEP), "test").await;
+    wait_until("the cluster version to allow a step", TIMEOUT, create).await.unwrap();
+    native.keyspace("etcd").await.unwrap()
+}
+
+async fn transact(client: &Client, keys: [&'static str; 2]) -> Timestamp {
+    let committed = wait_until("a commit", TIMEOUT, async || {
         let txn = client.begin();
-        txn.put("a", "v");
-        txn.put("z", "v");
+        txn.put(keys[0], "v");
+        txn.put(keys[1], "v");
         txn.commit().await
     });
-    commits.push(across.await.unwrap());
+    committed.await.unwrap()
+}
+
+/// Commits batches in two groups, a transaction in one and a transaction across both.
+async fn commit(client: &Client) -> Vec<Timestamp> {
+    let keys = (0..50).flat_map(|n| [format!("a{n}"), format!("z{n}")]);
+    let mut commits = try_join_all(keys.map(|key| client.put(key, "v"))).await.unwrap();
+    commits.extend([transact(client, ["a", "b"]).await, transact(client, ["a", "z"]).await]);
+    commits
+}
+
+/// Writes both keyspaces at once. Checks the timestamps, and returns the highest.
+async fn commit_above(native: &Client, etcd: &Client, before: Timestamp) -> Timestamp {
+    let (mut commits, revisions) = tokio::join!(commit(native), commit(etcd));
+    assert!(revisions.iter().all(is_multiple), "{revisions:?}");
+    commits.extend(revisions);
     commits.sort();
     commits.into_iter().fold(before, |before, commit| {
-        assert!(commit > before && commit.raw().is_multiple_of(STEP), "{commit} after {before}");
+        assert!(commit > before, "{commit} after {before}");
         commit
     })
+}
+
+async fn wait_exempt(native: &Client) {
+    let is_exempt = async || commit(native).await.into_iter().find(|at| !is_multiple(at)).ok_or("only multiples");
+    wait_until("a commit between two revisions", TIMEOUT, is_exempt).await.unwrap();
 }
 
 /// Hazard H29.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_commits_share_a_revision_after_a_handover_a_failover_or_a_backward_clock() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
-    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    let create = async || client.create_served_keyspace("etcd", ServedOptions::new("etcd").step(STEP), "test").await;
-    wait_until("the cluster version to allow a step", TIMEOUT, create).await.unwrap();
-    let mut last = commit_above(&client, Timestamp::ZERO).await;
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let etcd = create_keyspace(&native).await;
+    Churn { client: etcd.clone(), groups: cluster.data_groups() }.place(b"n", GroupId(2)).await.unwrap();
+    let mut last = commit_above(&native, &etcd, Timestamp::ZERO).await;
 
     cluster.lead(GroupId::DEFAULT, NodeId(2), TIMEOUT).await.unwrap();
     cluster.lead(GroupId(2), NodeId(1), TIMEOUT).await.unwrap();
-    last = commit_above(&client, last).await;
+    last = commit_above(&native, &etcd, last).await;
 
     cluster.node(NodeId(2)).kill().unwrap();
-    last = commit_above(&client, last).await;
+    last = commit_above(&native, &etcd, last).await;
 
+    // Time now stands still between renewals, so no timestamp is a multiple merely because it starts a millisecond.
     cluster.kill_all().unwrap();
     cluster.nodes().iter().for_each(|node| node.shift_clock(-3_600_000));
     cluster.start_all(TIMEOUT).await.unwrap();
-    commit_above(&client, last).await;
+    wait_exempt(&native).await;
+    commit_above(&native, &etcd, last).await;
+    let attached = native.attach_keyspace("etcd", AttachOptions::default().revisions_above(7), "test").await.unwrap();
+    assert_eq!(attached.served.unwrap().revisions.unwrap().origin % STEP, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_in_two_groups_takes_four_timestamps() {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    create_keyspace(&native).await;
+    // With the clock behind, timestamps count the requests. Background tasks and renewals only add to the count.
+    cluster.kill_all().unwrap();
+    cluster.nodes()[0].shift_clock(-3_600_000);
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let counted = wait_until("four timestamps from commit to commit", TIMEOUT, async || {
+        let before = transact(&native, ["a", "z"]).await;
+        cluster.wait_unlocked(TIMEOUT).await.unwrap();
+        let taken = transact(&native, ["b", "y"]).await.raw() - before.raw();
+        if taken == 4 { Ok(()) } else { Err(format!("it took {taken}")) }
+    });
+    counted.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_existing_cluster_is_exempt_from_its_step_only_from_cluster_version_0_5() {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).prepare().unwrap();
+    cluster.nodes()[0].set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&native, "0.4").await;
+    native.compat(CompatAction::Freeze, "").await.unwrap();
+    let etcd = create_keyspace(&native).await;
+    replace(&cluster, NodeId(1), &None).await;
+    assert!(commit(&native).await.iter().all(is_multiple));
+
+    native.compat(CompatAction::Unfreeze, "").await.unwrap();
+    wait_exempt(&native).await;
+    commit_above(&native, &etcd, Timestamp::ZERO).await;
 }

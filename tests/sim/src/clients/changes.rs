@@ -57,17 +57,25 @@ impl Worker {
         Ok(())
     }
 
-    /// Sets a timestamp step at a random time, by creating a keyspace with revisions.
+    /// Sets a timestamp step at a random time, by creating a keyspace with revisions, and then writes that keyspace.
     pub(super) async fn set_step(&mut self) -> Result<()> {
         let step: u64 = [16, 512, 4_096][self.random.random_range(0..3usize)];
         self.pause(15_000).await;
         while self.should_continue() {
-            let (began, options) = (now(), ServedOptions::new("etcd").step(step));
+            let options = ServedOptions::new("etcd").step(step);
             if self.client.create_served_keyspace("etcd", options, "sim").await.is_ok() {
-                self.record(began, EventKind::StepSet(step));
                 break;
             }
             self.pause(1_000).await;
+        }
+        while self.should_continue() {
+            let began = now();
+            if let Ok(keyspace) = self.client.keyspace("etcd").await
+                && let Ok(at) = keyspace.put("k", "v").await
+            {
+                self.record(began, EventKind::RevisionWritten { step, at });
+            }
+            self.pause(200).await;
         }
         Ok(())
     }

@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use drover_checkers::history::{Completion, Span, from_spans};
 use drover_checkers::timestamps;
 use serde_json::Value;
@@ -7,12 +5,10 @@ use serde_json::Value;
 use super::{Property, Tick};
 use crate::history::{EventKind, Outcome};
 
-/// Commit timestamps are unique, follow real time, and are multiples of the step once it is set.
+/// Commit timestamps are unique, follow real time, and are multiples of the step in a keyspace with revisions.
 #[derive(Default)]
 pub struct Timestamps {
     commits: Vec<Span>,
-    /// The step, and when it was confirmed.
-    step: Option<(u64, Duration)>,
 }
 
 impl Property for Timestamps {
@@ -22,15 +18,13 @@ impl Property for Timestamps {
 
     fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
-            if let EventKind::StepSet(step) = event.kind {
-                self.step = Some((step, event.ended));
-            }
             let (EventKind::WriteFinished { outcome: Outcome::Done(at), .. }
+            | EventKind::RevisionWritten { at, .. }
             | EventKind::Transferred(Outcome::Done(at))) = &event.kind
             else {
                 continue;
             };
-            if self.step.is_some_and(|(step, since)| event.began > since && !at.raw().is_multiple_of(step)) {
+            if matches!(event.kind, EventKind::RevisionWritten { step, .. } if !at.raw().is_multiple_of(step)) {
                 return Err(format!("the commit timestamp is not a multiple of the step: {event}"));
             }
             let completion = Completion { ts: Some(at.raw()), ..Completion::ok(Value::Null) };

@@ -160,7 +160,7 @@ impl CommitAttempt<'_> {
         let undecided = async {
             let mut commit_ts = None;
             if !guards::on(Guard::TxnTimestampAfterPrepares) {
-                commit_ts = Some(self.coordinator.fresh_timestamp(self.deadline).await?);
+                commit_ts = Some(self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?);
             }
             let changes_at = self.prepare_all(plan, is_first).await?;
             reached(Place::TxnPrepared).await;
@@ -169,7 +169,7 @@ impl CommitAttempt<'_> {
             }
             let commit_ts = match commit_ts {
                 Some(commit_ts) => commit_ts,
-                None => self.coordinator.fresh_timestamp(self.deadline).await?,
+                None => self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?,
             };
             reached(Place::TxnTimestamped).await;
             check_not_after(self.not_after, commit_ts)?;

@@ -113,10 +113,17 @@ fn calls() -> Vec<Case> {
     let first = timestamp_response::Body::First(300);
     let error = timestamp_response::Body::Error("e".into());
     vec![
-        link("LinkFrame/timestamp_request", Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false })),
+        link(
+            "LinkFrame/timestamp_request",
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: false }),
+        ),
         link(
             "LinkFrame/timestamp_request_passed_on",
-            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: true }),
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: true, consecutive: false }),
+        ),
+        link(
+            "LinkFrame/timestamp_request_consecutive",
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: true }),
         ),
         link(
             "LinkFrame/timestamp_step",
