@@ -11,10 +11,10 @@ use drover_front::{Attachment, PerAttachment, ServedKeyspace};
 use drover_keys::{NodeId, escape};
 use drover_kv::Versioned;
 use futures::FutureExt;
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, join};
 use tonic::Code;
 
-use crate::kv::{Counts, KeyQueues, OpenLeases};
+use crate::kv::{self, Counts, KeyQueues, OpenLeases, Origin};
 use crate::{Error, Result, lease, pb};
 
 /// Patroni rejects a node that reports a lower term than another did.
@@ -27,7 +27,9 @@ pub(crate) struct Store {
     pub counts: Counts,
     pub queues: KeyQueues,
     pub open_leases: OpenLeases,
+    pub origin: Origin,
     pub max_txn_ops: usize,
+    pub txn_max_age: Duration,
     header: pb::ResponseHeader,
 }
 
@@ -54,12 +56,29 @@ impl Store {
 pub(crate) struct Stores(PerAttachment<Option<Arc<Store>>>, pb::ResponseHeader);
 
 impl Stores {
-    pub fn new(keyspace: ServedKeyspace, cluster_id: u64, member_id: u64, max_txn_ops: usize) -> Self {
+    pub fn new(
+        keyspace: ServedKeyspace,
+        cluster_id: u64,
+        member_id: u64,
+        max_txn_ops: usize,
+        txn_max_age: Duration,
+    ) -> Self {
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
         Self(
             PerAttachment::new(keyspace, move |attachment| {
-                let (revisions, (counts, queues, open_leases)) = (attachment.served().revisions?, Default::default());
-                Some(Arc::new(Store { attachment, revisions, counts, queues, open_leases, max_txn_ops, header }))
+                let (revisions, (counts, queues, open_leases, origin)) =
+                    (attachment.served().revisions?, Default::default());
+                Some(Arc::new(Store {
+                    attachment,
+                    revisions,
+                    counts,
+                    queues,
+                    open_leases,
+                    origin,
+                    max_txn_ops,
+                    txn_max_age,
+                    header,
+                }))
             }),
             header,
         )
@@ -86,8 +105,9 @@ impl Stores {
         self.cached().map(|store| store.attachment.background().full_nodes(store.attachment.id())).unwrap_or_default()
     }
 
-    /// Creates the keyspace, and runs the reaper whenever it is attached. Never returns.
+    /// Creates the keyspace, and runs the reaper and other nodes' Txns whenever it is attached. Never returns.
     pub async fn maintain(&self) {
-        self.0.maintain(|store| OptionFuture::from(store.map(lease::reap)).map(drop)).await;
+        let tasks = |store: Arc<Store>| join(kv::serve(Arc::clone(&store)), lease::reap(store));
+        self.0.maintain(|store| OptionFuture::from(store.map(tasks)).map(drop)).await;
     }
 }

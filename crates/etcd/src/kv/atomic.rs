@@ -93,7 +93,7 @@ fn operation(request: &pb::TxnRequest, key: &Bytes, revisions: Revisions) -> Opt
 }
 
 fn replace(put: &pb::PutRequest, version: Option<u64>, revisions: Revisions) -> AtomicOp {
-    let (header, returns_previous) = (envelope(revisions), put.prev_kv);
+    let (header, returns_previous) = (envelope(revisions, put.lease), put.prev_kv);
     let change = Some(Change::Replace(AtomicReplace { header, version, returns_previous, requires_absence: false }));
     AtomicOp { value: put.value.clone(), change, ..Default::default() }
 }
@@ -105,10 +105,11 @@ fn required_version(compare: &pb::Compare, revisions: Revisions) -> Option<Times
     Some(revisions.timestamp(revision)).filter(|at| is_equality && revisions.revision(*at) == revision)
 }
 
-/// How a put changes the numbers of an [`Envelope`].
-fn envelope(Revisions { base, origin, step, .. }: Revisions) -> Vec<HeaderField> {
+/// How a put changes the numbers of an [`Envelope`]. An existing row must already have `lease`.
+pub(super) fn envelope(Revisions { base, origin, step, .. }: Revisions, lease: i64) -> Vec<HeaderField> {
     let format = Rule::Constant(Envelope::FORMAT.into());
     let create_revision = Rule::Created(Scale { base: base.cast_unsigned(), origin: origin.raw(), step });
-    let (mod_revision, version, lease) = (Rule::Constant(0), Rule::Counter(Default::default()), Rule::Constant(0));
+    let (mod_revision, version, lease) =
+        (Rule::Constant(0), Rule::Counter(Default::default()), Rule::Constant(lease.cast_unsigned()));
     [format, create_revision, mod_revision, version, lease].map(|rule| HeaderField { rule: Some(rule) }).into()
 }

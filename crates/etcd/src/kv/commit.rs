@@ -58,15 +58,16 @@ pub(super) async fn evaluate<'a>(
     let mut loader = Loader { view, rows: Rows::new(), points: BTreeSet::new(), reads: ReadSet::default() };
     loader.load(access.compared.clone(), values, usize::MAX).await?;
     let path = Path::choose(request, &loader.rows);
-    loader.load(path.written().collect(), Values::Omitted, max_rows).await?;
+    let (named, mut open) = (BTreeSet::from_iter(path.leases()), Vec::new());
+    let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
+    let written = loader.load(path.written().collect(), Values::Omitted, max_rows);
+    let ((), leases) = tokio::try_join!(written, view.get_many(&keys))?;
     // The response takes a single key from these rows if they have it, so it needs its value.
     let shown = path.shown_keys().filter(|key| loader.rows.contains_key(key)).map(Interval::point).collect();
     loader.load(shown, Values::Whole, max_rows).await?;
     let Loader { rows, mut reads, .. } = loader;
 
-    let (named, mut open) = (BTreeSet::from_iter(path.leases()), Vec::new());
-    let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
-    for (id, row) in named.into_iter().zip(view.get_many(&keys).await?) {
+    for (id, row) in named.into_iter().zip(leases) {
         match row.map(|row| Lease::decode(row.value)).transpose()? {
             Some(lease) if lease.is_closed => return Ok(Err(ClosedLease(id))),
             Some(_) => open.push(id),

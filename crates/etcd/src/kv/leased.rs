@@ -1,4 +1,4 @@
-//! Creates a key with a lease, such as a Kubernetes Event, in one commit and usually without a read.
+//! Puts a key with a lease, such as a Kubernetes Event, in one commit and without a read.
 //!
 //! The commit starts at a timestamp at which the lease is known to have been open, and has the lease's row in its read
 //! set. So a stale entry of [`OpenLeases`] costs only a conflict.
@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use drover_etcdtypes::row::{Envelope, index_key, lease_key};
+use drover_etcdtypes::row::{index_key, lease_key};
 use drover_hlc::Timestamp;
 use drover_kv::{Mutation, ReadSet, Update};
 use drover_wire::atomic::{AtomicOp, AtomicReplace, Change};
@@ -26,7 +26,7 @@ pub(crate) struct OpenLeases(Mutex<HashMap<i64, Timestamp>>);
 impl OpenLeases {
     pub(super) fn insert(&self, id: i64, open_at: Timestamp) {
         let mut leases = self.0.lock();
-        if leases.len() == CAPACITY {
+        if leases.len() == CAPACITY && !leases.contains_key(&id) {
             leases.clear();
         }
         leases.insert(id, open_at);
@@ -37,27 +37,42 @@ impl OpenLeases {
     }
 }
 
-/// The put of a Txn on one key that only creates it with a lease, if it is absent.
-pub(super) fn created(request: &pb::TxnRequest) -> Option<&pb::PutRequest> {
-    let ([compare], [only]) = (&request.compare[..], &request.success[..]) else { return None };
-    let Some(RequestPut(put)) = &only.request else { return None };
+/// The put of a Txn on one key, if it has a lease, and is unconditional or only creates the key.
+pub(super) fn only_put(request: &pb::TxnRequest) -> Option<&pb::PutRequest> {
+    let [pb::RequestOp { request: Some(RequestPut(put)) }] = &request.success[..] else { return None };
+    let fits = match &request.compare[..] {
+        // A commit returns no previous value.
+        [] => !put.prev_kv,
+        [compare] => requires_absence(compare),
+        _ => false,
+    };
+    // A header has no negative numbers.
+    (fits && put.lease > 0 && !put.ignore_value).then_some(put)
+}
+
+fn requires_absence(compare: &pb::Compare) -> bool {
     let target = match compare.target_union {
         Some(TargetUnion::ModRevision(0)) => CompareTarget::Mod,
         Some(TargetUnion::CreateRevision(0)) => CompareTarget::Create,
-        _ => return None,
+        _ => return false,
     };
-    let requires_absence = compare.target == target as i32 && compare.result == CompareResult::Equal as i32;
-    (requires_absence && put.lease != 0 && !put.ignore_lease && !put.ignore_value).then_some(put)
+    compare.target == target as i32 && compare.result == CompareResult::Equal as i32
 }
 
-/// Returns `None`, having changed nothing, if the key exists, the lease may not be open, or they are in different groups.
-pub(super) async fn create(call: &Call, key: &Bytes, put: &pb::PutRequest) -> Result<Option<pb::TxnResponse>> {
+/// Returns `None`, having changed nothing, if the lease may not be open or is in another group, the compare is false, or
+/// the key exists without this lease or with an imported revision.
+pub(super) async fn put(
+    call: &Call,
+    request: &pb::TxnRequest,
+    key: &Bytes,
+    put: &pb::PutRequest,
+) -> Result<Option<pb::TxnResponse>> {
     let (store, limits) = (&call.store, call.store.attachment.limits());
     let Some(open_at) = store.open_leases.get(put.lease) else { return Ok(None) };
-    let row = pb::KeyValue { version: 1, value: put.value.clone(), lease: put.lease, ..Default::default() };
+    let (header, requires_absence) = (atomic::envelope(store.revisions, put.lease), !request.compare.is_empty());
     let op = AtomicOp {
-        value: Envelope::of(&row).encode(),
-        change: Some(Change::Replace(AtomicReplace { requires_absence: true, ..Default::default() })),
+        value: put.value.clone(),
+        change: Some(Change::Replace(AtomicReplace { header, requires_absence, ..Default::default() })),
         max_value_bytes: limits.value_bytes as u64,
         ..Default::default()
     };

@@ -2,7 +2,7 @@
 //!
 //! # Model
 //!
-//! Every write is a Txn, which the receiving node runs:
+//! Every write is a Txn:
 //!
 //! | step | file |
 //! |---|---|
@@ -12,7 +12,8 @@
 //! | read and commit, again after a conflict | `commit`; `one_key` with a compare-and-set; `large` in chunks |
 //! | apply them again at the commit's revision, and read the ranges | `respond` |
 //!
-//! The commonest puts first try `atomic`, which leaves the read and the compare to apply. The others wait in `queues`.
+//! The commonest puts first try `atomic` or `leased`, which leave the read and the compare to apply. The others `forward`
+//! to the leader of their keys, and wait in `queues`.
 //! The rows of a long response are `deferred`.
 //!
 //! # Invariants
@@ -27,6 +28,7 @@ mod commit;
 mod compact;
 mod counts;
 mod deferred;
+mod forward;
 mod large;
 mod leased;
 mod one_key;
@@ -44,8 +46,8 @@ mod validate;
 pub(crate) use compact::compact;
 pub(crate) use counts::Counts;
 pub(crate) use deferred::Deferred;
-use drover_keys::Interval;
 use drover_kv::Reason;
+pub(crate) use forward::{Origin, serve};
 pub(crate) use leased::OpenLeases;
 pub(crate) use queues::KeyQueues;
 
@@ -96,15 +98,24 @@ pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnR
 }
 
 async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -> Result<pb::TxnResponse> {
+    let leased = access.only_key().and_then(|_| leased::only_put(request));
     let response = match access.only_key() {
-        Some(key) if let Some(put) = leased::created(request) => Box::pin(leased::create(call, key, put)).await?,
+        Some(key) if let Some(put) = leased => Box::pin(leased::put(call, request, key, put)).await?,
         Some(key) => atomic::put(call, request, key).await?,
         None => Box::pin(atomic::put_all(call, request)).await?,
     };
     if let Some(response) = response {
         return Ok(response);
     }
-    let turns = call.store.queues.wait_all(access.writes.iter().map(Interval::start).collect(), call.deadline).await?;
+    if !access.only_key().is_some_and(|key| one_key::creates(request, key))
+        && let Some(response) = Box::pin(forward::run(call, request, access)).await?
+    {
+        if let Some((put, header)) = leased.zip(response.header).filter(|_| response.succeeded) {
+            call.store.open_leases.insert(put.lease, call.store.revisions.timestamp(header.revision));
+        }
+        return Ok(response);
+    }
+    let turns = call.store.queues.wait_all(access.written_keys(), call.deadline).await?;
     let applied = match access.only_key() {
         Some(key) => one_key::commit(call, request, key).await?,
         None => None,

@@ -19,9 +19,7 @@ pub(super) async fn commit<'a>(
     request: &'a pb::TxnRequest,
     key: &Bytes,
 ) -> Result<Option<Applied<'a>>> {
-    // A request that expects the key to be absent is usually right, which saves the read.
-    let creates = !request.compare.is_empty() && plan(request, key, None).is_some();
-    let mut current = if creates { None } else { call.reader().get(key.clone()).await? };
+    let mut current = if creates(request, key) { None } else { call.reader().get(key.clone()).await? };
     for _ in 0..ATTEMPTS {
         let expect = current.as_ref().map_or(Expectation::Absent, |version| Expectation::Version(version.commit_ts));
         call.hold(current.as_ref().map_or(0, |version| version.value.len()))?;
@@ -38,6 +36,11 @@ pub(super) async fn commit<'a>(
         };
     }
     Ok(None)
+}
+
+/// Whether a request expects the key to be absent. It is usually right, which saves the read.
+pub(super) fn creates(request: &pb::TxnRequest, key: &Bytes) -> bool {
+    !request.compare.is_empty() && plan(request, key, None).is_some()
 }
 
 /// The plan, if it writes the key and nothing else. A key may keep its lease without reading the lease's row, because a

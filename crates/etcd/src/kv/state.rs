@@ -68,7 +68,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// The rows that a path writes. Its puts may name only `open_leases`.
+/// The rows that a path writes, starting with its lowest user key. Its puts may name only `open_leases`.
 pub(super) fn mutations(path: &Path<'_>, before: &Rows, open_leases: &[i64]) -> Result<Vec<(Bytes, Update)>> {
     let mut state = State::new(before, 0);
     for operation in &path.operations {

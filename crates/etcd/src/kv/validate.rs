@@ -21,6 +21,8 @@ pub(super) struct Access {
     pub reads: Vec<Interval>,
     pub writes: Vec<Interval>,
     pub compared: Vec<Interval>,
+    /// The leases that the puts name.
+    pub leases: Vec<i64>,
     pub compares_values: bool,
     pub deletes_range: bool,
     /// Whether anything names a range or a past revision.
@@ -51,6 +53,11 @@ impl Access {
         self.reads.iter().chain(&self.writes).all(|other| other.start() == key).then_some(key)
     }
 
+    /// Each key that may be written, or the start of its range.
+    pub fn written_keys(&self) -> BTreeSet<&Bytes> {
+        self.writes.iter().map(Interval::start).collect()
+    }
+
     fn add_txn(&mut self, txn: &pb::TxnRequest, allowed: usize) -> Result<()> {
         let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
         self.operations += txn.compare.len() + txn.success.len() + txn.failure.len();
@@ -77,6 +84,7 @@ impl Access {
                 let keys = self.keys(&put.key, &Bytes::new())?;
                 require(!put.ignore_value || put.value.is_empty(), Error::VALUE_PROVIDED)?;
                 require(!put.ignore_lease || put.lease == 0, Error::LEASE_PROVIDED)?;
+                self.leases.extend((put.lease != 0).then_some(put.lease));
                 (keys, put.prev_kv, true)
             }
             Request::RequestDeleteRange(delete) => (self.keys(&delete.key, &delete.range_end)?, delete.prev_kv, true),

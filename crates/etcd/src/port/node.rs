@@ -50,6 +50,7 @@ impl Node {
                 config.cluster.id.0.as_slice().get_u64(),
                 config.node.id.0,
                 config.etcd.max_txn_ops as usize,
+                config.txn.max_age,
             ),
             cluster,
             enforces: config.enforces_authentication(),
@@ -160,6 +161,7 @@ impl Node {
         let store = self.stores.current(timeout()).await.map_err(reword)?;
         let newest = store.attachment.background().newest_timestamp(timeout()).await;
         let revision = store.revisions.revision(newest.map_err(Error::from).map_err(reword)?);
+        store.origin.observe(store.revisions.timestamp(revision));
         self.last_revision.fetch_max(revision, Relaxed);
         Ok(revision)
     }

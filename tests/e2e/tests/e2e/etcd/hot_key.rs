@@ -81,6 +81,7 @@ async fn a_txn_fails_if_a_compared_revision_changes_before_its_commit() {
     let compare = vec![pb::Compare { key: "k".into(), target, target_union, ..Default::default() }];
     let (client, txn) =
         (etcd.client(1), pb::TxnRequest { compare, success: vec![put("l", "v").into()], failure: vec![] });
+    etcd.cluster.lead(etcd.cluster.data_groups()[0], node.id(), TIMEOUT).await.unwrap();
     node.arm(None, Some(point)).unwrap();
     let overtake = async {
         node.wait_held(point, 1, TIMEOUT).await.unwrap();

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_client::{Grant, GroupId};
 use drover_etcdtypes::{Client, pb, row};
+use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::etcd::ReferenceEtcd;
+use drover_testkit::wait::wait_until;
 use drover_tls::Dialer;
 use futures::future::join_all;
 use futures::{TryStreamExt, stream};
@@ -218,4 +221,65 @@ async fn a_create_with_a_known_lease_is_one_request_and_notices_an_existing_key_
     assert_refused(create(202).await, Code::NotFound, "requested lease not found");
     assert_eq!(count(&client, 0).await, 0);
     assert_no_rows(&etcd, lease).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_with_a_known_lease_fails_if_a_revocation_overtakes_it() {
+    let etcd = Etcd::start(Cluster::builder().nodes(2).data_groups(1)).await;
+    let (client, node) = (etcd.client(1), &etcd.cluster.nodes()[0]);
+    let (lease, point) = (grant(&client, LONG_TTL).await, CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent));
+    client.call(attach("old", lease)).await.unwrap();
+    node.arm(None, Some(point)).unwrap();
+    let overtake = async {
+        node.wait_held(point, 2, TIMEOUT).await.unwrap();
+        revoke(&etcd.client(2), lease).await.unwrap();
+        node.arm(None, None).unwrap();
+    };
+    for put in tokio::join!(join_all(["old", "new"].map(|key| client.call(attach(key, lease)))), overtake).0 {
+        assert_refused(put, Code::NotFound, "requested lease not found");
+    }
+    assert_eq!(count(&client, 0).await, 0);
+    assert_no_rows(&etcd, lease).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_known_lease_stays_ended_after_a_move_a_merge_its_expiry_or_a_drop() {
+    let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2)).await;
+    let (client, churn) = (etcd.client(1), etcd.churn().await);
+    let known = async |key: &'static str, ttl| {
+        let lease = grant(&client, ttl).await;
+        client.call(attach(key, lease)).await.unwrap();
+        lease
+    };
+    let assert_ended = async |lease| {
+        assert_refused(client.call(attach("k", lease)).await, Code::NotFound, "requested lease not found")
+    };
+    let (live, expiring) = (known("live", LONG_TTL).await, known("expiring", 4).await);
+    let revoked = join_all([(); 3].map(|()| known("k", LONG_TTL))).await;
+    for lease in &revoked {
+        revoke(&client, *lease).await.unwrap();
+    }
+    // The keys leave the leases' group, the leases follow them, and the two routes merge.
+    for (step, lease) in revoked.into_iter().enumerate() {
+        match step {
+            0 => churn.place(b"a", GroupId(2)).await.unwrap(),
+            1 => churn.place(b"\0", GroupId(2)).await.unwrap(),
+            _ => churn.merge(b"a").await.unwrap(),
+        }
+        assert_ended(lease).await;
+        for key in ["live".to_owned(), format!("new{step}")] {
+            client.call(attach(key, live)).await.unwrap();
+        }
+    }
+    assert_eq!(client.call(range("live")).await.unwrap().kvs[0].version, 4);
+    assert_eq!(client.call(pb::LeaseTimeToLiveRequest { id: live, keys: true }).await.unwrap().keys.len(), 4);
+    wait_until("the expiry", TIMEOUT, async || (count(&client, 0).await == 4).then_some(()).ok_or("not yet"))
+        .await
+        .unwrap();
+    assert_ended(expiring).await;
+
+    churn.client.detach_keyspace("etcd", "test").await.unwrap();
+    churn.client.drop_keyspace("etcd", "test").await.unwrap();
+    etcd.wait_serving().await;
+    assert_ended(live).await;
 }

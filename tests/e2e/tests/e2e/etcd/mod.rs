@@ -4,6 +4,7 @@ mod bad_input;
 mod concurrency;
 mod differential;
 mod expiry;
+mod forwarding;
 mod gateway;
 mod hot_key;
 mod import;

@@ -8,7 +8,7 @@ use drover_server::datadir::keyspaces;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
-use super::restore::{all, assert_continues_after, attached_keys, grant, put_leased, revision};
+use super::restore::{all, assert_continues_after, assert_lease_is_lost, attached_keys, grant, put_leased, revision};
 use super::{Etcd, range};
 use crate::recovery::{apply_and_start, layout, plan};
 
@@ -45,6 +45,7 @@ async fn a_recovery_without_the_catalog_keeps_revisions_and_repairs_leases_that_
     apply_and_start(&etcd.cluster, &plan).await;
     etcd.wait_serving().await;
     let (client, native) = (etcd.client(1), etcd.native().await);
+    assert_lease_is_lost(&client, 3).await;
     wait_until("the repair", TIMEOUT, async || native.get(REPAIR_KEY).await.unwrap().ok_or("not yet")).await.unwrap();
     assert_eq!(all(&client).await, expected);
     assert_continues_after(&client, last).await;

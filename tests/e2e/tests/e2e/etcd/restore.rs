@@ -36,6 +36,11 @@ pub async fn attached_keys(client: &Client, id: i64) -> Option<(i64, Vec<Bytes>)
     (lease.ttl > 0).then_some((lease.granted_ttl, lease.keys))
 }
 
+pub async fn assert_lease_is_lost(client: &Client, lease: i64) {
+    let refusal = client.call(pb::PutRequest { lease, ..put("orphan", "v") }).await.unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: requested lease not found");
+}
+
 /// Checks that `last` is compacted, and that an update of the last key gets a higher revision and the next version.
 pub async fn assert_continues_after(client: &Client, last: i64) {
     let refusal = client.call(pb::RangeRequest { revision: last, ..range("a") }).await.unwrap_err();
@@ -71,7 +76,8 @@ async fn a_restore_keeps_versions_revisions_and_leases_and_repeats_no_revision_u
     put_leased(&client, "updated", 0).await;
     cli.text(&format!("{backup} --incremental")).await;
     let late = all(&client).await;
-    put_leased(&client, "lost", 0).await;
+    grant(&client, 2, 3_600).await;
+    put_leased(&client, "lost", 2).await;
 
     cli.refused(&restore, "FAILED_PRECONDITION").await;
     Cli::of(&target.cluster).text(&format!("{restore} --keyspace etcd --to-keyspace copy --at {at}")).await;
@@ -87,8 +93,15 @@ async fn a_restore_keeps_versions_revisions_and_leases_and_repeats_no_revision_u
     for (restored, expected) in [(target, early), (source, late)] {
         restored.wait_serving().await;
         let client = restored.client(1);
+        assert_lease_is_lost(&client, 2).await;
         assert_eq!(all(&client).await, expected);
         assert_continues_after(&client, last).await;
         assert_eq!(attached_keys(&client, 1).await, Some((3_600, vec!["leased".into()])));
+        // The second put knows its lease, and must not keep the restored revision.
+        for key in ["new", "leased"] {
+            put_leased(&client, key, 1).await;
+        }
+        let kv = client.call(range("leased")).await.unwrap().kvs.remove(0);
+        assert!(kv.version == 2 && kv.create_revision <= last && kv.mod_revision > last, "{kv:?}");
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use drover_client::{Client, Error, GroupId, NodeId, Reason, Timestamp};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get, http_get_with};
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1::{self, watch_client::WatchClient, watch_create::Keys, watch_request::Op};
 use drover_wire::{status_bytes_to_error, status_to_error, watch_event_cost};
@@ -46,7 +46,7 @@ pub fn prefix(prefix: &str) -> v1::WatchCreate {
 }
 
 pub async fn metric(cluster: &Cluster, prefix: &str) -> f64 {
-    let text = http_get(&cluster.node(FIRST).admin_address(), "/metrics").await.unwrap().body;
+    let text = http_get_with(&cluster.dialer(), &cluster.node(FIRST).admin_address(), "/metrics").await.unwrap().body;
     let series = text.lines().filter(|line| line.starts_with(prefix));
     series.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
 }

@@ -58,3 +58,13 @@ async fn random_requests_get_the_same_responses_as_from_etcd_while_ranges_move()
     pair.finish().await;
     finished.await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn random_requests_get_the_same_responses_as_from_etcd_through_a_node_that_forwards_them() {
+    let drover = Etcd::start(Cluster::builder().nodes(2).data_groups(1)).await;
+    super::forwarding::place_leaders(&drover, &drover.client(1)).await;
+    let mut pair = Pair::start(vec![drover.client(1)]).await;
+    run(&mut pair, &mut Generator::new(seed()), 2_000).await;
+    pair.finish().await;
+}
