@@ -95,9 +95,12 @@ count_timestamps() {
     eventually drover balance set mode off
     place_leaders 1 2 3
     { kill -KILL "${PIDS[0]}" && wait "${PIDS[0]}"; } 2>/dev/null || unset 'PIDS[0]'
+    eventually drover kv count
     for n in {1..40}; do
-        printf 'begin\nput a%d v\nput z%d v\ncommit\n' "$n" "$n" | drover --endpoints 127.0.0.1:12492 shell
-    done | sed -n 's/.*committed at //p' | awk -F . '$1 == ms { print $2 - count } { ms = $1; count = $2 }' |
+        printf 'begin\nput a%d v\nput z%d v\ncommit\n' "$n" "$n"
+        sleep 0.05
+    done | drover --endpoints 127.0.0.1:12492 shell | sed -n 's/.*committed at //p' |
+        awk -F . '$1 == ms { print $2 - count } { ms = $1; count = $2 }' |
         sort | uniq -c | sort -n | awk 'END { if (NR) print $2; else exit 1 }' >>"$RESULTS/$1-timestamps.count" ||
         FAILED+=("$1-timestamps")
     remove_nodes
