@@ -25,11 +25,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Scripted timestamps: `1, 2, 3, …` or values from a list. Requests block while `held` is set.
+/// Scripted timestamps: `1, 2, 3, …` or values from a list. Requests block from the number `held` on.
 pub struct Script {
     next: Mutex<u64>,
     listed: Mutex<VecDeque<u64>>,
-    held: watch::Sender<bool>,
+    held: watch::Sender<usize>,
     requests: watch::Sender<usize>,
 }
 
@@ -38,18 +38,23 @@ impl Script {
         Arc::new(Self {
             next: Mutex::new(1),
             listed: Mutex::default(),
-            held: watch::Sender::new(false),
+            held: watch::Sender::new(usize::MAX),
             requests: watch::Sender::new(0),
         })
     }
 
     /// Blocks new requests until [`Script::release`].
     pub fn hold(&self) {
-        self.held.send_replace(true);
+        self.held.send_replace(0);
+    }
+
+    /// Answers the requests that have arrived, and blocks later ones.
+    pub fn release_waiting(&self) {
+        self.held.send_replace(self.requests());
     }
 
     pub fn release(&self) {
-        self.held.send_replace(false);
+        self.held.send_replace(usize::MAX);
     }
 
     /// Continues the sequence at `next`.
@@ -76,11 +81,11 @@ pub struct Source(pub Arc<Script>);
 
 impl TimestampSource for Source {
     fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        let script = Arc::clone(&self.0);
+        let (script, number) = (Arc::clone(&self.0), self.0.requests());
         script.requests.send_modify(|requests| *requests += 1);
         let mut held = script.held.subscribe();
         async move {
-            held.wait_for(|held| !*held).await.unwrap();
+            held.wait_for(|held| number < *held).await.unwrap();
             if let Some(listed) = script.listed.lock().pop_front() {
                 return Ok(Timestamp::from_raw(listed));
             }
