@@ -258,7 +258,7 @@ impl Group {
         if waited {
             self.prove_leadership(&leadership, deadline).await?;
         }
-        reached(Place::ReadAdmitted).await;
+        admitted().await;
         Ok(waited)
     }
 
@@ -273,7 +273,7 @@ impl Group {
             leadership.proven.record(snapshot, now, now + Duration::from_millis(self.options.lease_margin_ms));
         }
         self.wait_for_writes(&leadership, scope, Some(snapshot.at), deadline).await?;
-        reached(Place::ReadAdmitted).await;
+        admitted().await;
         Ok(())
     }
 
@@ -296,6 +296,11 @@ impl Group {
         }
         Ok(waits)
     }
+}
+
+/// Where tests pause a read, however it was admitted.
+async fn admitted() {
+    reached(Place::ReadAdmitted).await;
 }
 
 fn blocking(leadership: &Leadership, scope: &Scope<'_>, at: Option<Timestamp>) -> Vec<PendingWrite> {
