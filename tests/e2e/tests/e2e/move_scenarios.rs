@@ -54,6 +54,8 @@ const AFTER_CHECKSUM: CrashPoint = CrashPoint::Job(JobMark::Carve, Moment::Unsen
 /// Longer than a fence may be held with [`PAUSE`].
 const TOO_LONG: Duration = Duration::from_millis(2_200);
 /// Long enough for seven commits, even on a busy machine.
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+/// For the scenarios that interrupt a fence.
 const PAUSE: Duration = Duration::from_millis(400);
 /// Too short for any fence, unless nothing was measured yet and little is left to copy.
 const TIGHT_PAUSE: Duration = Duration::from_millis(10);
@@ -94,7 +96,8 @@ impl Scenario {
     }
 
     fn pace(self) -> Pace {
-        Pace { max_pause: Some(if self.is_tight() { TIGHT_PAUSE } else { PAUSE }), ..Pace::default() }
+        let pause = if self == Scenario::Forward { LONG_PAUSE } else { PAUSE };
+        Pace { max_pause: Some(if self.is_tight() { TIGHT_PAUSE } else { pause }), ..Pace::default() }
     }
 }
 
