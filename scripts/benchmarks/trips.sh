@@ -94,6 +94,8 @@ count_timestamps() {
     DROVER_ORACLE_CEILING_AHEAD_MS=30s start_drover "${BUILDS[$1]}" "$1" 2 "$KEYS"
     eventually drover balance set mode off
     place_leaders 1 2 3
+    # Each node must first poll the new cluster's version, which the failover would delay.
+    sleep 2
     { kill -KILL "${PIDS[0]}" && wait "${PIDS[0]}"; } 2>/dev/null || unset 'PIDS[0]'
     eventually drover kv count
     for n in {1..40}; do
