@@ -504,6 +504,9 @@ group = 3
     aws: Aws in Extensions {
         /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
+        /// Accepts and reports AWS's backup, encryption and policy settings, for tools such as Terraform. They protect
+        /// nothing. Without it, requests that enable them are refused.
+        "echo_protections" => echo_protections: bool, default "false";
     }
 
     /// DynamoDB on the AWS port; see `docs/using/dynamodb.md`.
