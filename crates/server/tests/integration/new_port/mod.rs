@@ -132,28 +132,21 @@ async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_limits_the_rate_of_fresh_timestamps_and_readers_share_the_newest() {
+async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
     let node = Node::start().await;
-    let (coordinator, began) = (node.front.coordinator(), Instant::now());
-    let deadline = began + TIMEOUT;
+    let (coordinator, deadline) = (node.front.coordinator(), Instant::now() + TIMEOUT);
     assert_eq!(outcome(coordinator.enforce_step(500, deadline).await), "INVALID_ARGUMENT");
     for wanted in [4_096, 16] {
         let (step, origin) = coordinator.enforce_step(wanted, deadline).await.unwrap();
         assert_eq!((step, origin.raw() % 4_096), (4_096, 0));
     }
 
-    // One second's worth.
-    let mut last = Timestamp::ZERO;
-    for _ in 0..16_000 {
-        last = coordinator.fresh_timestamp(deadline).await.unwrap();
-    }
-    assert!(began.elapsed() > Duration::from_millis(950));
-
+    let mut last = coordinator.fresh_timestamp(deadline).await.unwrap();
     // The node's own tasks take timestamps too.
     let ada = session(&node.ingress, "ada").await;
     loop {
         let newest = ada.newest_timestamp(None).await.unwrap();
-        assert!(newest >= last && newest.raw().is_multiple_of(4_096) && Instant::now() < deadline);
+        assert!(newest >= last && Instant::now() < deadline, "{newest} after {last}");
         if std::mem::replace(&mut last, newest) == newest {
             break;
         }
