@@ -1,36 +1,121 @@
 //! Reads a request's parameters within the memory budget.
 
+use std::io::Read;
+use std::pin::pin;
+use std::time::Duration;
+
 use drover_front::{Memory, Received};
 use drover_kv::Reason;
 use drover_socket::{Inbound, ReadError};
+use flate2::bufread::MultiGzDecoder;
+use hyper::Uri;
 use serde_json::{Map, Value};
+use tokio::sync::SemaphorePermit;
+use tokio::time::timeout;
 
+use crate::head::Head;
 use crate::json::Plan;
+use crate::query::form::Form;
 use crate::tree::Paths;
+use crate::turns::Turns;
 use crate::{Error, Result};
 
 /// DynamoDB's limit for a batch.
-pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
+const MAX_BODY_BYTES: usize = 16 << 20;
 /// Parsing a larger body would delay the other tasks of its thread.
 const INLINE_BYTES: usize = 64 << 10;
+/// A request that takes longer to arrive gives up its turn, so that a stalled client does not hold up the others.
+const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
 
-type Charged = (Map<String, Value>, Received);
-
-pub(crate) async fn read(mut body: Inbound, bulky: Paths, memory: &Memory) -> Result<Charged> {
-    let read = body.whole(MAX_BODY_BYTES).await.map_err(unreadable)?;
-    let (text, charge) = read.ok_or_else(|| Error::serialization("the body is empty; send a JSON object"))?;
-    if text.len() <= INLINE_BYTES {
-        return parse(&text, bulky, charge, memory);
-    }
-    let memory = memory.clone();
-    let parsed = tokio::task::spawn_blocking(move || parse(&text, bulky, charge, &memory)).await;
-    parsed.map_err(|error| drover_kv::Error::definite(Reason::Internal, format!("parsing failed: {error}")))?
+pub(crate) enum Format {
+    /// With these bulky members.
+    Json(Paths),
+    /// With further parameters in this URL.
+    Form(Uri),
 }
 
-fn parse(text: &[u8], bulky: Paths, charge: Received, memory: &Memory) -> Result<Charged> {
-    let plan = Plan::new(text, bulky)?;
+/// The parameters, and what they hold until the call ends.
+pub(crate) struct Body<'a> {
+    pub members: Map<String, Value>,
+    _charge: Received,
+    _turn: Option<SemaphorePermit<'a>>,
+}
+
+pub(crate) async fn read<'a>(
+    head: &Head,
+    mut body: Inbound,
+    format: Format,
+    turns: &'a Turns,
+    memory: &Memory,
+) -> Result<Body<'a>> {
+    let declared = head.content_length().filter(|bytes| *bytes <= MAX_BODY_BYTES).unwrap_or(0);
+    let mut turn = turns.wait(declared, memory).await?;
+    let mut reading = pin!(body.whole(MAX_BODY_BYTES));
+    let read = match timeout(MAX_UPLOAD_TURN, &mut reading).await {
+        Ok(read) => read,
+        Err(_) => {
+            drop(turn.take());
+            reading.await
+        }
+    };
+    let (text, charge) = match read.map_err(unreadable)? {
+        Some(packed) if head.is_gzip() => {
+            // The first pass keeps nothing. It finds the size, which the turn and the charge need.
+            let (bytes, packed) = blocking(move || Ok((inflate(&packed.0, std::io::sink())?, packed))).await?;
+            drop(turn.take());
+            turn = turns.wait(bytes, memory).await?;
+            let (charge, mut text) = (memory.receive(bytes)?, Vec::with_capacity(bytes));
+            blocking(move || inflate(&packed.0, &mut text).map(|_| (text, Some(charge)))).await?
+        }
+        Some((text, charge)) => (text, Some(charge)),
+        None => (Vec::new(), None),
+    };
+    let (members, _charge) = if text.len() <= INLINE_BYTES {
+        parse(&text, format, charge, memory)?
+    } else {
+        let memory = memory.clone();
+        blocking(move || parse(&text, format, charge, &memory)).await?
+    };
+    Ok(Body { members, _charge, _turn: turn })
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| drover_kv::Error::definite(Reason::Internal, format!("parsing failed: {error}")))?
+}
+
+fn inflate(packed: &[u8], mut out: impl std::io::Write) -> Result<usize> {
+    let copied = std::io::copy(&mut MultiGzDecoder::new(packed).take(MAX_BODY_BYTES as u64 + 1), &mut out);
+    match copied.map_err(|error| Error::serialization(format!("the body is not valid gzip: {error}")))? as usize {
+        bytes @ ..=MAX_BODY_BYTES => Ok(bytes),
+        bytes => Err(unreadable(ReadError::Oversized { bytes, limit: MAX_BODY_BYTES })),
+    }
+}
+
+fn parse(
+    text: &[u8],
+    format: Format,
+    charge: Option<Received>,
+    memory: &Memory,
+) -> Result<(Map<String, Value>, Received)> {
+    match format {
+        Format::Json(_) if text.is_empty() => Err(Error::serialization("the body is empty; send a JSON object")),
+        Format::Json(bulky) => {
+            let plan = Plan::new(text, bulky)?;
+            let charge = recharge(charge, plan.bytes, memory)?;
+            Ok((plan.parse()?, charge))
+        }
+        Format::Form(uri) => {
+            let form = Form::new(&uri, text)?;
+            let charge = recharge(charge, form.bytes, memory)?;
+            Ok((form.parse()?, charge))
+        }
+    }
+}
+
+fn recharge(charge: Option<Received>, bytes: usize, memory: &Memory) -> Result<Received> {
     // The request's transaction draws on the same pool.
-    let (bytes, limit) = (plan.bytes, memory.request_capacity() / 4 * 3);
+    let limit = memory.request_capacity() / 4 * 3;
     if bytes > limit {
         return Err(Error::validation(format!(
             "the request's values need {bytes} bytes of memory, and the limit is {limit}; nothing was changed; send fewer \
@@ -39,8 +124,7 @@ fn parse(text: &[u8], bulky: Paths, charge: Received, memory: &Memory) -> Result
     }
     // A request must not be refused because of its own charge.
     drop(charge);
-    let charge = memory.receive(bytes)?;
-    Ok((plan.parse()?, charge))
+    Ok(memory.receive(bytes)?)
 }
 
 fn unreadable(error: ReadError) -> Error {

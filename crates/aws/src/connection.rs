@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_front::{Connection as Slot, Session};
 use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
@@ -15,12 +14,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::body::{Body, Format};
 use crate::head::Head;
 use crate::hosted::{Attached, Hosted};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
-
-/// A request that takes longer to arrive gives up its turn, so that a stalled client does not hold up the others.
-const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
 
 struct Connection {
     server: Arc<Server>,
@@ -61,11 +58,16 @@ impl Connection {
     async fn respond(&self, head: &Head, body: Inbound) -> Response<Vec<u8>> {
         let (dialect, operation) = match head.target() {
             Ok(target) => target,
-            Err(_) if head.expects_xml() => return response::refuse_xml(),
+            Err(_) if head.expects_xml() => {
+                let response = Box::pin(self.run_query(head, body)).await;
+                return response.unwrap_or_else(|error| response::xml_failure(&error));
+            }
+            Err(_) if head.is_probe() => return response::greeting(),
             Err(error) => return response::failure(Dialect::DynamoDb, &error),
         };
-        let Some(api) = self.server.apis.iter().find(|api| api.dialect == dialect) else {
-            return response::failure(dialect, &Error::unsupported(dialect.protocol()));
+        let api = match self.api(dialect) {
+            Ok(api) => api,
+            Err(error) => return response::failure(dialect, &error),
         };
         let (operation, timer) = api.start(operation, &self.server.metrics);
         match self.run(api, operation, head, body).await {
@@ -77,32 +79,64 @@ impl Connection {
         }
     }
 
+    fn api(&self, dialect: Dialect) -> Result<&Hosted> {
+        self.server.apis.iter().find(|api| api.dialect == dialect).ok_or_else(|| Error::unsupported(dialect.protocol()))
+    }
+
     async fn run(&self, api: &Hosted, operation: Result<&'static str>, head: &Head, body: Inbound) -> Result<Reply> {
         head.refuse_browser()?;
-        let session = self.authenticate(head).await?;
-        let (operation, endpoint) = (operation?, head.endpoint(self.info.is_tls)?);
-        let declared = head.content_length().filter(|bytes| *bytes <= body::MAX_BODY_BYTES).unwrap_or(0);
-        let mut turn = self.server.turns.wait(declared, session.memory()).await?;
-        let (body, _charge) = {
-            let mut reading = pin!(body::read(body, api.bulky, session.memory()));
-            match timeout(MAX_UPLOAD_TURN, &mut reading).await {
-                Ok(read) => read?,
-                Err(_) => {
-                    drop(turn.take());
-                    reading.await?
-                }
-            }
+        let (session, operation) = (self.authenticate(head).await?, operation?);
+        let body = body::read(head, body, Format::Json(api.bulky), &self.server.turns, session.memory()).await?;
+        self.call(api, operation, head, session, body).await
+    }
+
+    /// A form names its operation, so earlier failures count as those of an unknown one.
+    async fn run_query(&self, head: &Head, body: Inbound) -> Result<Response<Vec<u8>>> {
+        let api = self.api(Dialect::Sqs)?;
+        let read = self.read_form(head, body).await;
+        let action = read.as_ref().ok().and_then(|(_, body)| body.members.get("Action")?.as_str());
+        let (operation, timer) = api.start(action.unwrap_or_default(), &self.server.metrics);
+        let run = async {
+            let ((session, body), operation) = (read?, operation?);
+            Ok(response::xml_success(operation, self.call(api, operation, head, session, body).await?))
         };
+        run.await.inspect_err(|error: &Error| timer.fail(error.name(Dialect::Sqs)))
+    }
+
+    async fn read_form(&self, head: &Head, body: Inbound) -> Result<(Session, Body<'_>)> {
+        head.refuse_browser()?;
+        let (session, format) = (self.authenticate(head).await?, Format::Form(head.0.uri.clone()));
+        let body = body::read(head, body, format, &self.server.turns, session.memory()).await?;
+        if !body.members.contains_key("Action") {
+            return Err(Error::new(
+                "MissingAction",
+                "a form needs the parameter Action, and JSON an X-Amz-Target header",
+            ));
+        }
+        Ok((session, body))
+    }
+
+    async fn call(
+        &self,
+        api: &Hosted,
+        operation: &'static str,
+        head: &Head,
+        session: Session,
+        body: Body<'_>,
+    ) -> Result<Reply> {
+        let (body, endpoint, trace) = (body.members, head.endpoint(self.info.is_tls)?, head.trace());
         let Attached { attachment, service } = api.service.current(None).await?;
-        let (session, region) = (attachment.bind(&session), head.region().to_owned());
-        service.call(Call { operation, body, session, endpoint, region, stopping: self.stopping.clone() }).await
+        let (session, region) = (attachment.bind(&session), head.region());
+        let (stopping, echoes_protections) = (self.stopping.clone(), self.server.echoes_protections);
+        service.call(Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections }).await
     }
 
     async fn authenticate(&self, head: &Head) -> Result<Session, drover_kv::Error> {
         self.server
             .acceptor
             .check_transport(&self.info, "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE")?;
-        let credentials = match head.token() {
+        let token = head.token();
+        let credentials = match token.as_deref() {
             Some(token) => self.info.credentials().with_token(token),
             None => self.info.credentials(),
         };

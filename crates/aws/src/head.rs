@@ -1,10 +1,15 @@
 //! Reads the head of a request. Does no I/O.
 
+use std::borrow::Cow;
+
 use hyper::Method;
-use hyper::header::{AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
+use hyper::header::{
+    ACCEPT_LANGUAGE, AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN, REFERER,
+};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 
+use crate::query::form::parameter;
 use crate::{Dialect, Error, Result};
 
 const TARGET: &str = "x-amz-target";
@@ -24,9 +29,24 @@ impl Head {
         self.text(CONTENT_LENGTH)?.parse().ok()
     }
 
+    /// Some clients name other encodings, such as `amz-1.0`, for a plain body.
+    pub fn is_gzip(&self) -> bool {
+        self.text(CONTENT_ENCODING).is_some_and(|encoding| encoding.eq_ignore_ascii_case("gzip"))
+    }
+
+    pub fn trace(&self) -> Option<String> {
+        self.text("x-amzn-trace-id").map(str::to_owned)
+    }
+
+    /// Whether the client only checks that the port is open.
+    pub fn is_probe(&self) -> bool {
+        matches!(self.0.method, Method::GET | Method::HEAD) && self.0.uri.path() == "/" && self.text(TARGET).is_none()
+    }
+
     /// Whether the client speaks the query protocol, and understands only XML.
     pub fn expects_xml(&self) -> bool {
         !self.0.headers.contains_key(TARGET)
+            && matches!(self.0.method, Method::GET | Method::POST)
             && (self.text(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("application/x-www-form-urlencoded"))
                 || self.0.uri.query().is_some_and(|query| query.contains("Action=")))
     }
@@ -47,17 +67,26 @@ impl Head {
 
     /// A browser lends its place in the network to any page. It marks every `POST` with `Origin`, also that of a page
     /// which has pointed its own name at this node (DNS rebinding), so the port needs no list of host names.
+    /// Its `GET` may lack that mark, but has `Accept-Language`, which a page cannot remove and no SDK sends.
     pub fn refuse_browser(&self) -> Result<()> {
-        if self.0.headers.contains_key(ORIGIN) || self.0.headers.contains_key("sec-fetch-site") {
-            let message = "requests from web pages are refused; nothing was changed; omit the Origin and \
+        let headers = &self.0.headers;
+        let is_link =
+            self.0.method == Method::GET && (headers.contains_key(ACCEPT_LANGUAGE) || headers.contains_key(REFERER));
+        if is_link || headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") {
+            let message = "requests from web pages are refused; nothing was changed; send a POST without the Origin and \
                            Sec-Fetch-Site headers";
             return Err(Error::from(drover_kv::Error::permission_denied(message)).with_status(403));
         }
         Ok(())
     }
 
-    pub fn token(&self) -> Option<&[u8]> {
-        Some(self.0.headers.get("x-amz-security-token")?.as_bytes()).filter(|token| !token.is_empty())
+    /// A presigned URL has the token as a parameter.
+    pub fn token(&self) -> Option<Cow<'_, [u8]>> {
+        let token: Cow<[u8]> = match self.0.headers.get("x-amz-security-token") {
+            Some(header) => header.as_bytes().into(),
+            None => parameter(&self.0.uri, "X-Amz-Security-Token")?.into_bytes().into(),
+        };
+        Some(token).filter(|token| !token.is_empty())
     }
 
     /// The URL of the port, as the client sees it. A proxy may add TLS.
@@ -69,13 +98,15 @@ impl Head {
     }
 
     /// The region in `Credential=KEY/DATE/REGION/SERVICE/aws4_request`.
-    pub fn region(&self) -> &str {
-        let scope = self.text(AUTHORIZATION).and_then(|header| header.split_once("/aws4_request"));
+    pub fn region(&self) -> String {
+        let presigned = parameter(&self.0.uri, "X-Amz-Credential");
+        let scope =
+            self.text(AUTHORIZATION).or(presigned.as_deref()).and_then(|header| header.split_once("/aws4_request"));
         let is_name = |region: &&str| {
             (1..=MAX_REGION_BYTES).contains(&region.len())
                 && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
-        scope.and_then(|(scope, _)| scope.rsplit('/').nth(1)).filter(is_name).unwrap_or(DEFAULT_REGION)
+        scope.and_then(|(scope, _)| scope.rsplit('/').nth(1)).filter(is_name).unwrap_or(DEFAULT_REGION).into()
     }
 }
 
@@ -97,6 +128,13 @@ mod tests {
             let header = format!("AWS4-HMAC-SHA256 Credential={scope}/aws4_request, SignedHeaders=host, Signature=0");
             assert_eq!(head(&[("authorization", &header)]).region(), region);
         }
+    }
+
+    #[test]
+    fn a_presigned_url_has_the_token_and_the_region() {
+        let url = "/1/q?X-Amz-Credential=a%2F1%2Feu-west-1%2Fsqs%2Faws4_request&X-Amz-Security-Token=t%2B";
+        let head = Head(hyper::Request::get(url).body(()).unwrap().into_parts().0);
+        assert_eq!((&*head.token().unwrap(), &*head.region()), (&b"t+"[..], "eu-west-1"));
     }
 
     #[test]

@@ -3,7 +3,8 @@
 //! # Model
 //!
 //! A request is a `POST` of one JSON object, and its `X-Amz-Target` header names an [`Api`] and an operation. Each API has
-//! one served keyspace, and one [`Service`] for as long as that is attached.
+//! one served keyspace, and one [`Service`] for as long as that is attached. `query` translates SQS's forms and XML, so a
+//! service sees only JSON.
 //!
 //! ```text
 //! server ── connection ── head ── authenticate ── json ── Service::call ── response
@@ -17,10 +18,11 @@
 //! - An error has a status or a type that SDKs retry only if the request had no effect.
 //! - No web page can use the port.
 //!
-//! This crate knows no operation and no row layout.
+//! This crate runs no operation, and knows no row layout.
 
 mod body;
 mod connection;
+mod echo;
 mod error;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -29,12 +31,14 @@ mod head;
 mod hosted;
 mod json;
 mod params;
+mod query;
 mod response;
 mod server;
 mod service;
 mod tree;
 mod turns;
 
+pub use echo::Echo;
 pub use error::{Error, Result};
 pub use params::Params;
 pub use server::{PORT, Server};

@@ -3,34 +3,55 @@
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::response::Builder;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::query::xml;
+use crate::tree::{self, Mode};
 use crate::{Dialect, Error, Reply};
 
 const JSON: &str = "application/x-amz-json-1.0";
-const XML_REFUSAL: &str = "<ErrorResponse><Error><Type>Sender</Type>\
-    <Code>AWS.SimpleQueueService.UnsupportedOperation</Code><Message>Drover serves only DynamoDB and SQS, and does not \
-    support the XML (query) protocol; nothing was changed; for SQS, use an SDK or CLI from 2024 or later</Message>\
-    </Error></ErrorResponse>";
+const XML: &str = "text/xml";
 
 pub(crate) fn success(reply: Reply) -> Response<Vec<u8>> {
-    finish(Builder::new(), JSON, reply.0)
+    finish(Builder::new(), JSON, request_id(), reply.0)
 }
 
 pub(crate) fn failure(dialect: Dialect, error: &Error) -> Response<Vec<u8>> {
     let (name, status) = (error.name(dialect), error.status(dialect));
     let mut head = Builder::new().status(status);
     if dialect == Dialect::Sqs {
-        let fault = if status < 500 { "Sender" } else { "Receiver" };
-        head = head.header("x-amzn-query-error", format!("{};{fault}", error.query_code()));
+        head = head.header("x-amzn-query-error", format!("{};{}", error.query_code(), fault(status)));
     }
     let (namespace, member, message) = (namespace(dialect, name), message_member(name), Value::from(error.message()));
     let last = format!(r#""__type":"{namespace}#{name}","{member}":{message}"#);
-    finish(head, JSON, [b"{", error.members(), last.as_bytes(), b"}"].concat())
+    finish(head, JSON, request_id(), [b"{", error.members(), last.as_bytes(), b"}"].concat())
 }
 
-pub(crate) fn refuse_xml() -> Response<Vec<u8>> {
-    finish(Builder::new().status(400), "text/xml", XML_REFUSAL.into())
+pub(crate) fn xml_success(operation: &str, reply: Reply) -> Response<Vec<u8>> {
+    let result = tree::Builder::new(&[], Mode::Whole).read(&reply.0).expect("a service replies with JSON");
+    let (name, id) = (format!("{operation}Result"), request_id());
+    let body = xml::response(operation, [(&name, result), ("ResponseMetadata", json!({"RequestId": id}))]);
+    finish(Builder::new(), XML, id, body)
+}
+
+pub(crate) fn xml_failure(error: &Error) -> Response<Vec<u8>> {
+    let (status, id) = (error.status(Dialect::Sqs), request_id());
+    let error = json!({"Type": fault(status), "Code": error.query_code(), "Message": error.message()});
+    let body = xml::response("Error", [("Error", error), ("RequestId", id.as_str().into())]);
+    finish(Builder::new().status(status), XML, id, body)
+}
+
+/// Starts like DynamoDB's answer.
+pub(crate) fn greeting() -> Response<Vec<u8>> {
+    finish(Builder::new(), "text/plain", request_id(), "healthy: Drover's port for DynamoDB and SQS is open\n".into())
+}
+
+fn fault(status: u16) -> &'static str {
+    if status < 500 { "Sender" } else { "Receiver" }
+}
+
+fn request_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 fn namespace(dialect: Dialect, name: &str) -> &'static str {
@@ -50,10 +71,10 @@ fn message_member(name: &str) -> &'static str {
     }
 }
 
-fn finish(head: Builder, content_type: &'static str, body: Vec<u8>) -> Response<Vec<u8>> {
+fn finish(head: Builder, content_type: &'static str, request_id: String, body: Vec<u8>) -> Response<Vec<u8>> {
     head.header(CONTENT_TYPE, HeaderValue::from_static(content_type))
         .header(HeaderName::from_static("x-amz-crc32"), crc32fast::hash(&body))
-        .header(HeaderName::from_static("x-amzn-requestid"), format!("{:032x}", rand::random::<u128>()))
+        .header(HeaderName::from_static("x-amzn-requestid"), request_id)
         .body(body)
         .expect("no header has text from the client")
 }

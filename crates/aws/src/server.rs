@@ -29,6 +29,7 @@ pub struct Server {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) http: HttpSettings,
     pub(crate) turns: Turns,
+    pub(crate) echoes_protections: bool,
     pub(crate) listener: Listener,
 }
 
@@ -49,6 +50,7 @@ impl Server {
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
             turns: Turns::new(config.limits.default_deadline),
+            echoes_protections: config.aws.echo_protections,
             listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
         let shared = Arc::clone(&server);

@@ -74,8 +74,12 @@ pub struct Call {
     pub endpoint: String,
     /// The region in the client's signature, or `us-east-1`. All regions have the same data.
     pub region: String,
+    /// The header `X-Amzn-Trace-Id`.
+    pub trace: Option<String>,
     /// Cancelled when the node starts to drain. A long poll must then return.
     pub stopping: CancellationToken,
+    /// The setting `aws.echo_protections`.
+    pub echoes_protections: bool,
 }
 
 impl Call {

@@ -59,7 +59,8 @@ protocols! {
             json_field: "queue",
             hint: "this keyspace stores queues as encoded rows; read them with an SQS client",
         },
-        restore: Restore::Rows { keep_internal: &[] },
+        // The list of running message move tasks.
+        restore: Restore::Rows { keep_internal: &[b"\0\0m"] },
         damage: Damage::Detach("a queue may lose, repeat or block messages"),
     };
 }

@@ -14,6 +14,8 @@ const MAX_ATTRIBUTES: usize = 10;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TRACE_BYTES: usize = 4096;
 pub(crate) const TRACE_HEADER: &str = "AWSTraceHeader";
+/// The member of a request that holds this HTTP header, so that it is forwarded too.
+pub(crate) const TRACE_MEMBER: &str = "X-Amzn-Trace-Id";
 
 /// Reads `MessageAttributes`, in order of their names.
 pub(crate) fn parse(message: Params) -> Result<Vec<Attribute>> {
@@ -42,6 +44,17 @@ pub(crate) fn parse_system(message: Params) -> Result<Vec<Attribute>> {
         ))),
     };
     members.map(parse).collect()
+}
+
+/// The trace header of a request. A proxy may have added it, so an unusable one fails no send.
+pub(crate) fn request_trace(request: Params) -> Option<Attribute> {
+    let text = request.get(TRACE_MEMBER)?.as_str()?;
+    let is_usable = (1..=MAX_TRACE_BYTES).contains(&text.len()) && check_text(text).is_ok();
+    is_usable.then(|| Attribute {
+        name: TRACE_HEADER.into(),
+        data_type: "String".into(),
+        value: text.to_owned().into(),
+    })
 }
 
 /// The digest that SDKs verify. `attributes` must be in order of their names.
@@ -115,12 +128,13 @@ impl Attribute {
     }
 }
 
+/// AWS accepts more letters than it documents. Beyond U+FFFF, SDKs would disagree on the order of names in the digest.
 fn check_name(name: &str) -> Result<()> {
     let is_reserved = |(first, _): (&str, &str)| ["aws", "amazon"].iter().any(|word| first.eq_ignore_ascii_case(word));
     let rule = if !(1..=MAX_NAME_BYTES).contains(&name.len()) {
-        "must be 1 to 256 characters long"
-    } else if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
-        "can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.) characters"
+        "must be 1 to 256 bytes long"
+    } else if !name.chars().all(|c| c.is_alphanumeric() && c.len_utf16() == 1 || "_-.".contains(c)) {
+        "can contain letters, digits, underscore (_), hyphen (-), and period (.) characters"
     } else if name.split('.').any(str::is_empty) {
         "cannot have a leading, trailing or repeated period"
     } else if name.split_once('.').is_some_and(is_reserved) {

@@ -1,4 +1,4 @@
-//! What a receive knows besides its rows. It can only make a receive leave a message for later.
+//! What a request knows besides its rows. To a receive, it can only say to leave a message for later.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -20,6 +20,8 @@ pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 /// One request's view.
 pub(crate) struct Conditions {
     pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// The setting `aws.echo_protections`.
+    pub echoes_protections: bool,
     /// `None` for another node's request, which may use no dead-letter queue: only its origin could suspend one.
     suspended: Option<Suspended>,
     /// The dead-letter queue that the request has last used.
@@ -29,7 +31,7 @@ pub(crate) struct Conditions {
 impl Conditions {
     pub fn new(suspended: Suspended) -> Self {
         let wall_ms = Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-        Self { wall_ms, suspended: Some(suspended), tried: Mutex::default() }
+        Self { wall_ms, echoes_protections: false, suspended: Some(suspended), tried: Mutex::default() }
     }
 
     pub fn forwarded() -> Self {

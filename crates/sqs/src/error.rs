@@ -17,6 +17,15 @@ pub(crate) fn no_queue() -> Error {
         .with_query_code("AWS.SimpleQueueService.NonExistentQueue")
 }
 
+pub(crate) fn no_resource(parameter: &str) -> Error {
+    let message = format!("The resource that you specified for the {parameter} parameter doesn't exist.");
+    Error::new("ResourceNotFoundException", message).with_status(404)
+}
+
+pub(crate) fn denied(resource: impl Display) -> Error {
+    Error::from(drover_kv::Error::permission_denied("")).naming(resource)
+}
+
 pub(crate) fn queue_exists(attribute: &str) -> Error {
     let message = format!("A queue already exists with the same name and a different value for attribute {attribute}");
     Error::new("QueueNameExists", message).with_query_code("QueueAlreadyExists")

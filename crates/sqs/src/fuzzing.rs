@@ -11,9 +11,12 @@ use serde_json::{Map, Value, json};
 use crate::conditions::{Conditions, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Operation, Progress, Step};
+use crate::queue::{Queue, Turn};
 use crate::receipt::Receipt;
 use crate::request::Request;
-use crate::rows::{self, Attempt, Delivery, Field, Generations, Group, Head, Keys, Message, Sent, Sequence, Tags};
+use crate::rows::{
+    self, Attempt, Delivery, Field, Generations, Group, Head, Keys, MOVING, Message, Sent, Sequence, Tags, Task, Token,
+};
 
 const MAX_LINES: usize = 64;
 const STANDARD: &str = r#"CreateQueue {"QueueName":"d","tags":{"a":"b"}}
@@ -22,6 +25,8 @@ SendMessage {"QueueUrl":"q","MessageBody":"m","MessageAttributes":{"a":{"DataTyp
 ReceiveMessage {"QueueUrl":"q","AttributeNames":["All"],"MessageAttributeNames":["a.*"]}
 ChangeMessageVisibility {"QueueUrl":"q","ReceiptHandle":"$","VisibilityTimeout":1}
 ReceiveMessage {"QueueUrl":"q"}
+StartMessageMoveTask {"SourceArn":"arn:aws:sqs:r:1:d","MaxNumberOfMessagesPerSecond":1}
+ListMessageMoveTasks {"SourceArn":"arn:aws:sqs:r:1:d"}
 ListQueues {"MaxResults":1,"NextToken":"d","QueueNamePrefix":""}"#;
 const FIFO: &str = r#"CreateQueue {"QueueName":"q.fifo","Attributes":{"FifoQueue":"true","MessageRetentionPeriod":"9"}}
 SendMessageBatch {"QueueUrl":"q.fifo","Entries":[{"Id":"1","MessageBody":"m","MessageGroupId":"g","MessageDeduplicationId":"1"}]}
@@ -59,7 +64,16 @@ pub fn row(bytes: &[u8]) -> bool {
     }
     let receipt = str::from_utf8(bytes).ok().zip(Name::new("q")).and_then(|(text, queue)| Receipt::parse(text, &queue));
     let bytes = Bytes::copy_from_slice(bytes);
-    let values = [is::<Head>, is::<Tags>, is::<Message>, is::<Delivery>, is::<Group>, is::<Sent>, is::<Attempt>];
+    let values = [
+        is::<Head>,
+        is::<Tags>,
+        is::<Message>,
+        is::<Delivery>,
+        is::<Group>,
+        is::<Sent>,
+        is::<Attempt>,
+        is::<Vec<Task>>,
+    ];
     values.map(|is| is(&bytes)).contains(&true) || Generations.generation(&bytes).is_some() || receipt.is_some()
 }
 
@@ -69,8 +83,8 @@ pub fn rows() -> Vec<Vec<u8>> {
     VALUES.iter().chain(&others).map(|bytes| bytes.to_vec()).collect()
 }
 
-/// The golden bytes of a head, tags, a message, a delivery, a group, a send and an attempt.
-pub(crate) const VALUES: [&[u8]; 7] = [
+/// The golden bytes of a head, tags, a message, a delivery, a group, a send, an attempt and tasks.
+pub(crate) const VALUES: [&[u8]; 8] = [
     b"\x0112345678\xac\x02\x02\x03\x04\x05\x06\x07\x80\x80\x40\x08\x09\x1e\x01\0\0\x01\x01d\x0a\x01\0\x01\x01s",
     b"\x01\x01\x01k\x01v",
     b"\x010123456789abcdef\x02\x01u\x01\x01g\x01\x01d\0\0\x01\x01n\x06String\x01v\x02hi",
@@ -78,6 +92,7 @@ pub(crate) const VALUES: [&[u8]; 7] = [
     b"\x01\x01g\x02\x03\x04\x05\x06\x07\x08\x09\x01\x0a\x0b",
     b"\x010123456789abcdef\x02",
     b"\x01\x01\x02abcdefgh",
+    b"\x01\x010123456789abcdef\x03\x01f\x01\x01d\x01\x02\x03\x04\x05\x06\x01c\x01abcdefgh\x07",
 ];
 /// A receipt handle of the queue `q`.
 pub(crate) const HANDLE: &str = "AAAAAAAAAAMxMjM0NTY3OGFiY2RlZmdo_7LbUw";
@@ -121,7 +136,8 @@ impl Memory {
         let (mut conditions, wall_ms) =
             (Conditions::new(self.1.suspended.clone()), rows::now_ms(&self.0) - self.1.lead_ms);
         conditions.wall_ms = Box::new(move || wall_ms);
-        let request = Request { operation, body, endpoint, region, sender, may_list: Box::new(|_| true), conditions };
+        let (may_list, may_write) = (Box::new(|_: &Name| true), Box::new(|_: &Name| true));
+        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, conditions };
         let mut progress = Progress::Idle;
         loop {
             if self.1.step_ms > 0 {
@@ -139,6 +155,21 @@ impl Memory {
         }
     }
 
+    pub(crate) fn step_task(&mut self, queue: &str, stamp: Option<Token>) -> Option<Turn> {
+        let conditions = Conditions::new(Suspended::default());
+        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp, &conditions)).expect("the rows are whole")
+    }
+
+    /// Drives the new and the abandoned tasks until they must wait.
+    pub(crate) fn run_tasks(&mut self) {
+        for (key, _) in self.rows(Interval::prefix(MOVING)) {
+            let (name, mut last) = (rows::name_of(&key[MOVING.len()..]).expect("a valid name"), None);
+            while let Some(Turn { stamp, wait_ms: 0 }) = self.step_task(name.as_str(), last) {
+                last = Some(stamp);
+            }
+        }
+    }
+
     fn run_script(&mut self, script: &str) -> Option<bool> {
         let (mut handle, mut succeeded) = (String::new(), !script.is_empty());
         for line in script.lines().take(MAX_LINES) {
@@ -147,6 +178,7 @@ impl Memory {
                 Ok(response) => handle = response["Messages"][0]["ReceiptHandle"].as_str().unwrap_or(&handle).into(),
                 Err(_) => succeeded = false,
             }
+            self.run_tasks();
             self.advance(1000);
         }
         Some(succeeded)

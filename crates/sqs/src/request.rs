@@ -21,12 +21,19 @@ pub(crate) struct Request {
     pub sender: String,
     /// Whether the user has any grant on a queue.
     pub may_list: Box<dyn Fn(&Name) -> bool + Send + Sync>,
+    pub may_write: Box<dyn Fn(&Name) -> bool + Send + Sync>,
     pub conditions: Conditions,
 }
 
 impl Request {
     pub fn params(&self) -> Params<'_> {
         Params::new(&self.body)
+    }
+
+    /// The queue that a parameter names by its ARN.
+    pub fn arn(&self, parameter: &str) -> Result<Name> {
+        let arn = self.params().required_string(parameter)?;
+        Name::from_arn(arn).ok_or_else(|| error::invalid(parameter, arn, "Must be the ARN of a queue"))
     }
 
     /// The queue that the request names.
@@ -39,6 +46,11 @@ impl Request {
                 )
             }),
             "GetQueueUrl" => Name::new(params.required_string("QueueName")?).ok_or_else(error::no_queue),
+            "StartMessageMoveTask" | "ListMessageMoveTasks" => self.arn("SourceArn"),
+            "CancelMessageMoveTask" => {
+                let name = params.required_string("TaskHandle")?.split_once(':').and_then(|(_, name)| Name::new(name));
+                name.ok_or_else(|| Error::validation("Value for parameter TaskHandle is invalid."))
+            }
             _ => Name::from_url(params.required_string("QueueUrl")?).ok_or_else(error::no_queue),
         }
     }

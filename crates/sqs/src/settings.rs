@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use drover_aws::{Error, Result};
+use drover_aws::Result;
 use serde_json::{Value, json};
 
 use crate::error;
@@ -65,17 +65,15 @@ impl Settings {
             "FifoQueue" if flag(BOOLEAN)? != queue.is_fifo() => {
                 return Err(error::invalid_attribute(name, "Modifying queue type is not supported"));
             }
-            // Storing these would promise a protection that does not exist.
-            "Policy" if !text.is_empty() => return Err(Error::unsupported("IAM policies (use grants)")),
-            "KmsMasterKeyId" if !text.is_empty() => return Err(Error::unsupported("server-side encryption")),
-            "SqsManagedSseEnabled" if flag(BOOLEAN)? => return Err(Error::unsupported("server-side encryption")),
-            "FifoQueue" | "Policy" | "KmsMasterKeyId" | "KmsDataKeyReusePeriodSeconds" | "SqsManagedSseEnabled" => {}
+            // `operations::echoed` stores the policy and the encryption.
+            "SqsManagedSseEnabled" => _ = flag(BOOLEAN)?,
+            "FifoQueue" | "Policy" | "KmsMasterKeyId" | "KmsDataKeyReusePeriodSeconds" => {}
             _ => return Err(error::unknown_attribute(name)),
         }
         Ok(())
     }
 
-    /// Every attribute, and its value if `queue` has one.
+    /// Every attribute in the head, and its value if `queue` has one.
     pub fn show(&self, queue: &Name) -> Vec<(&'static str, Option<String>)> {
         let number = |value: u64| Some(value.to_string());
         let fifo = |words: [&str; 2], flag: bool| queue.is_fifo().then(|| words[usize::from(flag)].to_owned());
@@ -94,10 +92,6 @@ impl Settings {
             ("FifoThroughputLimit", fifo(THROUGHPUT, self.throughput_per_group)),
             ("RedrivePolicy", self.redrive.as_ref().map(redrive)),
             ("RedriveAllowPolicy", self.allowed_sources.as_ref().map(show_sources)),
-            ("SqsManagedSseEnabled", Some("false".into())),
-            ("Policy", None),
-            ("KmsMasterKeyId", None),
-            ("KmsDataKeyReusePeriodSeconds", None),
         ]
     }
 

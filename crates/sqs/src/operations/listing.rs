@@ -1,5 +1,6 @@
 //! Lists queues. A scan reads each head and skips the rest of its queue, so messages cost nothing.
 
+use bytes::Bytes;
 use drover_adapter::Txn;
 use drover_aws::Result;
 use drover_keys::{End, Interval};
@@ -15,10 +16,13 @@ use crate::rows::{self, Head};
 const MAX_RESULTS: u64 = 1000;
 const PAGES_PER_STEP: usize = 32;
 
+/// Selects a queue by its name and its head.
+type Filter<'a> = dyn Fn(&Name, &Bytes) -> Result<bool> + Sync + 'a;
+
 /// A listing in progress.
 #[derive(Clone)]
 pub(crate) struct Listing {
-    names: Vec<Name>,
+    pub names: Vec<Name>,
     rest: Option<Interval>,
 }
 
@@ -39,21 +43,11 @@ async fn list(txn: &mut Txn, request: &Request, progress: &Progress, target: Opt
         Progress::Listing(listing) => listing.clone(),
         _ => Listing::new(request)?,
     };
-    let mut pages = 0..PAGES_PER_STEP;
-    // One name beyond the limit shows that there is another page.
-    while let Some(range) = listing.rest.clone().filter(|_| listing.names.len() <= limit) {
-        if pages.next().is_none() {
-            return Ok(Step::Continue(Progress::Listing(listing)));
-        }
-        let (rows, rest) = txn.page(range, false, 1).await?;
-        listing.rest = rest.and_then(skip_to_head);
-        if let Some((key, row)) = rows.first()
-            && let Some(name) =
-                rows::name_of(key).filter(|name| rows::head_key(name) == key && (request.may_list)(name))
-            && (target.is_none() || rows::decode::<Head>(&row.value)?.settings.dead_letter_queue().as_ref() == target)
-        {
-            listing.names.push(name);
-        }
+    let is_listed = |name: &Name, head: &Bytes| {
+        Ok((request.may_list)(name) && target.map_or(Ok(true), |target| is_source(head, target))?)
+    };
+    if !listing.step(txn, limit, &is_listed).await? {
+        return Ok(Step::Continue(Progress::Listing(listing)));
     }
 
     let mut response = json!({});
@@ -69,7 +63,32 @@ async fn list(txn: &mut Txn, request: &Request, progress: &Progress, target: Opt
     Ok(Step::Reply(response))
 }
 
+/// Whether the queue with this head sends its dead letters to `target`.
+pub(super) fn is_source(head: &Bytes, target: &Name) -> Result<bool> {
+    Ok(rows::decode::<Head>(head)?.settings.dead_letter_queue().as_ref() == Some(target))
+}
+
 impl Listing {
+    pub(super) fn all() -> Self {
+        Self { names: Vec::new(), rest: Interval::new("\x01", End::Unbounded).ok() }
+    }
+
+    /// Reads some heads, and returns whether it is done. One name beyond the limit shows that there are more.
+    pub(super) async fn step(&mut self, txn: &mut Txn, limit: usize, filter: &Filter<'_>) -> Result<bool> {
+        for _ in 0..PAGES_PER_STEP {
+            let Some(range) = self.rest.clone().filter(|_| self.names.len() <= limit) else { return Ok(true) };
+            let (rows, rest) = txn.page(range, false, 1).await?;
+            self.rest = rest.and_then(skip_to_head);
+            if let Some((key, row)) = rows.first()
+                && let Some(name) = rows::name_of(key).filter(|name| rows::head_key(name) == key)
+                && filter(&name, &row.value)?
+            {
+                self.names.push(name);
+            }
+        }
+        Ok(false)
+    }
+
     fn new(request: &Request) -> Result<Self> {
         let start = match request.params().string("NextToken")? {
             None | Some("") => "\x01",

@@ -1,12 +1,14 @@
 //! The table of operations. Each is a function of a transaction that returns the request's next [`Step`].
 
 mod batch;
+mod echoed;
 mod listing;
 mod queues;
 mod receipts;
 mod receive;
 mod send;
 mod tags;
+mod tasks;
 
 use drover_adapter::{Purpose, Txn};
 use drover_aws::Result;
@@ -104,6 +106,9 @@ pub(crate) static OPERATIONS: &[Operation] = operations! {
     TagQueue                      Write   User  Adds      tags::add;
     UntagQueue                    Write   User  Frees     tags::remove;
     ListQueueTags                 Read    User  Frees     tags::list;
+    StartMessageMoveTask          Both    Node  Adds      tasks::start;
+    CancelMessageMoveTask         Both    User  Frees     tasks::cancel;
+    ListMessageMoveTasks          Read    User  Frees     tasks::list;
 };
 
 pub(crate) fn find(name: &str) -> Option<&'static Operation> {

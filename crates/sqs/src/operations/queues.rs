@@ -4,6 +4,7 @@ use drover_adapter::Txn;
 use drover_aws::{Error, Result};
 use serde_json::json;
 
+use super::echoed::{self, Echoed};
 use super::{Progress, Step, add_map, select, tags};
 use crate::error;
 use crate::name::Name;
@@ -24,15 +25,16 @@ pub(super) async fn create(txn: &mut Txn, request: &Request, _: &Progress) -> Re
     }
     if let Some(queue) = Queue::find(txn, name.clone()).await? {
         let mut settings = queue.head.settings.clone();
-        for (attribute, value) in attributes {
+        for &(attribute, value) in &attributes {
             settings.set(&name, attribute, value)?;
             if settings != queue.head.settings {
                 return Err(error::queue_exists(attribute));
             }
         }
+        Echoed::read(txn, request, &queue).await?.check_same(&attributes)?;
     } else {
         let mut queue = Queue::new(txn, name.clone(), Settings::default());
-        configure(txn, &mut queue, &attributes).await?;
+        configure(txn, request, &mut queue, &attributes).await?;
         if let Some(tags) = params.string_map("tags")? {
             tags::insert(txn, &queue, &tags).await?;
         }
@@ -46,6 +48,11 @@ pub(super) async fn delete(txn: &mut Txn, request: &Request, _: &Progress) -> Re
     txn.get(&rows::head_key(&name)).await?.ok_or_else(error::no_queue)?;
     txn.delete(rows::head_key(&name))?;
     txn.delete(rows::tags_key(&name))?;
+    for key in [rows::echoed_key(&name), rows::tasks_key(&name)] {
+        if txn.peek(&key).await?.is_some() {
+            txn.delete(key)?;
+        }
+    }
     txn.discard(rows::queue_range(&name));
     Ok(Step::done())
 }
@@ -72,6 +79,9 @@ pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Prog
         ("CreatedTimestamp", Some((queue.head.created_ms / 1000).to_string())),
         ("LastModifiedTimestamp", Some((queue.head.modified_ms / 1000).to_string())),
     ]);
+    if names.iter().any(|name| *name == "All" || echoed::NAMES.contains(name)) {
+        all.extend(Echoed::read(txn, request, &queue).await?.show());
+    }
     let needs_count = |name: &str| name == "All" || COUNTS.contains(&name);
     if let Some(name) = names.iter().find(|name| !needs_count(name) && !all.iter().any(|(known, _)| known == *name)) {
         return Err(error::unknown_attribute(name));
@@ -96,7 +106,7 @@ pub(super) async fn set_attributes(txn: &mut Txn, request: &Request, _: &Progres
     let mut queue = Queue::open(txn, request.queue()?).await?;
     let attributes = request.params().string_map("Attributes")?.ok_or_else(|| Error::missing("Attributes"))?;
     let retention_s = queue.head.settings.retention_s;
-    configure(txn, &mut queue, &attributes).await?;
+    configure(txn, request, &mut queue, &attributes).await?;
     if queue.head.settings.retention_s != retention_s {
         queue.start_renewal(txn).await?;
         queue.save(txn)?;
@@ -104,7 +114,7 @@ pub(super) async fn set_attributes(txn: &mut Txn, request: &Request, _: &Progres
     Ok(Step::done())
 }
 
-async fn configure(txn: &mut Txn, queue: &mut Queue, attributes: &[(&str, &str)]) -> Result<()> {
+async fn configure(txn: &mut Txn, request: &Request, queue: &mut Queue, attributes: &[(&str, &str)]) -> Result<()> {
     for &(name, value) in attributes {
         queue.head.settings.set(&queue.name, name, value)?;
         if name == "RedrivePolicy"
@@ -113,6 +123,7 @@ async fn configure(txn: &mut Txn, queue: &mut Queue, attributes: &[(&str, &str)]
             check_redrive(txn, &queue.name, target, value).await?;
         }
     }
+    Echoed::read(txn, request, queue).await?.update(txn, queue, attributes)?;
     queue.head.modified_ms = now_ms(txn);
     queue.save(txn)
 }

@@ -53,6 +53,7 @@ fn require_fifo_ids(queue: &Queue, params: Params) -> Result<()> {
 
 fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
     let body = params.string("MessageBody")?.filter(|body| !body.is_empty());
+    let own = attributes::parse_system(params)?.pop();
     Ok(Message {
         id: digest::random(txn),
         sent_ms: now_ms(txn),
@@ -60,7 +61,7 @@ fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
         group: request::id(params, "MessageGroupId")?.map(str::to_owned),
         deduplication_id: request::id(params, "MessageDeduplicationId")?.map(str::to_owned),
         source: None,
-        system_attributes: attributes::parse_system(params)?,
+        system_attributes: own.or_else(|| attributes::request_trace(request.params())).into_iter().collect(),
         attributes: attributes::parse(params)?,
         body: body.ok_or_else(|| Error::missing("MessageBody"))?.into(),
     })
@@ -93,7 +94,7 @@ async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Pa
     if !message.attributes.is_empty() {
         response["MD5OfMessageAttributes"] = attributes::md5(&message.attributes).into();
     }
-    if !message.system_attributes.is_empty() {
+    if params.object("MessageSystemAttributes")?.is_some_and(|own| !own.members().is_empty()) {
         response["MD5OfMessageSystemAttributes"] = attributes::md5(&message.system_attributes).into();
     }
     if is_fifo {

@@ -30,11 +30,8 @@ impl Queue {
         let Some(id) = &delivery.group else {
             return Ok(txn.delete(self.keys.due(Due { at_ms: delivery.until_ms, sequence }))?);
         };
-        txn.delete(self.keys.member(id, sequence))?;
-        let mut group = self.group(txn, id).await?;
-        group.count = group.count.saturating_sub(1);
-        group.held.retain(|(held, _)| *held != sequence);
-        self.reschedule_group(txn, group, now_ms(txn)).await
+        let group = self.group(txn, id).await?;
+        self.leave_group(txn, group, sequence).await
     }
 
     /// Deletes the rows that a message has in both kinds of queue.

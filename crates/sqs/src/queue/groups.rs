@@ -8,7 +8,7 @@ use drover_aws::Result;
 
 use super::Queue;
 use crate::error;
-use crate::rows::{self, Due, Group};
+use crate::rows::{self, Due, Group, Sequence, now_ms};
 
 /// An older node delivers all messages of a due group, even those in flight. Until then a group waits for them all.
 const EARLY_REDELIVERY_SINCE: Version = Version::new(0, 5);
@@ -38,6 +38,13 @@ impl Queue {
         group.delayed_until_ms = group.delayed_until_ms.max(due.at_ms);
         rows::write(txn, self.keys.member(id, due.sequence), &due.at_ms, expiry_ms)?;
         self.write_group(txn, &group)
+    }
+
+    pub(super) async fn leave_group(&mut self, txn: &mut Txn, mut group: Group, sequence: Sequence) -> Result<()> {
+        txn.delete(self.keys.member(&group.id, sequence))?;
+        group.count = group.count.saturating_sub(1);
+        group.held.retain(|(held, _)| *held != sequence);
+        self.reschedule_group(txn, group, now_ms(txn)).await
     }
 
     /// Makes a group due when its first delivery times out, or at `earliest_ms` if that is later. Deletes an empty group.

@@ -5,6 +5,7 @@
 mod census;
 mod deliveries;
 mod groups;
+mod moving;
 mod receive;
 mod retention;
 
@@ -12,6 +13,7 @@ pub(crate) use census::Census;
 use drover_adapter::Txn;
 use drover_aws::Result;
 use drover_keys::Interval;
+pub(crate) use moving::Turn;
 pub(crate) use receive::{MAX_MESSAGES, Receive, Received};
 
 use crate::name::Name;

@@ -13,8 +13,8 @@ use crate::error;
 use crate::rows::{self, Delivery, Due, Message, Ranges, Sequence, now_ms};
 
 const RENEWAL_SINCE: Version = Version::new(0, 5);
-const STEP_MESSAGES: usize = 256;
-const STEP_BYTES: usize = 1 << 20;
+pub(super) const STEP_MESSAGES: usize = 256;
+pub(super) const STEP_BYTES: usize = 1 << 20;
 
 impl Queue {
     /// Replaces any renewal in progress.
@@ -62,8 +62,7 @@ impl Queue {
     /// Returns the rest of the range. Each of its keys ends with a sequence number.
     async fn renew_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Interval>> {
         let (keys, rest) = txn.key_page(range.clone(), false, STEP_MESSAGES).await?;
-        let sequences = keys.iter().map(|key| Some(Sequence(u64::from_be_bytes(*key.last_chunk()?))));
-        let sequences = sequences.collect::<Option<Vec<_>>>().ok_or_else(error::damaged)?;
+        let sequences = sequences(&keys)?;
         self.prefetch(txn, &sequences).await?;
         let mut bytes = 0;
         for (key, sequence) in keys.into_iter().zip(sequences) {
@@ -78,10 +77,10 @@ impl Queue {
     }
 
     /// Caches the rows of messages that are mostly consecutive, with two requests.
-    async fn prefetch(&self, txn: &mut Txn, sequences: &[Sequence]) -> Result<()> {
+    pub(super) async fn prefetch(&self, txn: &mut Txn, sequences: &[Sequence]) -> Result<()> {
         let Some(first) = sequences.first() else { return Ok(()) };
         let mut keys: Vec<_> = sequences.iter().map(|sequence| self.keys.delivery(*sequence)).collect();
-        let (bodies, _) = txn.page(self.keys.bodies(*first, STEP_MESSAGES as u64), false, STEP_MESSAGES).await?;
+        let (bodies, _) = txn.page(self.keys.bodies(*first, STEP_MESSAGES as u64), false, sequences.len()).await?;
         for ((_, body), sequence) in bodies.iter().zip(sequences).filter(|_| self.name.is_fifo()) {
             let id = rows::decode::<Message>(&body.value)?.group.unwrap_or_default();
             keys.extend([self.keys.group(&id), self.keys.member(&id, *sequence)]);
@@ -122,4 +121,9 @@ impl Queue {
         let earliest_ms = group.due.at_ms.min(expiry_ms.max(now_ms(txn)));
         self.reschedule_group(txn, group, earliest_ms).await
     }
+}
+
+/// The sequence numbers that the keys end with.
+pub(super) fn sequences(keys: &[Bytes]) -> Result<Vec<Sequence>> {
+    keys.iter().map(|key| Ok(Sequence(u64::from_be_bytes(*key.last_chunk().ok_or_else(error::damaged)?)))).collect()
 }

@@ -9,6 +9,8 @@ use crate::name::Name;
 
 /// With this end, a name is in the memcomparable encoding, because it has no zero byte.
 const NAME_END: &[u8] = b"\0\x01";
+/// The prefix of every [`moving_key`].
+pub(crate) const MOVING: &[u8] = b"\0\0m";
 /// The highest number that a value can store.
 const MAX_NUMBER: u64 = (1 << super::codec::INTEGER_BITS) - 1;
 
@@ -16,8 +18,20 @@ pub(crate) fn head_key(name: &Name) -> Bytes {
     [name.as_str().as_bytes(), NAME_END].concat().into()
 }
 
+pub(crate) fn echoed_key(name: &Name) -> Bytes {
+    [name.as_str().as_bytes(), NAME_END, b"e"].concat().into()
+}
+
 pub(crate) fn tags_key(name: &Name) -> Bytes {
     [name.as_str().as_bytes(), NAME_END, b"t"].concat().into()
+}
+
+pub(crate) fn tasks_key(name: &Name) -> Bytes {
+    [name.as_str().as_bytes(), NAME_END, b"m"].concat().into()
+}
+
+pub(crate) fn moving_key(name: &Name) -> Bytes {
+    [MOVING, name.as_str().as_bytes(), NAME_END].concat().into()
 }
 
 /// All rows of a queue.

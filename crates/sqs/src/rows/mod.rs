@@ -5,8 +5,11 @@
 //!
 //! | Key | Value | Expires |
 //! |---|---|---|
+//! | `00 00 m Q` | Empty: the queue may have a running task | never |
 //! | `Q` | [`Head`] | never |
 //! | `Q 00 "receipt" …` | The adapter's receipt of a forwarded request | soon |
+//! | `Q e` | The attributes that are only reported, in the form of [`Tags`] | never |
+//! | `Q m` | The latest [`Task`]s, newest first | never |
 //! | `Q t` | [`Tags`] | never |
 //! | `G b sequence` | [`Message`], written once | with the message |
 //! | `G s sequence` | [`Delivery`], from the first receive on | with the message |
@@ -28,7 +31,9 @@ pub(crate) use codec::{Field, decode, encode};
 use drover_adapter::{Row, Txn};
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
-pub(crate) use keys::{Generations, Keys, head_key, name_of, queue_range, tags_key};
+pub(crate) use keys::{
+    Generations, Keys, MOVING, echoed_key, head_key, moving_key, name_of, queue_range, tags_key, tasks_key,
+};
 pub(crate) use records::*;
 
 use crate::error;

@@ -171,3 +171,59 @@ pub(crate) type Attempt = Vec<(Sequence, Token)>;
 
 /// The starts and ends of key ranges.
 pub(crate) type Ranges = Vec<(Bytes, Bytes)>;
+
+/// A message move task, stored with its source.
+pub(crate) struct Task {
+    pub id: [u8; 16],
+    pub status: Status,
+    /// Without one, each message returns to the queue that it came from.
+    pub destination: Option<String>,
+    /// Messages per second.
+    pub rate: Option<u64>,
+    pub started_ms: u64,
+    pub total: u64,
+    pub moved: u64,
+    /// The first message that arrived after the start.
+    pub end: Sequence,
+    /// The key at which the scan continues.
+    pub cursor: Bytes,
+    /// Identifies the last step.
+    pub stamp: Option<Token>,
+    /// When the rate allows the next step.
+    pub next_ms: u64,
+}
+fields!(Task: id, status, destination, rate, started_ms, total, moved, end, cursor, stamp, next_ms);
+
+impl Task {
+    pub fn is_running(&self) -> bool {
+        matches!(self.status, Status::Running)
+    }
+}
+
+pub(crate) enum Status {
+    Running,
+    Completed,
+    Cancelled,
+    Failed(String),
+}
+
+impl Field for Status {
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Running => out.push(0),
+            Self::Completed => out.push(1),
+            Self::Cancelled => out.push(2),
+            Self::Failed(reason) => (3, reason.clone()).write(out),
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        match u64::read(input)? {
+            0 => Some(Self::Running),
+            1 => Some(Self::Completed),
+            2 => Some(Self::Cancelled),
+            3 => String::read(input).map(Self::Failed),
+            _ => None,
+        }
+    }
+}

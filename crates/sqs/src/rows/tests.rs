@@ -79,6 +79,26 @@ fn the_values_of_a_generation_keep_their_bytes() {
 }
 
 #[test]
+fn tasks_keep_their_keys_and_bytes() {
+    let task = Task {
+        id: *b"0123456789abcdef",
+        status: Status::Failed("f".into()),
+        destination: Some("d".into()),
+        rate: Some(2),
+        started_ms: 3,
+        total: 4,
+        moved: 5,
+        end: Sequence(6),
+        cursor: "c".into(),
+        stamp: Some(TOKEN),
+        next_ms: 7,
+    };
+    assert_golden(vec![task], VALUES[7]);
+    assert_golden(vec![Status::Running, Status::Completed, Status::Cancelled], b"\x01\x03\0\x01\x02");
+    assert_eq!([tasks_key(&queue()), moving_key(&queue())], ["q\0\x01m", "\0\0mq\0\x01"]);
+}
+
+#[test]
 fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
     let (keys, head, prefix) = (Keys::new(&queue(), GENERATION), "q\0\x01", "q\0\x01g12345678");
     for (key, suffix) in [

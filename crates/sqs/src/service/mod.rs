@@ -1,6 +1,7 @@
 //! Authorizes a request, runs its steps as jobs of the adapter, and waits between those of a long poll.
 
 mod forward;
+mod mover;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +13,11 @@ use drover_front::{Permissions, Session};
 use drover_hlc::Timestamp;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::attributes::TRACE_MEMBER;
 use crate::conditions::{Conditions, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Actor, Grants, OPERATIONS, Operation, Progress, Step};
@@ -31,21 +34,32 @@ const RECEIVERS: Option<u8> = Some(0);
 /// Describes SQS to the AWS port.
 pub fn api() -> Api {
     Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| {
-        Arc::new(Sqs(store, Suspended::default()))
+        Arc::new(Sqs { store, suspended: Suspended::default(), task_started: Notify::new() })
     })
 }
 
-struct Sqs(Arc<Store>, Suspended);
+struct Sqs {
+    store: Arc<Store>,
+    suspended: Suspended,
+    task_started: Notify,
+}
 
 impl Service for Sqs {
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
-        Box::pin(async move { Arc::new(Driver::of_call(&self, call).await?).run().await })
+        Box::pin(async move {
+            let starts_task = call.operation == "StartMessageMoveTask";
+            let reply = Arc::new(Driver::of_call(&self, call).await?).run().await?;
+            if starts_task {
+                self.task_started.notify_one();
+            }
+            Ok(reply)
+        })
     }
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let sweep = Sweep(&self.0);
-            tokio::join!(self.0.sweep(&sweep), forward::execute(&self.0));
+            let (store, sweep) = (&self.store, Sweep(&self.store));
+            tokio::join!(store.sweep(&sweep), forward::execute(store), mover::run(store, &self.task_started));
         })
     }
 }
@@ -62,15 +76,19 @@ struct Driver {
 }
 
 impl Driver {
-    async fn of_call(Sqs(store, suspended): &Sqs, call: Call) -> Result<Self> {
-        let Call { operation, body, session: user, endpoint, region, stopping, .. } = call;
+    async fn of_call(Sqs { store, suspended, .. }: &Sqs, call: Call) -> Result<Self> {
+        let Call { operation, mut body, session: user, endpoint, region, stopping, .. } = call;
         let operation = operations::find(operation).expect("the port refuses other operations");
-        // A listing omits queues instead of refusing, so nothing else would make it notice a new grant.
+        body.extend(call.trace.map(|trace| (TRACE_MEMBER.to_owned(), trace.into())));
+        // These evaluate the grants themselves, so no refusal would make them notice a new one.
         let rights = match operation.name {
-            "ListQueues" | "ListDeadLetterSourceQueues" => user.caller().listing_permissions().await?,
+            "ListQueues" | "ListDeadLetterSourceQueues" | "StartMessageMoveTask" => {
+                user.caller().listing_permissions().await?
+            }
             _ => user.caller().permissions()?,
         };
-        let conditions = Conditions::new(Arc::clone(suspended));
+        let mut conditions = Conditions::new(Arc::clone(suspended));
+        conditions.echoes_protections = call.echoes_protections;
         Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), conditions)? })
     }
 
@@ -82,13 +100,14 @@ impl Driver {
         (endpoint, region): (String, String),
         conditions: Conditions,
     ) -> Result<Self> {
-        let keyspace = store.attachment().id();
+        let (keyspace, kept) = (store.attachment().id(), Arc::clone(&rights));
+        let may_write = Box::new(move |name: &Name| kept.keys.of(keyspace).write.covers(&rows::queue_range(name)));
         let may_list = Box::new(move |name: &Name| {
             let (grants, range) = (rights.keys.of(keyspace), rows::queue_range(name));
             grants.read.covers(&range) || grants.write.covers(&range)
         });
         let sender = user.caller().name().unwrap_or_default().to_owned();
-        let request = Request { operation, body, endpoint, region, sender, may_list, conditions };
+        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, conditions };
         let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
         Ok(Self { store: Arc::clone(store), request, queue, user, actor, stopping: CancellationToken::new() })
@@ -171,7 +190,7 @@ impl Driver {
 }
 
 /// An error of the cluster fails the job. Any other depends on the rows, so it waits for their validation.
-fn separate(result: Result<Step>) -> drover_adapter::Result<Result<Step>> {
+fn separate<T>(result: Result<T>) -> drover_adapter::Result<Result<T>> {
     match result.as_ref().err().and_then(Error::cluster) {
         Some(error) => Err(error.clone()),
         None => Ok(result),

@@ -4,6 +4,7 @@ mod fifo;
 mod model;
 mod requests;
 mod standard;
+mod tasks;
 
 use drover_aws::{Dialect, Result};
 use serde_json::{Value, json};

@@ -56,6 +56,18 @@ fn a_refused_request_says_why_and_changes_nothing() {
 }
 
 #[test]
+fn a_message_without_its_own_trace_header_gets_that_of_the_request() {
+    let mut q = Fixture::new("q", json!({}));
+    let own = json!({"AWSTraceHeader": {"DataType": "String", "StringValue": "own"}});
+    let entries =
+        json!([{"Id": "1", "MessageBody": "a"}, {"Id": "2", "MessageBody": "b", "MessageSystemAttributes": own}]);
+    let sent = q.ok("SendMessageBatch", json!({"Entries": entries, "X-Amzn-Trace-Id": "shared"}));
+    assert_eq!([0, 1].map(|at| sent["Successful"][at]["MD5OfMessageSystemAttributes"].is_null()), [true, false]);
+    let messages = q.expect(2, "a b");
+    assert_eq!([0, 1].map(|at| &messages[at]["Attributes"]["AWSTraceHeader"]), ["shared", "own"]);
+}
+
+#[test]
 fn a_bad_entry_fails_alone() {
     let mut q = Fixture::new("q", json!({}));
     let entries = [("1", "a"), ("2", "\0"), ("3", "c")].map(|(id, body)| json!({"Id": id, "MessageBody": body}));

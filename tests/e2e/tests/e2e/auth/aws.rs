@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 
 use super::*;
+use crate::aws::move_tasks::{arn, fill, link};
 use crate::aws::{Aws, create_table, dynamodb, sqs, table};
 
 /// Operations, the prefixes on which they are allowed, and the members of their input. `$N` is the table or queue, and
@@ -16,7 +17,7 @@ type Cases = &'static [(&'static str, &'static str, &'static str)];
 
 const TABLES: Cases = &[
     ("ListTables DescribeEndpoints DescribeLimits", "xrwb", ""),
-    ("DescribeTable DescribeTimeToLive", "rwb", r#""TableName":"$N""#),
+    ("DescribeTable DescribeTimeToLive DescribeContinuousBackups", "rwb", r#""TableName":"$N""#),
     ("DeleteTable", "wb", r#""TableName":"$N""#),
     (
         "CreateTable",
@@ -27,7 +28,13 @@ const TABLES: Cases = &[
     ),
     ("UpdateTable", "wb", r#""TableName":"$N","DeletionProtectionEnabled":true"#),
     ("UpdateTimeToLive", "wb", r#""TableName":"$N","TimeToLiveSpecification":{"Enabled":true,"AttributeName":"t"}"#),
-    ("ListTagsOfResource", "rwb", r#""ResourceArn":"$ARN""#),
+    (
+        "UpdateContinuousBackups",
+        "wb",
+        r#""TableName":"$N","PointInTimeRecoverySpecification":{"PointInTimeRecoveryEnabled":true}"#,
+    ),
+    ("PutResourcePolicy DeleteResourcePolicy", "wb", r#""ResourceArn":"$ARN","Policy":"{}""#),
+    ("ListTagsOfResource GetResourcePolicy", "rwb", r#""ResourceArn":"$ARN""#),
     ("TagResource", "wb", r#""ResourceArn":"$ARN","Tags":[{"Key":"a","Value":"b"}]"#),
     ("UntagResource", "wb", r#""ResourceArn":"$ARN","TagKeys":["a"]"#),
     ("GetItem", "rb", r#""TableName":"$N","Key":$K"#),
@@ -38,6 +45,7 @@ const TABLES: Cases = &[
     ("UpdateItem", "b", r#""TableName":"$N","Key":$K"#),
     ("DeleteItem", "wb", r#""TableName":"$N","Key":$K"#),
     ("UpdateItem DeleteItem", "b", r#""TableName":"$N","Key":$K,"ConditionExpression":"attribute_exists(k)""#),
+    ("PutItem DeleteItem", "b", r#""TableName":"$N","Item":$K,"Key":$K,"Expected":{"v":{"Exists":false}}"#),
     ("BatchGetItem", "rb", r#""RequestItems":{"b-own":{"Keys":[$K]},"$N":{"Keys":[$K]}}"#),
     (
         "BatchWriteItem",
@@ -69,6 +77,10 @@ const QUEUES: Cases = &[
         r#""QueueName":"b-$N",
            "Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"$ARN\",\"maxReceiveCount\":1}"}"#,
     ),
+    ("StartMessageMoveTask", "b", r#""SourceArn":"$ARN""#),
+    ("StartMessageMoveTask", "wb", r#""SourceArn":"arn:aws:sqs:r:1:b-of-$FIRST","DestinationArn":"$ARN""#),
+    ("ListMessageMoveTasks", "rb", r#""SourceArn":"$ARN""#),
+    ("CancelMessageMoveTask", "b", r#""TaskHandle":"$R:$N""#),
     ("TagQueue", "wb", r#""QueueUrl":"$URL","Tags":{"a":"b"}"#),
     ("UntagQueue", "wb", r#""QueueUrl":"$URL","TagKeys":["a"]"#),
     ("SendMessage", "wb", r#""QueueUrl":"$URL","MessageBody":"m""#),
@@ -91,7 +103,8 @@ struct Walk {
 
 impl Walk {
     async fn start() -> Self {
-        let aws = Aws::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
+        let aws =
+            Aws::start(Cluster::builder().nodes(1).data_groups(1).with_tls().set("aws.echo_protections", true)).await;
         let (native, mut grants) = (as_user(&aws.cluster, 1, "root").await, read_write("").to_vec());
         for keyspace in ["dynamodb", "sqs"] {
             grants.extend(["r", "b", "exact\0"].map(|prefix| Grant::ReadIn(keyspace.into(), prefix.into())));
@@ -106,7 +119,9 @@ impl Walk {
     /// Creates a table with an item, or a queue with a message in flight. Returns the message's receipt.
     async fn create(&self, service: Service, name: &str) -> String {
         if service == Service::DynamoDb {
-            create_table(&self.root, table(name, &[("k", "S")])).await;
+            let mut input = table(name, &[("k", "S")]);
+            input["ResourcePolicy"] = "{}".into();
+            create_table(&self.root, input).await;
             dynamodb(&self.root, "PutItem", json!({"TableName": name, "Item": {"k": {"S": "a"}}})).await;
             return String::new();
         }
@@ -114,6 +129,22 @@ impl Walk {
         sqs(&self.root, "SendMessage", json!({"QueueUrl": queue, "MessageBody": "m"})).await;
         let reply = sqs(&self.root, "ReceiveMessage", json!({"QueueUrl": queue, "VisibilityTimeout": 600})).await;
         reply["Messages"][0]["ReceiptHandle"].as_str().unwrap().to_owned()
+    }
+
+    /// Creates `name` and `b-of-name` as each other's dead-letter queues. Returns the id of a slow task, if it `starts` one.
+    async fn create_pair(&self, name: &str, starts: bool) -> String {
+        let other = format!("b-of-{name}");
+        link(&self.root, &other, name).await;
+        link(&self.root, name, &other).await;
+        if !starts {
+            return String::new();
+        }
+        fill(&self.root, name, 200, 10).await;
+        let input = json!({"SourceArn": arn(name), "DestinationArn": arn(&other), "MaxNumberOfMessagesPerSecond": 1});
+        sqs(&self.root, "StartMessageMoveTask", input).await["TaskHandle"]
+            .as_str()
+            .unwrap()
+            .replace(&format!(":{name}"), "")
     }
 
     async fn check(&self, service: Service, operation: &str, members: &str, name: &str, is_allowed: bool) {
@@ -125,7 +156,11 @@ impl Walk {
                 "UnrecognizedClientException",
             ),
         };
-        let receipt = self.create(service, name).await;
+        let receipt = match operation.strip_suffix("MessageMoveTask") {
+            Some(verb) => self.create_pair(name, verb == "Cancel" && is_allowed).await,
+            None => self.create(service, name).await,
+        };
+        let members = members.replace("$FIRST", name);
         let call = async |client: &AwsClient, name: &str| {
             let (url, key) = ("https://localhost/123456789012/$N", r#"{"k":{"S":"a"}}"#);
             let values = [("$ARN", arn), ("$URL", url), ("$K", key), ("$N", name), ("$R", &receipt)];
@@ -177,6 +212,10 @@ async fn lists_show_only_granted_names_and_each_request_needs_a_current_token_ov
     }
     let (names, address) = (["exact", "written"], walk.aws.address(1));
     assert_eq!(dynamodb(&walk.user, "ListTables", json!({})).await["TableNames"], json!(names));
+    for (name, count) in names.into_iter().zip([1, 0]) {
+        let reply = dynamodb(&walk.user, "DescribeTable", json!({"TableName": name})).await;
+        assert_eq!(reply["Table"]["ItemCount"], count, "only a reader may learn the size");
+    }
     let urls = names.map(|name| format!("https://{address}/123456789012/{name}"));
     assert_eq!(sqs(&walk.user, "ListQueues", json!({})).await["QueueUrls"], json!(urls));
 
@@ -217,4 +256,9 @@ async fn a_consumer_needs_no_grant_on_the_dead_letter_queue_and_a_producer_canno
         let reply = sqs(client, "ReceiveMessage", json!({"QueueUrl": queue, "VisibilityTimeout": 0})).await;
         assert_eq!(reply["Messages"][0]["Body"].as_str(), body);
     }
+
+    // Returning dead letters is a write to their origins, whose names stay hidden.
+    link(&walk.root, "secret", "both").await;
+    let error = walk.user.sqs("StartMessageMoveTask", json!({"SourceArn": arn("both")})).await.unwrap_err();
+    assert!(error.kind() == Some("AccessDenied") && !error.to_string().contains("secret"), "{error}");
 }

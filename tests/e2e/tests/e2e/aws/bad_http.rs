@@ -11,6 +11,7 @@ use super::{Aws, create_table, dynamodb, table};
 use crate::admission::wait_metric;
 
 const LIST: &str = "X-Amz-Target: DynamoDB_20120810.ListTables";
+const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 
 fn head(headers: &str) -> String {
     format!("POST / HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n")
@@ -18,6 +19,10 @@ fn head(headers: &str) -> String {
 
 fn post(headers: &str, body: &str) -> String {
     head(&format!("{headers}\r\nContent-Length: {}", body.len())) + body
+}
+
+fn get(url: &str, headers: &str) -> String {
+    head(headers).replace("POST /", &format!("GET {url}"))
 }
 
 fn chunked(chunks: &[&str]) -> String {
@@ -61,7 +66,12 @@ async fn a_bad_request_gets_a_clear_error_and_leaves_its_connection_usable() {
         (target("DynamoDB_20120810.ExecuteStatement"), 400, "does not support the operation ExecuteStatement"),
         (target("DynamoDBStreams_20120810.ListStreams"), 400, "does not support the API DynamoDBStreams"),
         (target("AmazonSQS.Nothing"), 400, "Query-Error: AWS.SimpleQueueService.UnsupportedOperation;Sender"),
-        (post("Content-Type: application/x-www-form-urlencoded", "Action=ListQueues"), 400, "<Message>Drover"),
+        (post(FORM, "Action=GetCallerIdentity"), 400, "<Message>Drover does not support the operation"),
+        (post(FORM, "{}"), 400, "<Code>MissingAction</Code>"),
+        (post(FORM, "Action=%ff"), 400, "<Code>MalformedQueryString</Code>"),
+        (post(&format!("{FORM}\r\nOrigin: null"), "Action=ListQueues"), 403, "web pages"),
+        (get("/?Action=ListQueues", "Accept-Language: en"), 403, "web pages"),
+        (get("/", "Accept: */*"), 200, "healthy"),
         (post(LIST, "{}").replace("POST", "GET"), 400, "send a POST"),
         (post(LIST, "{}").replace("Host", "Other"), 400, "valid Host header"),
         (post(&format!("{LIST}\r\nOrigin: null"), "{}"), 403, "web pages"),
@@ -79,6 +89,44 @@ async fn a_bad_request_gets_a_clear_error_and_leaves_its_connection_usable() {
     let series = r#"drover_protocol_errors_total{code="SerializationException",method="ListTables""#;
     wait_metric(&admin, series, |errors| errors == 5).await;
     wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forms_urls_and_gzip_bodies_are_read() {
+    let aws = Aws::single().await;
+    let gzip = |text: &str| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, text.as_bytes()).unwrap();
+        encoder.finish().unwrap()
+    };
+    let packed = |headers: &str, body: &[u8]| {
+        [head(&format!("{headers}\r\nContent-Encoding: gzip\r\nContent-Length: {}", body.len())).as_bytes(), body]
+            .concat()
+    };
+    let (megabyte, traced) = (gzip(&" ".repeat(1 << 20)), format!("{FORM}\r\nX-Amzn-Trace-Id: Root=1"));
+    let message =
+        "Action=SendMessage&MessageBody=a%0D%0A%3C&$.Name=%C3%A4&$.Value.DataType=Number&$.Value.StringValue=1";
+    let receive =
+        get("/1/q?Action=ReceiveMessage&VisibilityTimeout=0&AttributeName=All&MessageAttributeName.1=All", "A: b");
+    let mut socket = send(&aws, "").await;
+    for (request, part) in [
+        (packed(LIST, &[gzip("{}"), megabyte.clone()].concat()), "TableNames"),
+        (packed(LIST, &megabyte.repeat(500)), "the limit is 16777216"),
+        (packed(LIST, &megabyte[..megabyte.len() - 1]), "not valid gzip"),
+        (receive.clone().into(), "<Code>AWS.SimpleQueueService.NonExistentQueue</Code>"),
+        (packed(FORM, &gzip("Action=CreateQueue&QueueName=q")), "<QueueUrl>http://localhost/123456789012/q</QueueUrl>"),
+        (
+            post(&traced, &message.replace('$', "MessageAttribute.1")).replace("POST /", "POST /1/q").into(),
+            "<MessageId>",
+        ),
+        (receive.clone().into(), "<Body>a&#xD;\n&lt;</Body>"),
+        (receive.clone().into(), "<Attribute><Name>AWSTraceHeader</Name><Value>Root=1</Value></Attribute>"),
+        (receive.clone().into(), "<MessageAttribute><Name>ä</Name><Value><DataType>Number</DataType>"),
+    ] {
+        socket.write_all(&request).await.unwrap();
+        let text = response(&mut socket).await;
+        assert!(text.contains(part), "{part}: {text}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,13 @@
 //! The AWS port, and what its tests share.
 
 mod bad_http;
+mod echo;
 mod import;
 mod items;
 mod lifecycle;
 mod many_values;
+mod opentofu;
+pub mod move_tasks;
 mod programs;
 mod queues;
 mod tables;

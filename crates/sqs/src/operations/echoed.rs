@@ -1,0 +1,88 @@
+//! The attributes for a policy and encryption, which are stored only to be reported. A policy is too long for the head,
+//! which every commit writes, so they have their own row.
+
+use std::collections::BTreeMap;
+
+use drover_adapter::Txn;
+use drover_aws::{Echo, Result};
+
+use crate::error;
+use crate::queue::Queue;
+use crate::request::Request;
+use crate::rows::{self, Tags};
+
+const POLICY: &str = "Policy";
+const KEY: &str = "KmsMasterKeyId";
+const MANAGED: &str = "SqsManagedSseEnabled";
+/// It promises no protection, so it needs no `aws.echo_protections`.
+const REUSE: &str = "KmsDataKeyReusePeriodSeconds";
+pub(super) const NAMES: [&str; 4] = [POLICY, KEY, MANAGED, REUSE];
+const MAX_KEY_BYTES: usize = 2048;
+
+pub(super) struct Echoed {
+    /// Only the attributes that are enabled.
+    values: BTreeMap<String, String>,
+    echo: Echo,
+}
+
+impl Echoed {
+    pub async fn read(txn: &mut Txn, request: &Request, queue: &Queue) -> Result<Self> {
+        let echo = Echo::new(request.conditions.echoes_protections, txn.has_version(Echo::SINCE).await?);
+        let values: Option<Tags> = rows::read(txn, &rows::echoed_key(&queue.name)).await?;
+        Ok(Self { values: values.into_iter().flatten().collect(), echo })
+    }
+
+    /// Stores those of `attributes` that it knows. The caller must save the queue's head, which guards the row.
+    pub fn update(mut self, txn: &mut Txn, queue: &Queue, attributes: &[(&str, &str)]) -> Result<()> {
+        let before = self.values.clone();
+        attributes.iter().try_for_each(|(name, text)| self.set(name, text))?;
+        if self.values != before {
+            txn.put(rows::echoed_key(&queue.name), rows::encode(&Tags::from_iter(self.values)), None)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the attributes of a repeated `CreateQueue`. Release 0.4 accepted any reuse period there.
+    pub fn check_same(mut self, attributes: &[(&str, &str)]) -> Result<()> {
+        let before = self.show();
+        for (name, text) in attributes.iter().filter(|(name, _)| *name != REUSE) {
+            self.set(name, text)?;
+            if self.show() != before {
+                return Err(error::queue_exists(name));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn show(&self) -> [(&'static str, Option<String>); 4] {
+        NAMES.map(|name| {
+            let value = self.values.get(name).filter(|_| self.echo.has_protections || name == REUSE).cloned();
+            (name, value.or_else(|| (name == MANAGED).then(|| "false".into())))
+        })
+    }
+
+    fn set(&mut self, name: &str, text: &str) -> Result<()> {
+        let value = match name {
+            POLICY | KEY if text.is_empty() => None,
+            MANAGED if !text.eq_ignore_ascii_case("true") => None,
+            POLICY => self.echo.admit_policy(text).map(|()| Some(text.into()))?,
+            KEY | MANAGED => {
+                self.echo.admit("server-side encryption")?;
+                if text.len() > MAX_KEY_BYTES {
+                    return Err(error::invalid_attribute(name, format!("Must have at most {MAX_KEY_BYTES} bytes")));
+                }
+                // A queue has one kind of encryption.
+                self.values.remove(if name == KEY { MANAGED } else { KEY });
+                Some(if name == KEY { text } else { "true" }.into())
+            }
+            // Release 0.4 accepted any text, so none is refused.
+            REUSE if self.echo.is_storable => text.parse().ok().map(|seconds: u32| seconds.to_string()),
+            _ => return Ok(()),
+        };
+        match value {
+            Some(value) => self.values.insert(name.into(), value),
+            None => self.values.remove(name),
+        };
+        Ok(())
+    }
+}

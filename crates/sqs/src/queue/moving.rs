@@ -1,0 +1,198 @@
+//! Message move tasks, which empty a dead-letter queue in steps.
+//!
+//! A step removes messages, appends them to their destinations and records its progress in one transaction, so any node
+//! may take the next. Stamps only keep the nodes from competing for it.
+
+use bytes::Bytes;
+use drover_adapter::{Purpose, Txn};
+use drover_aws::Result;
+use drover_keys::{End, Interval};
+
+use super::Queue;
+use super::retention::{STEP_BYTES, STEP_MESSAGES, sequences};
+use crate::conditions::Conditions;
+use crate::name::Name;
+use crate::rows::{self, Delivery, Group, Message, Sequence, Status, Task, Token, now_ms};
+use crate::{digest, error};
+
+/// Any node may take a step that is this late.
+const ABANDONED_MS: u64 = 5_000;
+/// A body counts as this much larger, so that a step ends within the page that it has prefetched.
+const ROW_BYTES: usize = 256;
+
+/// The claim to a task's next step.
+#[derive(Clone, Copy)]
+pub(crate) struct Turn {
+    pub stamp: Token,
+    /// Counts from the snapshot of the last step.
+    pub wait_ms: u64,
+}
+
+impl Queue {
+    /// The latest tasks, newest first. Only the first can be running.
+    pub async fn tasks(&self, txn: &mut Txn) -> Result<Vec<Task>> {
+        Ok(rows::read(txn, &rows::tasks_key(&self.name)).await?.unwrap_or_default())
+    }
+
+    /// Also saves the queue.
+    pub fn save_tasks(&self, txn: &mut Txn, tasks: Vec<Task>) -> Result<()> {
+        txn.put(rows::tasks_key(&self.name), rows::encode(&tasks), None)?;
+        self.save(txn)
+    }
+
+    /// Takes a step of a queue's task. Returns `None` if it has ended, is another node's, or must wait for a message.
+    pub async fn continue_task(
+        txn: &mut Txn,
+        name: Name,
+        stamp: Option<Token>,
+        conditions: &Conditions,
+    ) -> Result<Option<Turn>> {
+        let (marker, now) = (rows::moving_key(&name), now_ms(txn));
+        let queue = Self::find(txn, name).await?;
+        let mut tasks = if let Some(queue) = &queue { queue.tasks(txn).await? } else { Vec::new() };
+        let Some((mut queue, task)) = queue.zip(tasks.first_mut().filter(|task| task.is_running())) else {
+            txn.delete(marker)?;
+            return Ok(None);
+        };
+        match task.stamp {
+            Some(other) if stamp != Some(other) && now < task.next_ms + ABANDONED_MS => return Ok(None),
+            Some(stamp) if now < task.next_ms => return Ok(Some(Turn { stamp, wait_ms: task.next_ms - now })),
+            _ => txn.admit_as(Purpose::Adds),
+        }
+        let before = task.cursor.clone();
+        let step = Move { source: &mut queue, task, conditions, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
+        let moved = step.run(txn).await?;
+        if task.is_running() && task.cursor == before {
+            return Ok(None);
+        }
+        let wait_ms = task.rate.map_or(0, |rate| (moved * 1000).div_ceil(rate.max(1)));
+        let stamp = Token(digest::random(txn));
+        (task.moved, task.stamp, task.next_ms) = (task.moved + moved, Some(stamp), now + wait_ms);
+        queue.save_tasks(txn, tasks)?;
+        Ok(Some(Turn { stamp, wait_ms }))
+    }
+}
+
+/// One step.
+struct Move<'a> {
+    source: &'a mut Queue,
+    task: &'a mut Task,
+    conditions: &'a Conditions,
+    targets: Vec<Queue>,
+    /// The messages that have left the source, each with its index in `targets`.
+    messages: Vec<(usize, Message)>,
+    bytes: usize,
+}
+
+impl Move<'_> {
+    /// Updates the task's cursor and status, and returns the number of messages moved.
+    async fn run(mut self, txn: &mut Txn) -> Result<u64> {
+        let rest = match self.remaining(now_ms(txn)) {
+            Some(range) => self.take_page(txn, range).await?,
+            None => None,
+        };
+        match rest {
+            Some(key) => self.task.cursor = key,
+            None => self.task.status = Status::Completed,
+        }
+        self.deliver(txn).await
+    }
+
+    /// A FIFO queue moves in the order of its bodies. In a standard queue, a body does not lead to its due row.
+    fn remaining(&self, now_ms: u64) -> Option<Interval> {
+        let all = match self.source.name.is_fifo() {
+            true => self.source.keys.bodies(Sequence(0), self.task.end.0),
+            false => self.source.due_rows(self.source.head.floor, now_ms)?,
+        };
+        all.intersection(&Interval::new(self.task.cursor.clone(), End::Unbounded).ok()?)
+    }
+
+    /// Returns the key at which the next step starts.
+    async fn take_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Bytes>> {
+        // The messages of one second take equal steps.
+        let rate = self.task.rate.map_or(STEP_MESSAGES, |rate| rate.max(1) as usize);
+        let limit = rate / rate.div_ceil(STEP_MESSAGES);
+        let (keys, rest) = txn.key_page(range, false, STEP_MESSAGES).await?;
+        // A message that has come back meanwhile stays, or the task might never end.
+        let (sequences, keys): (Vec<_>, Vec<_>) =
+            sequences(&keys)?.into_iter().zip(keys).filter(|(sequence, _)| *sequence < self.task.end).unzip();
+        self.source.prefetch(txn, &sequences[..limit.min(sequences.len())]).await?;
+        for (key, sequence) in keys.into_iter().zip(sequences) {
+            if self.messages.len() >= limit || self.bytes >= STEP_BYTES || !self.take(txn, &key, sequence).await? {
+                return Ok(Some(key));
+            }
+        }
+        Ok(rest.map(|rest| rest.start().clone()))
+    }
+
+    /// Removes a message from the source. Returns false if the task must wait for it, or has failed.
+    async fn take(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence) -> Result<bool> {
+        let (now, keys) = (now_ms(txn), self.source.keys.clone());
+        let body = txn.peek(&keys.body(sequence)).await?.ok_or_else(error::damaged)?.value;
+        let message: Message = rows::decode(&body)?;
+        let group = message.group.as_ref().filter(|_| self.source.name.is_fifo());
+        let is_hidden = match (rows::read::<Delivery>(txn, &keys.delivery(sequence)).await?, group) {
+            (Some(last), _) => {
+                last.until_ms > now || last.has_timeout() && self.conditions.remainder_ms(now, last.until_ms).is_some()
+            }
+            (None, Some(id)) => rows::read::<u64>(txn, &keys.member(id, sequence)).await? > Some(now),
+            (None, None) => false,
+        };
+        if is_hidden {
+            return Ok(false);
+        }
+        let Some(target) = self.target(txn, &message).await? else { return Ok(false) };
+        self.source.erase(txn, sequence)?;
+        match group {
+            Some(id) => {
+                // All earlier messages have left, so a receive need not scan their tombstones.
+                let group = Group { first: sequence, ..self.source.group(txn, id).await? };
+                self.source.leave_group(txn, group, sequence).await?;
+            }
+            None => txn.delete(found.clone())?,
+        }
+        self.bytes += body.len() + ROW_BYTES;
+        self.messages.push((target, message));
+        Ok(true)
+    }
+
+    /// Opens the destination of a message, or fails the task.
+    async fn target(&mut self, txn: &mut Txn, message: &Message) -> Result<Option<usize>> {
+        let Some(name) = self.task.destination.as_deref().or(message.source.as_deref()).and_then(Name::new) else {
+            self.task.status = Status::Failed("CouldNotDetermineMessageSource".into());
+            return Ok(None);
+        };
+        if let Some(index) = self.targets.iter().position(|target| target.name == name) {
+            return Ok(Some(index));
+        }
+        // Without a destination, the user's grants were checked on the queues whose policy names the source.
+        let is_checked = |target: &Queue| target.head.settings.dead_letter_queue().as_ref() == Some(&self.source.name);
+        let reason = match Queue::find(txn, name).await? {
+            Some(target) if self.task.destination.is_some() || is_checked(&target) => {
+                self.targets.push(target);
+                return Ok(Some(self.targets.len() - 1));
+            }
+            Some(_) => "MessageSourceHasChangedItsRedrivePolicy",
+            None => error::no_queue().query_code(),
+        };
+        self.task.status = Status::Failed(reason.into());
+        Ok(None)
+    }
+
+    /// Appends the messages as new ones. Deduplication could lose them.
+    async fn deliver(mut self, txn: &mut Txn) -> Result<u64> {
+        let count = self.messages.len() as u64;
+        if self.source.name.is_fifo() {
+            let key =
+                |(index, message): &(usize, Message)| Some(self.targets[*index].keys.group(message.group.as_ref()?));
+            let groups: Vec<_> = self.messages.iter().filter_map(key).collect();
+            txn.peek_many(&groups).await?;
+        }
+        for (index, message) in self.messages {
+            let message = Message { id: digest::random(txn), sent_ms: now_ms(txn), source: None, ..message };
+            let target = &mut self.targets[index];
+            target.append(txn, &message, target.head.settings.delay_s).await?;
+        }
+        self.targets.iter().try_for_each(|target| target.save(txn)).map(|()| count)
+    }
+}
