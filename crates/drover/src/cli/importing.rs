@@ -10,6 +10,11 @@ use anyhow::{Context, Result};
 use drover_tls::pem::Pem;
 use rustls::{ClientConfig, RootCertStore};
 
+use super::output::Output;
+use super::{Global, notice};
+
+/// How often an import checks whether to cut over.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pauses between attempts of a request to either side.
 const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
 const MAX_PASSWORD_BYTES: u64 = 4 << 10;
@@ -58,4 +63,46 @@ pub fn tls_config(ca: &Path, pair: Option<(&Path, &Path)>) -> Result<ClientConfi
         }
         None => builder.with_no_client_auth(),
     })
+}
+
+/// Says that the import is following, and how to cut over: with `file`, or else at the terminal.
+pub fn announce(
+    global: &Global,
+    text: &str,
+    json: &serde_json::Value,
+    file: Option<&Path>,
+    output: &mut Output,
+) -> std::io::Result<()> {
+    let step = file.map_or("type yes".to_owned(), |file| format!("create {}", file.display()));
+    let text = format!("{text}; to cut over, stop its clients and then {step}");
+    if global.json && file.is_none() {
+        notice(&text);
+    }
+    if global.json { output.json(json) } else { output.line(&text) }?;
+    output.flush()
+}
+
+/// Waits until the operator says that the source's clients have stopped.
+pub async fn confirmed(file: Option<&Path>) -> Result<()> {
+    match file {
+        Some(file) => wait_for_file(file).await,
+        None => tokio::task::spawn_blocking(wait_for_yes).await?,
+    }
+}
+
+async fn wait_for_file(file: &Path) -> Result<()> {
+    while !file.try_exists().map_err(|error| anyhow::anyhow!("cannot check for {}: {error}", file.display()))? {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn wait_for_yes() -> Result<()> {
+    for line in std::io::stdin().lines() {
+        if line?.trim().eq_ignore_ascii_case("yes") {
+            return Ok(());
+        }
+        notice("type yes to cut over, or press Ctrl-C to stop");
+    }
+    anyhow::bail!("the input ended before the cut-over was confirmed")
 }

@@ -19,7 +19,7 @@ use super::show_key;
 use super::source::{NUL, Source};
 use super::target::{PARALLEL, Rows, Target, show_row};
 
-pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why a cut-over did not happen.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,6 @@ mod source;
 mod target;
 
 use std::io::IsTerminal;
-use std::path::Path;
 use std::pin::pin;
 
 use anyhow::Result;
@@ -26,14 +25,14 @@ use args::ImportArgs;
 use drover_client::{Error, Reason};
 use feed::Compacted;
 use indicatif::{ProgressBar, ProgressFinish};
-use mirror::{Mirror, Mismatch, POLL_INTERVAL, Totals};
+use mirror::{Mirror, Mismatch, Totals};
 use serde_json::json;
 use source::Source;
 use target::Target;
 
 use super::exit::{Exit, UsageError};
 use super::failure::{Syntax, report_error};
-use super::importing::{retry, show_key};
+use super::importing::{self, retry, show_key};
 use super::interrupt::Signals;
 use super::output::Output;
 use super::{Global, notice};
@@ -138,37 +137,12 @@ async fn import(
 }
 
 fn announce(global: &Global, args: &ImportArgs, revision: i64, output: &mut Output) -> std::io::Result<()> {
-    let step = args.cut_over_when.as_deref().map_or("type yes".to_owned(), |file| format!("create {}", file.display()));
-    let text = format!("following etcd from revision {revision}; to cut over, stop its clients and then {step}");
-    if global.json && args.asks() {
-        notice(&text);
-    }
-    if global.json { output.json(&json!({ "state": "following", "revision": revision })) } else { output.line(&text) }?;
-    output.flush()
+    let (text, json) =
+        (format!("following etcd from revision {revision}"), json!({ "state": "following", "revision": revision }));
+    importing::announce(global, &text, &json, args.cut_over_when.as_deref(), output)
 }
 
 /// Waits until the operator says that etcd's clients have stopped.
 async fn confirmed(args: &ImportArgs) -> Result<()> {
-    match &args.cut_over_when {
-        Some(file) => wait_for_file(file).await,
-        None if args.cut_over => Ok(()),
-        None => tokio::task::spawn_blocking(wait_for_yes).await?,
-    }
-}
-
-async fn wait_for_file(file: &Path) -> Result<()> {
-    while !file.try_exists().map_err(|error| anyhow::anyhow!("cannot check for {}: {error}", file.display()))? {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
-fn wait_for_yes() -> Result<()> {
-    for line in std::io::stdin().lines() {
-        if line?.trim().eq_ignore_ascii_case("yes") {
-            return Ok(());
-        }
-        notice("type yes to cut over, or press Ctrl-C to stop");
-    }
-    anyhow::bail!("the input ended before the cut-over was confirmed")
+    if args.cut_over { Ok(()) } else { importing::confirmed(args.cut_over_when.as_deref()).await }
 }

@@ -1,12 +1,16 @@
 //! The arguments of `drover redis`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::report::Finding;
+use crate::cli::notation::parse_duration;
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Copy and verify a Redis or Valkey whose clients have stopped
+    /// Copy and verify a Redis or Valkey, stopped or running
     Import(ImportArgs),
 }
 
@@ -20,9 +24,21 @@ pub struct ImportArgs {
     /// First delete all keys in all of Drover's Redis databases
     #[arg(long, requires = "to")]
     pub replace: bool,
-    /// Leave out and list what Drover cannot store, instead of failing
+    /// Leave out and list what Drover cannot store, instead of failing; with --follow, never a key
     #[arg(long)]
     pub allow_partial: bool,
+    /// Leave out this key, in every database; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub skip_key: Vec<String>,
+    /// Copy while the clients run, and follow their writes until the cut-over
+    #[arg(long)]
+    pub follow: bool,
+    /// Follow until this file exists, instead of asking at the terminal
+    #[arg(long, requires = "follow", value_name = "FILE")]
+    pub cut_over_when: Option<PathBuf>,
+    /// The least time for which the cut-over checks that Redis gets no writes
+    #[arg(long, requires = "follow", default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
+    pub quiet_for: Duration,
     /// A file whose first line is the password for Redis
     #[arg(long, value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,
@@ -35,4 +51,11 @@ pub struct ImportArgs {
     /// The key of that certificate
     #[arg(long, requires = "redis_cert", value_name = "FILE")]
     pub redis_key: Option<PathBuf>,
+}
+
+impl ImportArgs {
+    /// Whether the import may succeed without this.
+    pub(super) fn allows(&self, omitted: &Finding) -> bool {
+        self.allow_partial && !(self.follow && omitted.concerns_keys())
+    }
 }

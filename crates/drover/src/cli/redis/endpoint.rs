@@ -17,6 +17,9 @@ use crate::cli::exit::UsageError;
 use crate::cli::importing::{read_password, tls_config};
 
 const DEFAULT_PORT: u16 = 6379;
+const DUMP_ADVICE: &str = "the import reads a server, not a dump file; load the file into a temporary server of the same \
+    or a later version, with `redis-server --bind 127.0.0.1 --port 6390 --dir DIRECTORY --dbfilename NAME.rdb --save ''`, \
+    and then import redis://127.0.0.1:6390";
 
 pub struct Endpoint {
     address: String,
@@ -32,6 +35,9 @@ enum Transport {
 
 impl Endpoint {
     pub fn source(args: &ImportArgs) -> Result<Self> {
+        if args.url.ends_with(".rdb") && !(args.url.contains("://") && parse(&args.url).is_some()) {
+            return Err(usage(DUMP_ADVICE));
+        }
         let (host, url) = parse(&args.url).ok_or_else(|| {
             usage(
                 "give the URL as redis://[USER[:PASSWORD]@]HOST[:PORT], with special characters percent-encoded and \

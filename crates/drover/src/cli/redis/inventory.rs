@@ -1,15 +1,19 @@
 //! What the source's `INFO` says about its data.
 
+use std::collections::BTreeSet;
+
 use super::report::Finding;
 use super::server::Info;
 
 /// Drover's databases.
 pub const DATABASES: std::ops::Range<u32> = 0..16;
+/// The field that counts writes, but not expiries. A save resets it.
+pub const CHANGES: &str = "rdb_changes_since_last_save";
 
 #[derive(Default)]
 pub struct Inventory {
     /// Those with keys that Drover has too.
-    pub databases: Vec<u32>,
+    pub databases: BTreeSet<u32>,
     pub keys: u64,
     pub omitted: Vec<Finding>,
 }
@@ -30,16 +34,15 @@ impl Inventory {
             if let hashes @ 1.. = count("subexpiry=").max(count("keys_with_volatile_items=")) {
                 omit(Some(db), format!("the TTLs of fields in {hashes} hashes"));
             }
-            inventory.databases.push(db);
+            inventory.databases.insert(db);
             inventory.keys = inventory.keys.saturating_add(count("keys="));
         }
         inventory
     }
 }
 
-/// Whether the source has certainly changed. A save resets its counter of changes, which leaves out expiries.
+/// Whether the source has certainly changed.
 pub fn was_written(before: &Info, after: &Info) -> bool {
-    const CHANGES: &str = "rdb_changes_since_last_save";
     let has_new_database = after.keys().any(|name| name.starts_with("db") && !before.contains_key(name));
     has_new_database || after.get(CHANGES).is_some_and(|changes| changes != "0" && before.get(CHANGES) != Some(changes))
 }

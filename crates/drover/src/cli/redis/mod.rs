@@ -1,7 +1,8 @@
-//! `drover redis import`: copies a Redis without writers, and verifies the copy.
+//! `drover redis import`: copies a Redis, and verifies the copy once it has no writers.
 //!
 //! The import is an ordinary client of both sides, so it verifies exactly what applications will read. `reader` turns a
-//! value into commands, `pass` runs them for all keys, and this file orders the passes.
+//! value into commands, `pass` runs them for all keys, and this file orders the passes. With `--follow`, `follow` does: `feed`
+//! names the keys that change, and `patch` updates the large ones in place.
 //!
 //! # Invariants
 //!
@@ -11,18 +12,25 @@
 
 mod args;
 mod endpoint;
+mod feed;
+mod follow;
 mod inventory;
 mod pass;
+mod patch;
 mod reader;
 mod reply;
 mod report;
 mod server;
+
+use std::io::IsTerminal;
 
 use anyhow::Context;
 pub use args::Command;
 use args::ImportArgs;
 use drover_client::{Error, Reason};
 use endpoint::Endpoint;
+use feed::Feed;
+use follow::Follower;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use inventory::{DATABASES, Inventory};
 use pass::{Import, Pass, is_temporary};
@@ -31,54 +39,97 @@ use report::{Finding, Report};
 use server::{Info, Server};
 
 use super::Global;
-use super::exit::Exit;
+use super::exit::{Exit, UsageError};
 use super::importing::retry;
 use super::interrupt::Signals;
 use super::output::Output;
 
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.
-const MAX_SKEW_MS: u64 = 60_000;
+const MAX_SKEW_MS: i64 = 60_000;
 const UNCHANGED: &str = "the import did not start, and nothing was changed";
 const UNFINISHED: &str = "the import is unfinished, and the source is unchanged; repeat it with --replace and --to";
 
 pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> anyhow::Result<Exit> {
     let (source, target) = (Endpoint::source(&args)?, Endpoint::target(global, &args)?);
+    let skip = args.skip_key.iter().map(|name| global.notation().parse(name)).collect::<Result<_, _>>()?;
+    if args.follow && args.cut_over_when.is_none() && !std::io::stdin().is_terminal() {
+        let message = "there is no terminal to confirm the cut-over; nothing was sent; pass --cut-over-when FILE";
+        return Err(UsageError(message.to_owned()).into());
+    }
     let mut source = Server::connect(source, global.timeout).await.context(UNCHANGED)?;
     let advice = format!("{UNCHANGED}; check that --to is a node's --redis-listen address");
     let mut target = Server::connect(target, global.timeout).await.context(advice)?;
-    let info = check_servers(global, &args, &mut source, &mut target).await.context(UNCHANGED)?;
+    let (info, skew_ms) = check_servers(global, &args, &mut source, &mut target).await.context(UNCHANGED)?;
     let limit = target.call(["CONFIG", "GET", "proto-max-bulk-len"]).await.context(UNCHANGED)?;
     let value_bytes = reply::number(&reply::pair(&limit)?[1])?;
     let Inventory { databases, keys, omitted } = Inventory::of(&info);
     let style = ProgressStyle::with_template("{wide_bar} {percent}%")?;
-    let bar = ProgressBar::new(keys.saturating_mul(4)).with_style(style).with_finish(ProgressFinish::AndClear);
-    let mut import = Import { source, target, databases, value_bytes, bar };
+    let bar = ProgressBar::new(keys.saturating_mul(if args.follow { 3 } else { 5 }))
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear);
+    let (skipped, patched) = Default::default();
+    let mut import = Import { source, target, databases, value_bytes, skew_ms, skip, skipped, patched, bar };
 
-    let mut report = Report { keys: None, omitted, different: Vec::new() };
-    report.omitted.extend(import.run(Pass::Survey).await.context(UNCHANGED)?.findings.into_iter().map(Finding::from));
-    if report.omitted.is_empty() || args.allow_partial {
+    let mut report = Report { omitted, ..Report::default() };
+    if Box::pin(survey(&mut import, &args, &mut report)).await.context(UNCHANGED)? {
+        let feed = if args.follow { Some(Feed::start(&import.source).await.context(UNCHANGED)?) } else { None };
+        let work = async {
+            if args.replace {
+                retry(is_temporary, async || import.target.call(["FLUSHALL"]).await).await?;
+            }
+            match feed {
+                Some(feed) => Follower::new(&mut import, &args, feed).run(global, output, &mut report).await,
+                None => Ok(copy(&mut import, &info, &mut report).await?),
+            }
+        };
         let (in_flight, mut signals) = Signals::listen()?;
         in_flight.set();
-        let done = signals.run_cancellable(Box::pin(copy(&mut import, args.replace, &info, &mut report))).await;
+        let done = signals.run_cancellable(Box::pin(work)).await;
         in_flight.clear();
-        done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted"))).context(UNFINISHED)?;
+        done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into()))
+            .context(UNFINISHED)?;
     }
-    drop(import);
-    Ok(report.print(global, args.allow_partial, output)?)
+    drop(import.bar);
+    report.skipped.extend(import.skipped.into_iter().map(|place| Finding::from((place, "--skip-key names it".into()))));
+    Ok(report.print(global, &args, output)?)
 }
 
-/// Returns the source's `INFO`.
-async fn check_servers(global: &Global, args: &ImportArgs, source: &mut Server, target: &mut Server) -> Result<Info> {
+/// Returns whether the copy may start.
+async fn survey(import: &mut Import, args: &ImportArgs, report: &mut Report) -> Result<bool> {
+    report.omitted.extend(import.run(Pass::Survey).await?.findings.into_iter().map(Finding::from));
+    let large = import.run(Pass::Measure).await?.findings;
+    let may_start = report.omitted.iter().all(|finding| args.allows(finding)) && (large.is_empty() || !args.follow);
+    for finding in large.into_iter().map(Finding::from) {
+        // The copy lists exactly those that the target refuses.
+        if may_start { import.warn(&format!("cannot copy: {finding}")) } else { report.omitted.push(finding) }
+    }
+    Ok(may_start)
+}
+
+/// Returns the source's `INFO`, and the difference between the clocks.
+async fn check_servers(
+    global: &Global,
+    args: &ImportArgs,
+    source: &mut Server,
+    target: &mut Server,
+) -> Result<(Info, i64)> {
     let (from, to) = (source.info("default").await?, target.info("server").await?);
     let is_other_cluster = global.expect_cluster.is_some_and(|id| to.get("drover_cluster") != Some(&id.to_string()));
     let is_shard = from.get("cluster_enabled").is_some_and(|enabled| enabled != "0");
-    let is_skewed = source.now_ms().await?.abs_diff(target.now_ms().await?) > MAX_SKEW_MS;
+    let skew_ms = source.now_ms().await?.saturating_sub(target.now_ms().await?).saturating_abs();
+    let is_skewed = skew_ms > MAX_SKEW_MS;
+    let is_old = from
+        .get("redis_version")
+        .is_some_and(|version| version.split('.').map(|part| part.parse().unwrap_or(0)).lt([6, 2]));
+    let is_replica = from.get("role").is_some_and(|role| role == "slave");
     let faults = [
         (!to.contains_key("drover_version"), &target, "is not Drover; pass a node's Redis port in --to"),
         (is_other_cluster, &target, "is not in the cluster that --expect-cluster names"),
         (from.contains_key("drover_version"), &source, "is Drover; use `drover backup` to copy between clusters"),
         (is_shard, &source, "is a part of a Redis Cluster; only a standalone server can be imported"),
         (is_skewed, &source, "has a clock that is over a minute from Drover's, which would change TTLs; correct it"),
+        (args.follow && is_old, &source, "is older than Redis 6.2; stop its clients, and import it without --follow"),
+        (args.follow && is_replica, &source, "is a replica, which may lag at the cut-over; follow its primary"),
     ];
     if let Some((_, server, why)) = faults.into_iter().find(|(is_fault, ..)| *is_fault) {
         return Err(refusal(format!("{} {why}", server.endpoint)));
@@ -90,20 +141,23 @@ async fn check_servers(global: &Global, args: &ImportArgs, source: &mut Server, 
             return Err(refusal(format!("database {db} of {} is not empty; {advice}", target.endpoint)));
         }
     }
-    Ok(from)
+    target.select(0);
+    if args.follow && !target.has_groups().await? {
+        return Err(refusal("--follow needs cluster version 0.5; finish the upgrade"));
+    }
+    Ok((from, skew_ms))
 }
 
-async fn copy(import: &mut Import, replace: bool, before: &Info, report: &mut Report) -> Result<()> {
-    if replace {
-        retry(is_temporary, async || import.target.call(["FLUSHALL"]).await).await?;
-    }
+async fn copy(import: &mut Import, before: &Info, report: &mut Report) -> Result<()> {
     let refused = import.run(Pass::Copy).await?.findings;
-    let mut different = import.run(Pass::Verify).await?.findings;
-    different.retain(|key, _| !refused.contains_key(key));
-    let counted = import.run(Pass::Count).await?;
-    report.keys = Some(counted.keys);
+    let mut compared = import.compare(None).await?;
+    compared.findings.retain(|place, _| !refused.contains_key(place));
+    report.keys = Some(compared.keys);
+    report
+        .omitted
+        .retain(|surveyed| surveyed.db.zip(surveyed.key.clone()).is_none_or(|place| !refused.contains_key(&place)));
     report.omitted.extend(refused.into_iter().map(Finding::from));
-    report.different.extend(different.into_iter().chain(counted.findings).map(Finding::from));
+    report.different.extend(compared.findings.into_iter().map(Finding::from));
     if inventory::was_written(before, &retry(is_temporary, async || import.source.info("default").await).await?) {
         report.different.push(Finding { db: None, key: None, what: "the source was written during the import".into() });
     }

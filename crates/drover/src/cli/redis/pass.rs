@@ -1,64 +1,80 @@
 //! The passes over all keys. Each handles one page at a time, and repeats a page after a temporary failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_client::Reason;
 use drover_resp::Reply;
 use indicatif::ProgressBar;
 
-use super::reader::{MAX_PIECE_BYTES, Piece, Reader};
-use super::reply::{self, Result, Words, field, integer, words};
-use super::server::{Key, Server};
+use super::patch::{Patch, Stop};
+use super::reader::{Piece, Reader, TOO_LARGE, is_oversized};
+use super::reply::{self, Result, field, integer, words};
+use super::server::{Key, PAGE_KEYS, Server};
 use crate::cli::importing::retry;
+use crate::cli::notice;
 
-/// One round trip to the target carries about this much at most, so that it fits the timeout.
-const ROUND_WORDS: usize = 10_000;
-const ROUND_BYTES: usize = 4 << 20;
 /// The error of an expiry that was read as a TTL.
 const EXPIRY_TOLERANCE_MS: i64 = 1000;
 /// Drover's timestamps end a little later, in the year 4199.
 const LAST_EXPIRY_MS: i64 = 70_000_000_000_000;
-/// The error of `XINFO` for a stream that has expired.
-const NO_SUCH_KEY: &str = "ERR no such key";
+/// A collection with more elements is patched while it changes, instead of being copied again.
+const SMALL_ELEMENTS: i64 = 256;
+const MAX_NAME_BYTES: usize = 64 << 10;
+const NO_GROUPS: &str = "its consumer groups, which need cluster version 0.5";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Pass {
     /// Finds what Drover has no type for.
     Survey,
+    /// Finds what exceeds its limits.
+    Measure,
     /// Finds the keys that Drover refuses, and leaves no part of them.
     Copy,
+    /// Like `Copy`, but writes only what differs in large collections.
+    Patch,
     /// Finds the keys of the source that differ in the target.
     Verify,
     /// Finds the keys that only the target has.
     Count,
 }
 
+/// A database and a name.
+pub type Place = (u32, Bytes);
+pub type Places = BTreeSet<Place>;
 /// What is wrong with each key of a page.
 type Findings = BTreeMap<Bytes, String>;
 
 #[derive(Default)]
 pub struct Outcome {
     pub keys: usize,
-    /// By database and key.
-    pub findings: BTreeMap<(u32, Bytes), String>,
+    pub findings: BTreeMap<Place, String>,
+}
+
+impl Outcome {
+    fn add(&mut self, db: u32, (keys, findings): (usize, Findings)) {
+        self.keys += keys;
+        self.findings.extend(findings.into_iter().map(|(name, why)| ((db, name), why)));
+    }
 }
 
 pub struct Import {
     pub source: Server,
     pub target: Server,
-    pub databases: Vec<u32>,
+    pub databases: BTreeSet<u32>,
     /// The target's `limits.value_bytes`.
     pub value_bytes: usize,
+    pub skew_ms: i64,
+    /// The names to leave out, and where they were seen.
+    pub skip: BTreeSet<Bytes>,
+    pub skipped: Places,
+    /// The types of the keys that only patches have written. A plain copy of a changing key has gaps that no patch would find.
+    pub patched: BTreeMap<Place, String>,
     pub bar: ProgressBar,
 }
 
 pub fn is_temporary(error: &drover_client::Error) -> bool {
     error.reason == Reason::Unavailable
-}
-
-fn size(command: &Words) -> usize {
-    command.iter().map(Bytes::len).sum()
 }
 
 impl Import {
@@ -69,54 +85,130 @@ impl Import {
             self.target.select(db);
             let mut next = Some(0);
             while let Some(cursor) = next {
-                let (cursor, keys, findings) = retry(is_temporary, async || self.page(pass, cursor).await).await?;
-                outcome.keys += keys;
-                outcome.findings.extend(findings.into_iter().map(|(name, why)| ((db, name), why)));
-                self.bar.inc(keys as u64);
+                let (cursor, page) = retry(is_temporary, async || {
+                    let side = if pass == Pass::Count { &mut self.target } else { &mut self.source };
+                    let (cursor, names) = side.scan(cursor).await?;
+                    Ok((cursor, self.page(pass, db, names).await?))
+                })
+                .await?;
+                self.bar.inc(page.0 as u64);
+                outcome.add(db, page);
                 next = (cursor != 0).then_some(cursor);
             }
         }
         Ok(outcome)
     }
 
-    async fn page(&mut self, pass: Pass, cursor: u64) -> Result<(u64, usize, Findings)> {
-        let side = if pass == Pass::Count { &mut self.target } else { &mut self.source };
-        let (cursor, keys) = side.scan(cursor).await?;
+    /// Like [`Import::run`], for some keys, which need not exist.
+    pub async fn run_on(&mut self, pass: Pass, places: &Places) -> Result<Outcome> {
+        let (mut outcome, places) = (Outcome::default(), Vec::from_iter(places));
+        for page in places.chunk_by(|a, b| a.0 == b.0).flat_map(|database| database.chunks(PAGE_KEYS)) {
+            let (db, names) = (page[0].0, || page.iter().map(|place| place.1.clone()).collect());
+            self.source.select(db);
+            self.target.select(db);
+            outcome.add(db, retry(is_temporary, async || self.page(pass, db, names()).await).await?);
+        }
+        Ok(outcome)
+    }
+
+    /// Compares some keys in both directions. Without `places`, it compares all, and counts those in the target.
+    pub async fn compare(&mut self, places: Option<&Places>) -> Result<Outcome> {
+        let (mut verified, mut counted) = match places {
+            Some(places) => (self.run_on(Pass::Verify, places).await?, self.run_on(Pass::Count, places).await?),
+            None => (self.run(Pass::Verify).await?, self.run(Pass::Count).await?),
+        };
+        counted.findings.append(&mut verified.findings);
+        Ok(counted)
+    }
+
+    pub fn warn(&self, message: &str) {
+        self.bar.suspend(|| notice(&format!("warning: {message}")));
+    }
+
+    async fn page(&mut self, pass: Pass, db: u32, names: Vec<Bytes>) -> Result<(usize, Findings)> {
+        let mut keys = self.source.describe(names).await?;
+        let skipped = keys.extract_if(.., |key| self.skip.contains(&key.name));
+        self.skipped.extend(skipped.filter(Key::exists).map(|key| (db, key.name)));
+        keys.retain(|key| key.exists() || matches!(pass, Pass::Copy | Pass::Patch | Pass::Count));
         let findings = match pass {
             Pass::Survey => self.survey(&keys).await?,
-            Pass::Copy => self.copy(&keys).await?,
+            Pass::Measure => self.measure(&keys).await?,
+            Pass::Copy | Pass::Patch => self.copy(pass, db, &keys).await?,
             Pass::Verify => self.verify(&keys).await?,
             Pass::Count => self.extra(&keys).await?,
         };
-        Ok((cursor, keys.len(), findings))
+        Ok((keys.len(), findings))
     }
 
     async fn survey(&mut self, keys: &[Key]) -> Result<Findings> {
-        let foreign = keys.iter().filter(|key| Reader::new(key).is_none());
-        let mut findings: Findings = foreign.map(|key| (key.name.clone(), format!("its type {}", key.kind))).collect();
-        let streams = keys.iter().filter(|key| key.kind == "stream");
-        let commands = streams.clone().map(|key| key.command("XINFO STREAM", Vec::new())).collect();
-        for (key, info) in streams.zip(self.read(commands).await?) {
-            if info.map_or(Ok(0), |info| integer(field(&info, "groups")?))? > 0 {
-                findings.insert(key.name.clone(), "its consumer groups".to_owned());
-            }
+        let (mut findings, grouped) = (foreign(keys), with_groups(&mut self.source, keys).await?);
+        if !grouped.is_empty() && !self.target.has_groups().await? {
+            findings.extend(grouped.into_iter().map(|name| (name, NO_GROUPS.to_owned())));
         }
         Ok(findings)
     }
 
-    async fn copy(&mut self, keys: &[Key]) -> Result<Findings> {
+    async fn measure(&mut self, keys: &[Key]) -> Result<Findings> {
+        let long = keys.iter().filter(|key| key.name.len() > MAX_NAME_BYTES);
+        let mut findings: Findings = long.map(|key| (key.name.clone(), "its name exceeds 64 KiB".to_owned())).collect();
+        let mut readers = keys.iter().filter_map(Reader::new).collect();
+        while self.pieces(&mut readers, &findings).await?.is_some() {
+            let large = readers.iter().filter(|reader| reader.row_bytes > self.value_bytes);
+            findings.extend(large.map(|reader| (reader.key.name.clone(), TOO_LARGE.to_owned())));
+        }
+        Ok(findings)
+    }
+
+    /// The keys that are written one at a time, by a patch.
+    async fn keys_to_patch(&mut self, pass: Pass, keys: &[Key]) -> Result<BTreeSet<Bytes>> {
+        let mut names = with_groups(&mut self.source, keys).await?;
+        if !names.is_empty() && !self.target.has_groups().await? {
+            names.clear();
+        }
+        let collections = keys.iter().filter(|key| pass == Pass::Patch && key.kind != "string").filter_map(Reader::new);
+        let summaries: Vec<_> = collections.clone().map(|reader| reader.summary()).collect();
+        for (reader, summary) in collections.zip(self.source.read(&summaries).await?) {
+            if summary.map_or(Ok(0), |summary| integer(field(&summary, "length").unwrap_or(&summary)))? > SMALL_ELEMENTS
+            {
+                names.insert(reader.key.name.clone());
+            }
+        }
+        Ok(names)
+    }
+
+    fn patch<'a>(&'a mut self, key: &'a Key) -> Patch<'a> {
+        let Self { source, target, value_bytes, skew_ms, .. } = self;
+        Patch { source, target, key, value_bytes: *value_bytes, skew_ms: *skew_ms, only_compares: false }
+    }
+
+    async fn copy(&mut self, pass: Pass, db: u32, keys: &[Key]) -> Result<Findings> {
+        let (to_patch, mut refused) = (self.keys_to_patch(pass, keys).await?, foreign(keys));
         // A page may be repeated, and SCAN may return a key again.
-        let delete = |key: &Key| key.command("DEL", Vec::new());
-        self.target.call_all(&keys.iter().map(delete).collect::<Vec<_>>()).await?;
-        let (mut readers, mut refused) = (keys.iter().filter_map(Reader::new).collect(), Findings::new());
+        let (delete, mut deletions) = (|key: &Key| key.command("DEL", Vec::new()), Vec::new());
+        for key in keys {
+            let place = (db, key.name.clone());
+            if pass == Pass::Copy || !to_patch.contains(&key.name) || self.patched.get(&place) != Some(&key.kind) {
+                self.patched.remove(&place);
+                deletions.push(delete(key));
+            }
+        }
+        self.target.call_all(&deletions).await?;
+        for key in keys.iter().filter(|key| to_patch.contains(&key.name)) {
+            self.patched.insert((db, key.name.clone()), key.kind.clone());
+            match Box::pin(self.patch(key).run()).await {
+                Ok(()) | Err(Stop::Differs) => {}
+                Err(Stop::Refused(why)) => refused.extend([(key.name.clone(), why)]),
+                Err(Stop::Failed(error)) => return Err(error),
+            }
+        }
+        let mut readers = keys.iter().filter(|key| !to_patch.contains(&key.name)).filter_map(Reader::new).collect();
         while let Some(pieces) = self.pieces(&mut readers, &refused).await? {
             let mut writes: Vec<_> = pieces.into_iter().flat_map(|(_, piece)| piece.writes).collect();
-            // The target would close the connection for a command that is far too large.
-            for write in writes.extract_if(.., |write| size(write) > self.value_bytes + MAX_PIECE_BYTES) {
-                refused.insert(write[1].clone(), "an element exceeds limits.value_bytes".to_owned());
+            for write in writes.extract_if(.., |write| is_oversized(write, self.value_bytes)) {
+                refused.insert(write[1].clone(), TOO_LARGE.to_owned());
             }
-            for (write, reply) in writes.iter().zip(self.send(&writes).await?) {
-                if let Some(error) = reply::error(&reply) {
+            for (write, reply) in writes.iter().zip(self.target.send(&writes).await?) {
+                if let Some(error) = reply::error(&reply).filter(|error| !reply::is_race(error)) {
                     refused.entry(write[1].clone()).or_insert(error);
                 }
             }
@@ -132,22 +224,35 @@ impl Import {
 
     async fn verify(&mut self, keys: &[Key]) -> Result<Findings> {
         let mut readers: Vec<_> = keys.iter().filter_map(Reader::new).collect();
-        let copies = self.target.describe(readers.iter().map(|reader| reader.key.name.clone()).collect()).await?;
+        let copies = self.target.describe(keys.iter().map(|key| key.name.clone()).collect()).await?;
         let tolerance = if self.source.has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
         let end = |key: &Key| key.expire_at.map_or(i64::MAX, |at| at.min(LAST_EXPIRY_MS));
         let mut findings = Findings::new();
-        for (Reader { key, .. }, copy) in readers.iter().zip(copies) {
+        for (key, copy) in keys.iter().zip(copies) {
             if copy.kind != key.kind {
                 findings.insert(copy.name, format!("its type is {} instead of {}", copy.kind, key.kind));
             } else if (end(&copy) - end(key)).abs() > tolerance {
                 findings.insert(copy.name, "its expiry differs".to_owned());
             }
         }
-        while let Some(pieces) = self.pieces(&mut readers, &findings).await? {
+        while let Some(mut pieces) = self.pieces(&mut readers, &findings).await? {
+            for (name, _) in pieces.extract_if(.., |(_, piece)| is_oversized(&piece.probe, self.value_bytes)) {
+                findings.insert(name, TOO_LARGE.to_owned());
+            }
             let probes: Vec<_> = pieces.iter().map(|(_, piece)| piece.probe.clone()).collect();
-            for ((name, piece), found) in pieces.into_iter().zip(self.send(&probes).await?) {
+            for ((name, piece), found) in pieces.into_iter().zip(self.target.send(&probes).await?) {
                 if !piece.matches(&found) {
                     findings.insert(name, reply::error(&found).unwrap_or("its value differs".to_owned()));
+                }
+            }
+        }
+        let grouped = &with_groups(&mut self.source, keys).await? | &with_groups(&mut self.target, keys).await?;
+        for key in keys.iter().filter(|key| grouped.contains(&key.name)) {
+            if !findings.contains_key(&key.name) && self.target.has_groups().await? {
+                match Box::pin(self.patch(key).compare_groups()).await {
+                    Ok(()) => {}
+                    Err(Stop::Failed(error)) => return Err(error),
+                    Err(_) => findings.extend([(key.name.clone(), "its consumer groups differ".to_owned())]),
                 }
             }
         }
@@ -155,9 +260,11 @@ impl Import {
     }
 
     async fn extra(&mut self, keys: &[Key]) -> Result<Findings> {
-        let originals = self.source.describe(keys.iter().map(|key| key.name.clone()).collect()).await?;
-        let missing = originals.into_iter().filter(|key| !key.exists());
-        self.without_expired(keys, missing.map(|key| (key.name, "the source lacks it".to_owned())).collect()).await
+        let missing = keys.iter().filter(|key| !key.exists()).map(|key| key.name.clone());
+        let mut copies = self.target.describe(missing.collect()).await?;
+        copies.retain(Key::exists);
+        let findings = copies.iter().map(|key| (key.name.clone(), "the source lacks it".to_owned())).collect();
+        self.without_expired(&copies, findings).await
     }
 
     /// A key may differ once its expiry has passed on either clock.
@@ -174,7 +281,8 @@ impl Import {
     /// Reads on in each key that has no finding yet. `None` at the end.
     async fn pieces(&mut self, readers: &mut Vec<Reader<'_>>, found: &Findings) -> Result<Option<Vec<(Bytes, Piece)>>> {
         readers.retain(|reader| !reader.is_done && !found.contains_key(&reader.key.name));
-        let (replies, mut pieces) = (self.read(readers.iter().map(Reader::request).collect()).await?, Vec::new());
+        let requests: Vec<_> = readers.iter().map(Reader::request).collect();
+        let (replies, mut pieces) = (self.source.read(&requests).await?, Vec::new());
         for (reader, reply) in readers.iter_mut().zip(replies) {
             match reply {
                 Some(reply) => {
@@ -185,28 +293,18 @@ impl Import {
         }
         Ok((!readers.is_empty()).then_some(pieces))
     }
+}
 
-    /// A reply is `None` if its key no longer exists.
-    async fn read(&mut self, commands: Vec<Words>) -> Result<Vec<Option<Reply>>> {
-        let replies = self.source.pipeline(&commands).await?;
-        let check = |reply| match reply::error(&reply).as_deref() {
-            None => Ok(Some(reply)),
-            Some(NO_SUCH_KEY) => Ok(None),
-            Some(error) => Err(self.source.refused(error)),
-        };
-        replies.into_iter().map(check).collect()
-    }
+/// The keys of a module's type.
+fn foreign(keys: &[Key]) -> Findings {
+    let foreign = keys.iter().filter(|key| key.exists() && Reader::new(key).is_none());
+    foreign.map(|key| (key.name.clone(), format!("its type {}", key.kind))).collect()
+}
 
-    async fn send(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
-        let (mut replies, mut words, mut bytes) = (Vec::new(), 0, 0);
-        for (index, command) in commands.iter().enumerate() {
-            words += command.len();
-            bytes += size(command);
-            if words >= ROUND_WORDS || bytes >= ROUND_BYTES || index + 1 == commands.len() {
-                replies.extend(self.target.pipeline(&commands[replies.len()..=index]).await?);
-                (words, bytes) = (0, 0);
-            }
-        }
-        Ok(replies)
-    }
+async fn with_groups(server: &mut Server, keys: &[Key]) -> Result<BTreeSet<Bytes>> {
+    let streams = keys.iter().filter(|key| key.kind == "stream");
+    let commands: Vec<_> = streams.clone().map(|key| key.command("XINFO GROUPS", Vec::new())).collect();
+    let listed = streams.zip(server.read(&commands).await?);
+    let grouped = listed.filter(|(_, groups)| matches!(groups, Some(Reply::Array(groups)) if !groups.is_empty()));
+    Ok(grouped.map(|(key, _)| key.name.clone()).collect())
 }

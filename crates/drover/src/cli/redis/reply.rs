@@ -14,6 +14,10 @@ pub fn words(words: impl IntoIterator<Item = impl ToString>) -> Words {
     words.into_iter().map(|word| word.to_string().into()).collect()
 }
 
+pub fn size(command: &Words) -> usize {
+    command.iter().map(Bytes::len).sum()
+}
+
 pub fn error(reply: &Reply) -> Option<String> {
     if let Reply::Error(line) = reply { Some(String::from_utf8_lossy(line).into_owned()) } else { None }
 }
@@ -22,8 +26,22 @@ pub fn code(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
 }
 
+/// Whether an error only means that a key changed between two commands.
+pub fn is_race(error: &str) -> bool {
+    matches!(code(error), "WRONGTYPE" | "NOGROUP" | "BUSYGROUP")
+        || ["no such key", "specified in XADD", "specified in XSETID"].iter().any(|part| error.contains(part))
+}
+
+pub fn bulks(replies: &[Reply]) -> Result<Words> {
+    replies.iter().map(bulk).collect()
+}
+
 pub fn bulk(reply: &Reply) -> Result<Bytes> {
-    if let Reply::Bulk(bytes) | Reply::Simple(bytes) = reply { Ok(bytes.clone()) } else { Err(unexpected()) }
+    if let Reply::Bulk(bytes) | Reply::Simple(bytes) | Reply::Verbatim(bytes) = reply {
+        Ok(bytes.clone())
+    } else {
+        Err(unexpected())
+    }
 }
 
 pub fn text(reply: &Reply) -> Result<String> {
@@ -51,6 +69,19 @@ pub fn pair(reply: &Reply) -> Result<&[Reply; 2]> {
 pub fn field<'a>(reply: &'a Reply, name: &'static str) -> Result<&'a Reply> {
     let pair = items(reply)?.chunks_exact(2).find(|pair| pair[0] == Reply::bulk(name));
     pair.map(|pair| &pair[1]).ok_or_else(unexpected)
+}
+
+pub fn stream_id(id: &Reply) -> Result<u128> {
+    parse_id(&bulk(id)?)
+}
+
+pub fn parse_id(id: &[u8]) -> Result<u128> {
+    let (id, part) = (String::from_utf8_lossy(id), |digits: &str| digits.parse::<u64>().ok().map(u128::from));
+    id.split_once('-').and_then(|(ms, sequence)| Some(part(ms)? << 64 | part(sequence)?)).ok_or_else(unexpected)
+}
+
+pub fn format_id(id: u128) -> String {
+    format!("{}-{}", id >> 64, id as u64)
 }
 
 pub fn unexpected() -> Error {

@@ -9,10 +9,13 @@ use drover_client::{Error, Reason};
 use drover_resp::{Client, Reply};
 
 use super::endpoint::Endpoint;
-use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, words};
+use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, size, words};
 
 /// How many keys are handled together.
-const PAGE_KEYS: usize = 100;
+pub const PAGE_KEYS: usize = 100;
+/// One round trip carries about this much at most, so that it fits the timeout.
+const ROUND_WORDS: usize = 10_000;
+const ROUND_BYTES: usize = 4 << 20;
 /// The codes of the errors that a retry can overcome.
 const TEMPORARY: [&str; 3] = ["TRYAGAIN", "LOADING", "BUSY"];
 
@@ -33,46 +36,98 @@ impl Key {
     }
 
     pub fn command(&self, verb: &'static str, args: Words) -> Words {
-        verb.split(' ').map(Bytes::from).chain([self.name.clone()]).chain(args).collect()
+        command(verb, &self.name, args)
     }
+}
+
+pub fn command(verb: &'static str, name: &Bytes, args: Words) -> Words {
+    verb.split(' ').map(Bytes::from).chain([name.clone()]).chain(args).collect()
 }
 
 pub struct Server {
     pub endpoint: Endpoint,
     /// Before Redis 7.0, an expiry is the sum of two readings.
     pub has_exact_expiry: bool,
-    timeout: Duration,
+    pub timeout: Duration,
+    has_groups: Option<bool>,
     db: u32,
-    client: Option<Client>,
+    /// With the database that it has selected.
+    client: Option<(Client, u32)>,
 }
 
 impl Server {
     /// This does not retry, so a wrong argument fails at once.
     pub async fn connect(endpoint: Endpoint, timeout: Duration) -> Result<Self> {
-        let mut server = Self { endpoint, has_exact_expiry: false, timeout, db: 0, client: None };
+        let mut server = Self { endpoint, has_exact_expiry: false, timeout, has_groups: None, db: 0, client: None };
         let replies = server.pipeline(&[words(["PEXPIRETIME", "key"])]).await?;
         server.has_exact_expiry = matches!(replies[..], [Reply::Integer(_)]);
         Ok(server)
     }
 
     pub fn select(&mut self, db: u32) {
-        if db != self.db {
-            (self.db, self.client) = (db, None);
-        }
+        self.db = db;
     }
 
-    /// An error with the code `ERR` concerns one command, and is returned as its reply.
-    pub async fn pipeline(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
+    async fn exchange(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
         let mut client = match self.client.take() {
-            Some(client) => client,
-            None => self.open().await?,
-        };
+            Some((client, db)) if db == self.db => Ok(client),
+            Some((client, _)) => self.selected(client).await,
+            None => self.open().await,
+        }?;
         let replies = self.timed(client.pipeline(commands)).await?;
-        if let Some(error) = replies.iter().filter_map(reply::error).find(|error| reply::code(error) != "ERR") {
-            return Err(self.refused(&error));
-        }
-        self.client = Some(client);
+        self.client = Some((client, self.db));
         Ok(replies)
+    }
+
+    /// An error that concerns only one command is returned as its reply.
+    async fn pipeline(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
+        let replies = self.exchange(commands).await?;
+        let is_general = |error: &String| reply::code(error) != "ERR" && !reply::is_race(error);
+        let Some(error) = replies.iter().filter_map(reply::error).find(is_general) else { return Ok(replies) };
+        self.client = None;
+        Err(self.refused(&error))
+    }
+
+    /// Like [`Server::pipeline`], in as many round trips as the size takes.
+    pub async fn send(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
+        let (mut replies, mut words, mut bytes) = (Vec::new(), 0, 0);
+        for (index, command) in commands.iter().enumerate() {
+            words += command.len();
+            bytes += size(command);
+            if words >= ROUND_WORDS || bytes >= ROUND_BYTES || index + 1 == commands.len() {
+                replies.extend(self.pipeline(&commands[replies.len()..=index]).await?);
+                (words, bytes) = (0, 0);
+            }
+        }
+        Ok(replies)
+    }
+
+    /// A reply is `None` if its key has changed or gone.
+    pub async fn read(&mut self, commands: &[Words]) -> Result<Vec<Option<Reply>>> {
+        let replies = self.send(commands).await?;
+        let check = |reply| match reply::error(&reply) {
+            None => Ok(Some(reply)),
+            Some(error) if reply::is_race(&error) => Ok(None),
+            Some(error) => Err(self.refused(&error)),
+        };
+        replies.into_iter().map(check).collect()
+    }
+
+    /// Whether the target can store consumer groups. It tries one in a transaction that leaves nothing behind.
+    pub async fn has_groups(&mut self) -> Result<bool> {
+        if let Some(known) = self.has_groups {
+            return Ok(known);
+        }
+        let name = format!("drover-import-{:x}", rand::random::<u128>());
+        let lines = ["MULTI", &format!("XGROUP CREATE {name} g $ MKSTREAM"), &format!("DEL {name}"), "EXEC"];
+        let replies = self.exchange(&lines.map(|line| words(line.split(' ')))).await?;
+        let error = replies.iter().chain(items(&replies[3]).unwrap_or_default()).find_map(reply::error);
+        match error {
+            Some(error) if !error.contains("unknown command") && !error.contains("cluster version") => {
+                Err(self.refused(&error))
+            }
+            _ => Ok(*self.has_groups.insert(error.is_none())),
+        }
     }
 
     /// Like [`Server::pipeline`], but fails for any error.
@@ -86,25 +141,19 @@ impl Server {
     }
 
     pub async fn info(&mut self, section: &str) -> Result<Info> {
-        let text = reply::text(&self.call(["INFO", section]).await?)?;
-        Ok(text
-            .lines()
-            .filter_map(|line| line.split_once(':'))
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect())
+        parse_info(&self.call(["INFO", section]).await?)
     }
 
     pub async fn now_ms(&mut self) -> Result<i64> {
         time_ms(&self.call(["TIME"]).await?)
     }
 
-    /// Returns the next cursor, and some keys.
-    pub async fn scan(&mut self, cursor: u64) -> Result<(u64, Vec<Key>)> {
+    /// Returns the next cursor, and some names.
+    pub async fn scan(&mut self, cursor: u64) -> Result<(u64, Vec<Bytes>)> {
         let page = self.call(["SCAN", &cursor.to_string(), "COUNT", &PAGE_KEYS.to_string()]).await?;
         let [cursor, names] = reply::pair(&page)?;
         let names = items(names)?.iter().map(bulk).collect::<Result<BTreeSet<_>>>()?;
-        let keys = self.describe(names.into_iter().collect()).await?;
-        Ok((number(cursor)?, keys.into_iter().filter(Key::exists).collect()))
+        Ok((number(cursor)?, names.into_iter().collect()))
     }
 
     pub async fn describe(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>> {
@@ -123,7 +172,7 @@ impl Server {
         names.into_iter().zip(replies.chunks(verbs.len())).map(key).collect()
     }
 
-    async fn open(&self) -> Result<Client> {
+    pub async fn open(&self) -> Result<Client> {
         let (mut client, login) = (self.timed(self.endpoint.open()).await?, &self.endpoint.login);
         if !login.is_empty()
             && let Some(error) =
@@ -132,11 +181,15 @@ impl Server {
             // The rest of the error may repeat the password.
             return Err(self.refused(&format!("{} authentication failed", reply::code(&error))));
         }
+        self.selected(client).await
+    }
+
+    async fn selected(&self, mut client: Client) -> Result<Client> {
         let selected = self.timed(client.call(["SELECT", &self.db.to_string()])).await?;
         reply::error(&selected).map_or(Ok(client), |error| Err(self.refused(&error)))
     }
 
-    async fn timed<T>(&self, response: impl Future<Output = Result<T, impl Display>>) -> Result<T> {
+    pub async fn timed<T>(&self, response: impl Future<Output = Result<T, impl Display>>) -> Result<T> {
         let why = match tokio::time::timeout(self.timeout, response).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => error.to_string(),
@@ -155,7 +208,12 @@ impl Server {
     }
 }
 
-fn time_ms(time: &Reply) -> Result<i64> {
+pub fn parse_info(reply: &Reply) -> Result<Info> {
+    let text = reply::text(reply)?;
+    Ok(text.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name.into(), value.into())).collect())
+}
+
+pub fn time_ms(time: &Reply) -> Result<i64> {
     let [seconds, micros] = reply::pair(time)?;
     Ok(number::<i64>(seconds)?.saturating_mul(1000).saturating_add(number::<i64>(micros)? / 1000))
 }

@@ -1,11 +1,13 @@
 //! `drover redis import` from a real Valkey.
 
+mod follow;
+
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::Port;
 use drover_testkit::valkey::ReferenceValkey;
 
-use super::{Redis, call, text};
+use super::{Redis, call, show, text};
 use crate::cli::Cli;
 
 struct Setup {
@@ -42,6 +44,14 @@ impl Setup {
     }
 }
 
+/// Commas separate the commands.
+async fn assert_same(source: &mut Client, target: &mut Client, commands: &str) {
+    for line in commands.split(',') {
+        let (original, copy) = (call(source, line).await, call(target, line).await);
+        assert!(original == copy, "{line}: {:.500} became {:.500}", show(&original), show(&copy));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
     let setup = Setup::start(&[]).await;
@@ -52,6 +62,8 @@ async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
         end
         for i = 1, 3 do c('rpush', 'list', string.rep(i, 3e5)) end
         c('mset', '', '', '\0\255', '\0', 'long', string.rep('abc', 3e5)) c('zadd', 'zset', '-inf', 'low', '-0', 'zero')
+        c('xgroup', 'create', 'stream', 'g', 0) c('xreadgroup', 'group', 'g', 'c', 'streams', 'stream', '>')
+        c('xgroup', 'createconsumer', 'stream', 'g', 'idle') c('xack', 'stream', 'g', '5-2') c('xtrim', 'stream', 'minid', '5-9')
         c('xdel', 'stream', '5-700') c('xadd', 'empty', 'maxlen', 0, '9-9', 'a', 1)
         c('expire', 'hash', 3600) c('expire', 'k1', 1e12)
         c('select', 15) c('set', 'far', 1, 'ex', 3600)";
@@ -59,10 +71,9 @@ async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
     setup.assert_import("", 0, &["verified 260 keys"]).await;
     let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
     let reads = "DBSIZE,GET long,LRANGE list 0 -1,SCARD set,HMGET hash 1 700,PEXPIRETIME hash,TTL list,ZRANGE zset 0 -1,\
+                 XPENDING stream g,XINFO GROUPS stream,XREADGROUP GROUP g c STREAMS stream 0,\
                  XRANGE stream - +,XADD stream 5-* a 1,XADD empty 9-* a 1,XLEN empty,SELECT 15,PEXPIRETIME far";
-    for line in reads.split(',') {
-        assert!(call(&mut source, line).await == call(&mut target, line).await, "{line}");
-    }
+    assert_same(&mut source, &mut target, reads).await;
     setup.assert_import("", 4, &["is not empty", "nothing was changed"]).await;
 
     let writer = async {
@@ -87,20 +98,33 @@ async fn an_import_lists_what_it_cannot_copy() {
     setup.fill("c('set', 'k', 1) c('set', ('k'):rep(70000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
     setup.fill("for i = 1, 99 do c('zadd', 'wide', i, i) end c('zadd', 'wide', 100, ('a'):rep(5000))").await;
     setup.fill("c('hset', 'both', 'a', 1, ('f'):rep(5e6), ('v'):rep(5e6))").await;
-    setup.assert_import("", 1, &["key big: an element", "key both: ", "(70000 bytes)", "verified 2 keys"]).await;
+    let (follow, large) = (setup.follow_flags(), ["key big: an element", "key both: ", "(70000 bytes)"]);
+    setup
+        .assert_import(
+            &format!("{follow} --allow-partial"),
+            4,
+            &[&large[..], &["nothing was changed", "--skip-key"]].concat(),
+        )
+        .await;
+    setup.assert_import("", 1, &[&large[..], &["warning: cannot copy", "verified 2 keys"]].concat()).await;
+    let skip = format!("--replace --skip-key big --skip-key both --skip-key {}", "k".repeat(70_000));
+    setup.assert_import(&skip, 0, &["skipped: database 0: key big", "verified 2 keys"]).await;
 
     let script = "c('flushall') c('xgroup', 'create', 's', 'g', '$', 'mkstream') c('hset', 'h', 'f', 1)
                   c('hexpire', 'h', 3600, 'fields', 1, 'f') c('select', 16) c('set', 'k', 1)";
     setup.fill(script).await;
     let library = "#!lua name=a\nredis.register_function('f', function() end)";
     setup.source().await.call(["FUNCTION", "LOAD", library]).await.unwrap();
-    let omitted = ["key s: its consumer groups", "TTLs of fields in 1 ", "database 16: 1 keys", "1 functions"];
+    let omitted = ["TTLs of fields in 1 ", "database 16: 1 keys", "1 functions"];
     let mut target = setup.drover.client(1).await;
     setup.assert_import("--replace", 4, &omitted).await;
+    setup.assert_import(&format!("{follow} --replace --allow-partial"), 4, &omitted).await;
     assert_eq!(text(&mut target, "KEYS *").await, "[k, wide]");
     setup.assert_import("--replace --allow-partial", 0, &omitted).await;
     assert_eq!(text(&mut target, "KEYS *").await, "[h, s]");
 
+    setup.assert_import("--follow", 2, &["--cut-over-when"]).await;
+    setup.assert_ends(&format!("dump.rdb --to {}", setup.drover.address(1)), 2, &["--dbfilename"]).await;
     let (source, drover) = (setup.reference.address(), setup.drover.address(1));
     setup.assert_ends(&format!("{drover} --to {source} --replace"), 4, &["is not Drover"]).await;
     setup.assert_ends(&format!("{drover} --to {drover} --replace"), 4, &["is Drover"]).await;
@@ -144,6 +168,9 @@ async fn an_import_logs_in_to_both_sides_and_never_prints_a_password() {
     ] {
         setup.assert_ends(&format!("{start}{address} {tls}"), code, &[why]).await;
     }
+    setup.confirm();
+    let follow = format!("rediss://u:a%2Fsecret@{address} {tls} {} --quiet-for 1ms --replace", setup.follow_flags());
+    setup.assert_ends(&follow, 0, &["verified 1 keys"]).await;
     let files = format!("--replace --token-file {dir}/token --redis-password-file {dir}/password");
     setup.assert_import(&files, 0, &["verified 1 keys"]).await;
     assert!(matches!(call(&mut setup.drover.client(1).await, "TTL k").await, Reply::Integer(3000..=3601)));
