@@ -236,6 +236,7 @@ impl Batch {
                         // It may fit a transaction of its own, or else the large one.
                         Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
                             (self.needs_large, self.expiring) = (size == 0, txn.take_expiring());
+                            self.footprint.extend(txn.reads_below(&self.keys));
                             return (jobs, pipelines);
                         }
                         result => step.failure = result.err(),

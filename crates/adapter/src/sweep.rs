@@ -146,7 +146,8 @@ impl Sweeper<'_> {
 
     /// The part of `range` after a row and its whole generation.
     fn rest(&self, range: &Interval, row: &Bytes) -> Option<Interval> {
-        let generation = self.layout.generation(row);
+        // A row that is its own prefix may be the head of further generations.
+        let generation = self.layout.generation(row).filter(|(_, prefix)| prefix != row);
         let done = generation.map_or_else(|| Interval::point(row.clone()), |(_, prefix)| Interval::prefix(prefix));
         Interval::new(done.end().as_key()?.clone(), range.end().clone()).ok()
     }

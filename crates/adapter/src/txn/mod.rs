@@ -204,6 +204,11 @@ impl Txn {
         self.written_since(savepoint).next().is_some()
     }
 
+    /// The size of the rows that were written since `savepoint`.
+    pub fn bytes_written_since(&self, savepoint: &Savepoint) -> usize {
+        self.written_since(savepoint).map(|key| payload_bytes(key, self.writes.rows()[key].as_ref())).sum()
+    }
+
     /// Returns bytes that no other call returns. They ascend within a transaction.
     pub fn unique_id(&mut self) -> [u8; 20] {
         self.issued_ids += 1;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_front::{Large, Session};
 use drover_guards::{self as guards, Guard};
+use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
 
@@ -62,6 +63,18 @@ impl Txn {
     /// Whether the transaction knows, without a read, that the row does not exist.
     pub(crate) fn is_known_absent(&self, key: &Bytes) -> bool {
         self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)) == Some(None)
+    }
+
+    /// When a row was last written, if the transaction has read it and has not changed it.
+    pub(crate) fn known_commit(&self, key: &Bytes) -> Option<Timestamp> {
+        self.cache.get(key)??.commit_ts.filter(|_| !self.writes.rows().contains_key(key))
+    }
+
+    /// The validated rows that are stored under `keys`. Other nodes can write those without writing the keys.
+    pub(crate) fn reads_below(&self, keys: &BTreeSet<Bytes>) -> Vec<Interval> {
+        let is_below = |row: &Bytes| keys.range::<Bytes, _>(..row).next_back().is_some_and(|key| row.starts_with(key));
+        let rows = self.read_keys.iter().filter(|(row, is_writable)| **is_writable && is_below(row));
+        rows.take(MAX_HULLS).map(|(row, _)| Interval::point(row.clone())).collect()
     }
 
     /// Keeps a job's writes if it succeeded, its user may make them, and the disks admit them.

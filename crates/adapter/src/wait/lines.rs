@@ -14,17 +14,21 @@ use crate::Result;
 /// Each line costs a watch, which `watch.max_watchers` does not count.
 const MAX_LINES: usize = 50_000;
 const MAX_ROWS_PER_WAITER: usize = 1024;
+/// This bit marks the class of a named group.
+pub(super) const GROUP_CLASSES: u64 = 1 << 63;
 
 /// Also a place in a line. The default is before every waiter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WaiterId {
-    class: Option<u8>,
+    class: Option<u64>,
     arrival: u64,
 }
 
 impl WaiterId {
     /// The place before the waiters that have a class.
     pub const COMPETITORS: Self = Self { class: Some(0), arrival: 0 };
+    /// The place before the members of named groups.
+    pub const MEMBERS: Self = Self { class: Some(GROUP_CLASSES), arrival: 0 };
 
     /// The place behind all waiters that find nothing if this one does.
     pub fn past_competitors(self) -> Self {
@@ -39,6 +43,8 @@ struct Line {
     waiters: BTreeSet<WaiterId>,
     /// The watch reports every change after this.
     changed: Timestamp,
+    /// The last deletion that it has reported.
+    deleted: Timestamp,
     due: Due,
     /// Whether a waiter has come since the last [`Lines::close_if_idle`].
     was_used: bool,
@@ -71,7 +77,7 @@ impl<T> Lines<T> {
         &mut self,
         rows: Vec<Bytes>,
         after: Timestamp,
-        class: Option<u8>,
+        class: Option<u64>,
         item: T,
     ) -> Result<(WaiterId, Vec<(Bytes, Due)>)> {
         self.admit(&rows)?;
@@ -81,11 +87,11 @@ impl<T> Lines<T> {
             let line = self.lines.entry(row.clone()).or_insert_with(|| {
                 let due = Due::default();
                 opened.push((row.clone(), Arc::clone(&due)));
-                Line { waiters: BTreeSet::new(), changed: after, due, was_used: true }
+                Line { waiters: BTreeSet::new(), changed: after, deleted: after, due, was_used: true }
             });
             line.waiters.insert(id);
             line.was_used = true;
-            if after < line.changed {
+            if after < line.changed || (after < line.deleted && id > WaiterId::MEMBERS) {
                 line.due.notify_one();
             }
         }
@@ -124,6 +130,15 @@ impl<T> Lines<T> {
         self.lines.get(row).is_some_and(|line| !line.waiters.is_empty())
     }
 
+    pub(super) fn has_members(&self, row: &Bytes) -> bool {
+        self.lines.get(row).is_some_and(|line| line.waiters.last() > Some(&WaiterId::MEMBERS))
+    }
+
+    /// Whether a member found nothing after its row was last written. Jobs often declare such a row and leave it alone.
+    pub(super) fn has_seen(&self, id: WaiterId, written: Timestamp) -> bool {
+        id > WaiterId::MEMBERS && self.waiters.get(&id).is_some_and(|waiter| written <= waiter.after)
+    }
+
     /// Takes the first free waiter behind `place`. One that has seen a later snapshot must not run on this one.
     pub(super) fn claim(&mut self, row: &Bytes, place: WaiterId, snapshot: Timestamp) -> Option<(WaiterId, T)> {
         self.lines.get(row)?.waiters.range((Excluded(place), Unbounded)).find_map(|id| {
@@ -154,6 +169,16 @@ impl<T> Lines<T> {
         }
     }
 
+    /// Like [`Lines::changed`], for a deletion, which concerns only the members of groups.
+    pub(super) fn deleted(&mut self, row: &Bytes, at: Timestamp) {
+        if let Some(line) = self.lines.get_mut(row) {
+            line.deleted = line.deleted.max(at);
+        }
+        if self.has_members(row) {
+            self.retry(row);
+        }
+    }
+
     /// Removes an empty line that no waiter has joined since the last call.
     pub(super) fn close_if_idle(&mut self, row: &Bytes) -> bool {
         let is_idle = |line: &mut Line| !std::mem::take(&mut line.was_used) && line.waiters.is_empty();
@@ -169,7 +194,7 @@ mod tests {
 
     static ROW: Bytes = Bytes::from_static(b"row");
 
-    fn park(lines: &mut Lines<char>, after: u64, class: Option<u8>, item: char) -> WaiterId {
+    fn park(lines: &mut Lines<char>, after: u64, class: Option<u64>, item: char) -> WaiterId {
         lines.park(vec![ROW.clone()], Timestamp::from_raw(after), class, item).unwrap().0
     }
 
@@ -194,6 +219,19 @@ mod tests {
         assert!(is_due(lines));
         park(lines, 8, None, 'd');
         assert!(!is_due(lines));
+    }
+
+    #[test]
+    fn a_deletion_wakes_only_members_even_if_they_arrive_after_it() {
+        let lines = &mut Lines::default();
+        park(lines, 5, Some(0), 'a');
+        lines.deleted(&ROW, Timestamp::from_raw(8));
+        park(lines, 7, Some(0), 'b');
+        assert!(!is_due(lines));
+        park(lines, 7, Some(GROUP_CLASSES), 'c');
+        assert!(is_due(lines));
+        lines.deleted(&ROW, Timestamp::from_raw(9));
+        assert!(is_due(lines));
     }
 
     #[test]

@@ -9,7 +9,8 @@
 //!
 //! # Invariants
 //!
-//! - After every change that a waiter has not seen, a batch serves its line. A row that does not exist wakes no waiter.
+//! - After every change that a waiter has not seen, a batch serves its line. A row that does not exist wakes only
+//!   the members of groups.
 //! - A waiter is in at most one transaction. Once that may commit, the waiter gets its outcome, even if it was stopped.
 //! - The waiters of one row and class succeed in order of arrival. There is no order among nodes.
 
@@ -18,6 +19,7 @@ mod lines;
 mod watch;
 mod woken;
 
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,7 +30,7 @@ use drover_kv::{Error, Reason};
 pub(crate) use forwarded::Attempts;
 use futures::future::BoxFuture;
 pub(crate) use lines::Lines;
-use lines::WaiterId;
+use lines::{GROUP_CLASSES, WaiterId};
 use tokio::sync::oneshot;
 pub(crate) use woken::Woken;
 
@@ -58,9 +60,38 @@ impl Store {
     pub fn wait<T: Send + Sync + 'static>(
         self: &Arc<Self>,
         session: &Session,
-        mut rows: Vec<Bytes>,
+        rows: Vec<Bytes>,
         after: Timestamp,
         class: Option<u8>,
+        command: impl Command<Option<T>>,
+    ) -> Result<Waiting<T>> {
+        self.park(session, rows, after, class.map(u64::from), command)
+    }
+
+    /// Like [`Store::wait`], for a command that competes only with the other members of `group`. It also runs when a row
+    /// is deleted, because that ends the group.
+    ///
+    /// # Errors
+    /// As in [`Store::wait`].
+    pub fn wait_in_group<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        rows: Vec<Bytes>,
+        after: Timestamp,
+        group: &[u8],
+        command: impl Command<Option<T>>,
+    ) -> Result<Waiting<T>> {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(group);
+        self.park(session, rows, after, Some(hasher.finish() | GROUP_CLASSES), command)
+    }
+
+    fn park<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        mut rows: Vec<Bytes>,
+        after: Timestamp,
+        class: Option<u64>,
         command: impl Command<Option<T>>,
     ) -> Result<Waiting<T>> {
         rows.retain(|row| row.len() <= self.attachment().limits().key_bytes);

@@ -54,6 +54,8 @@ async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<(
         let written = update.events.last().filter(|event| event.version.is_some()).map(|event| event.position.ts);
         if let Some(at) = written.max(std::mem::take(&mut has_gap).then_some(update.resolved)) {
             store.lines.lock().changed(row, at);
+        } else if let Some(event) = update.events.last() {
+            store.lines.lock().deleted(row, event.position.ts);
         }
     }
     Ok(())

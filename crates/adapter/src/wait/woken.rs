@@ -54,12 +54,20 @@ impl Woken {
     pub async fn serve(&mut self, txn: &mut Txn, jobs: usize, is_full: &(impl Fn(&Txn, usize) -> bool + Sync)) {
         while let Some(row) = self.rows.pop_front() {
             let mut place = WaiterId::default();
-            while !txn.is_known_absent(&row) {
+            while !txn.is_known_absent(&row) || self.store.lines.lock().has_members(&row) {
+                if txn.is_known_absent(&row) {
+                    place = place.max(WaiterId::MEMBERS);
+                }
                 if is_full(txn, jobs + self.count()) {
                     self.store.lines.lock().retry(&row);
                     break;
                 }
                 let Some((id, attempt)) = self.store.lines.lock().claim(&row, place, txn.now()) else { break };
+                if txn.known_commit(&row).is_some_and(|written| self.store.lines.lock().has_seen(id, written)) {
+                    self.store.put_back(id, attempt);
+                    place = id.past_competitors();
+                    continue;
+                }
                 place = Box::pin(self.run(txn, id, attempt, jobs + self.count() == 0)).await;
             }
             self.visited.insert(row);
