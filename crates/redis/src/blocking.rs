@@ -17,11 +17,12 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use crate::commands::stream::ReadOptions;
 use crate::db::Blocked;
 use crate::dispatch::Admission;
 use crate::forward::{self, Unit, Waiter};
-use crate::rows::{Kind, head_key, head_keys};
-use crate::{Client, Context, Db, Error, Reply, Result, dispatch, table};
+use crate::rows::{Head, Kind, head_key, head_keys};
+use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, table};
 
 /// What a client that has left gets. A null would report a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
@@ -76,14 +77,19 @@ async fn wait(
         },
     };
     let rows: Vec<_> = again.retry.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
-    // Pops compete for elements. Readers of a stream do not.
+    // Pops compete for elements. Readers of a stream do so only within a group.
     let class = again.retry.blocked.read.is_none().then_some(again.retry.kind as u8);
     let session = client.session()?;
     loop {
-        let done = match store.wait(session, rows.clone(), after, class, again.clone())?.until(&mut stop).await {
+        let waiting = match &again.retry.group {
+            Some(group) => store.wait_in_group(session, rows.clone(), after, group, again.clone()),
+            None => store.wait(session, rows.clone(), after, class, again.clone()),
+        };
+        let done = match waiting?.until(&mut stop).await {
             // A waiter shares an ordinary transaction. Only a job can have the large one.
             Err(error) if error.reason == Reason::BatchTooLarge => {
-                store.run_one(session, Job::new(rows.clone(), Vec::new(), again.clone())).await?
+                let (reads, writes) = table::resolve(&again.first.command)?.rows(&again.first.command);
+                store.run_one(session, Job::new(reads, writes, again.clone())).await?
             }
             result => return Ok(result?.map(|done| done.output)),
         };
@@ -178,7 +184,7 @@ struct Again {
     retry: Retry,
 }
 
-/// Each later run of a command. Unlike the first, it ignores keys of other types.
+/// Each later run of a command. Unlike the first, it ignores keys of other types, unless it reads for a group.
 #[derive(Clone)]
 pub(crate) struct Retry {
     command: Vec<Bytes>,
@@ -186,18 +192,22 @@ pub(crate) struct Retry {
     kind: Kind,
     /// The index of the first key in a pop.
     keys_at: usize,
+    /// The group of an `XREADGROUP`.
+    group: Option<Bytes>,
 }
 
 impl Retry {
     pub fn new(command: Vec<Bytes>, blocked: Blocked) -> Result<Self> {
         let (kind, keys_at) = match table::resolve(&command)?.name {
-            "xread" => (Kind::Stream, 0),
+            "xread" | "xreadgroup" => (Kind::Stream, 0),
             "bzpopmin" | "bzpopmax" => (Kind::SortedSet, 1),
             "bzmpop" => (Kind::SortedSet, 3),
             "blmpop" => (Kind::List, 3),
             _ => (Kind::List, 1),
         };
-        Ok(Self { command, blocked, kind, keys_at })
+        let options = (kind == Kind::Stream).then(|| ReadOptions::parse(Args(&command[1..]), true, 0)).transpose()?;
+        let group = options.and_then(|options| options.group).map(|(group, _)| group.clone());
+        Ok(Self { command, blocked, kind, keys_at, group })
     }
 
     pub async fn attempt(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
@@ -208,8 +218,15 @@ impl Retry {
             db.txn.check(&rows, &[]).await?;
             return read.poll(db, names).await;
         }
-        let ready = heads.iter().position(|head| head.as_ref().is_some_and(|head| head.kind() == self.kind));
-        let Some(ready) = ready else { return Ok(None) };
+        let has_kind = |head: &Option<Head>| head.as_ref().is_some_and(|head| head.kind() == self.kind);
+        if self.group.is_some() {
+            if !heads.iter().all(has_kind) {
+                return Err(Error::fixed("UNBLOCKED the stream key no longer exists"));
+            }
+            let reply = dispatch::call(db, &self.command).await?;
+            return Ok(db.blocked.take().is_none().then_some(reply));
+        }
+        let Some(ready) = heads.iter().position(has_kind) else { return Ok(None) };
         // The pop stops at its first key that exists.
         let mut command = self.command.clone();
         command.swap(self.keys_at, self.keys_at + ready);

@@ -22,7 +22,8 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             Ok(reply) => {
                 // A script's commands are counted one by one.
                 if spec.is_write() && !spec.has(Flag::Script) && db.txn.has_written_since(&savepoint) {
-                    super::space::record(db.context, spec.name, command, reply.memory_bytes());
+                    let written_bytes = db.txn.bytes_written_since(&savepoint);
+                    super::space::record(db.context, spec.name, command, reply.memory_bytes(), written_bytes);
                 }
                 db.txn.release(savepoint);
                 db.txn.hold(reply.memory_bytes())?;

@@ -36,7 +36,11 @@ pub(crate) struct Close;
 /// Runs one or more commands from the front of `queue`, and returns a reply for each.
 pub(crate) async fn step(client: &mut Client, queue: &mut VecDeque<Vec<Bytes>>) -> Result<Vec<Reply>, Close> {
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
-    let results = match admit(client, &command).await {
+    let admitted = admit(client, &command).await;
+    if let (None, Ok(spec)) = (client.is_sentinel, &admitted) {
+        client.is_sentinel = (!spec.has(Flag::NoAuth)).then(|| spec.name == "sentinel");
+    }
+    let results = match admitted {
         Err(error) => vec![Err(client.multi.refuse(&command, error))],
         Ok(spec) if client.multi.queued().is_some() && !spec.has(Flag::Immediate) => {
             vec![crate::multi::enqueue(client, spec, &command)]

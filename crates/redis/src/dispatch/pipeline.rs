@@ -109,7 +109,8 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
                 // A transaction finds such a key absent.
                 Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
                 Ok(Some(row)) if row.is_postponed() => Ok(None),
-                row => Ok(Some(row?.map(|row| decode_string(row.value)).transpose()?.into())),
+                // Pages need a transaction too.
+                row => row?.map_or(Ok(Some(Reply::Null)), |row| Ok(decode_string(row.value)?.map(Reply::Bulk))),
             }
         }
         ("set", [name, value]) => {

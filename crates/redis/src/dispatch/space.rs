@@ -66,7 +66,13 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
         "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => Effect::Expires,
         "hset" | "hsetnx" | "hmset" | "hincrby" | "hincrbyfloat" | "sadd" | "zadd" | "zincrby" | "lset" | "xsetid"
         | "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "setex" | "psetex" | "publish" => Effect::Updates,
+        "spublish" => Effect::Updates,
+        "setbit" | "bitfield" | "pfadd" => Effect::Updates,
         "set" if command.iter().skip(3).any(|word| is_any(word, &["ex", "px", "exat", "pxat"])) => Effect::Updates,
+        "xreadgroup" | "xclaim" | "xautoclaim" => Effect::Pops,
+        "xack" => Effect::Removes,
+        "xgroup" if is_any(&command[1], &["destroy", "delconsumer"]) => Effect::Removes,
+        "xgroup" => Effect::Updates,
         // The log of a job in Bull and BullMQ.
         "rpush" if command[1].ends_with(b":logs") => Effect::Updates,
         "xadd" if is_any(&command[2], &["maxlen", "minid"]) => Effect::Updates,
@@ -97,13 +103,15 @@ struct Tally {
     unschedules: bool,
     removed_bytes: usize,
     added_bytes: usize,
-    /// The name, key and last argument of the first commands that added.
+    /// The name, key and value of the first commands that added.
     added: Vec<(&'static str, Bytes, Bytes)>,
 }
 
 impl Tally {
-    fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+    fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize, written_bytes: usize) {
         let bytes = COMMAND_BYTES + command.iter().map(Bytes::len).sum::<usize>();
+        // These rewrite pages or the whole string, however short they are.
+        let bytes = bytes + if matches!(name, "setbit" | "bitfield" | "pfadd") { written_bytes } else { 0 };
         match effect(name, command) {
             Effect::Expires => {}
             effect @ (Effect::Pops | Effect::Removes) => {
@@ -115,7 +123,8 @@ impl Tally {
                 self.stores |= effect == Effect::Stores;
                 self.added_bytes += bytes;
                 if self.added.len() < SEARCHED_COMMANDS {
-                    self.added.push((name, command[1].clone(), command[command.len() - 1].clone()));
+                    let longest = command.iter().max_by_key(|word| word.len()).filter(|_| name == "xadd");
+                    self.added.push((name, command[1].clone(), longest.unwrap_or(&command[command.len() - 1]).clone()));
                 }
             }
         }
@@ -160,6 +169,9 @@ impl Balance {
             // The last update may overdraw, so that one of any size passes.
             self.updated += tally.added_bytes;
             true
+        } else if tally.added.iter().all(|(name, ..)| *name == "xadd") {
+            // A stream's consumers earn credit without freeing anything, so that must not pay for its producer.
+            names_a_job()
         } else {
             shared.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, minus).is_ok() || names_a_job()
         }
@@ -180,8 +192,14 @@ fn with_account(context: &Context, change: impl FnOnce(&mut Account)) {
 }
 
 /// Counts a write command that has changed rows towards the running unit.
-pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize) {
-    with_account(context, |account| account.tally.add(name, command, reply_bytes));
+pub(super) fn record(
+    context: &Context,
+    name: &'static str,
+    command: &[Bytes],
+    reply_bytes: usize,
+    written_bytes: usize,
+) {
+    with_account(context, |account| account.tally.add(name, command, reply_bytes, written_bytes));
 }
 
 /// Ends a unit of another node's connection.
@@ -268,7 +286,7 @@ mod tests {
         for line in unit.replace("JOB", &"j".repeat(200_000)).split(';') {
             let command: Vec<Bytes> = line.split('|').map(|word| word.to_owned().into()).collect();
             let name = table::resolve(&command).unwrap().name;
-            tally.add(name, &command, if name.contains("pop") { 200_000 } else { 0 });
+            tally.add(name, &command, if name.contains("pop") { 200_000 } else { 0 }, 4096);
         }
         tally
     }
@@ -283,11 +301,23 @@ mod tests {
     }
 
     #[test]
+    fn a_streams_consumers_pay_for_their_retries_but_not_for_its_producer() {
+        let (shared, job) = (&Shared::default(), "6f1c2a9e-77b0-4c1d-9d3e-000000000008");
+        check(shared, &[("xreadgroup|group|g|c|streams|s|>", Takes), ("xack|s|g|1", Frees)]);
+        shared.taken.lock().remember(&Reply::Map(vec![(Reply::bulk("s"), Reply::bulk(job))]));
+        check(shared, &[(&format!("xadd|s|*|job|{job}|attempt|2"), Finishes)]);
+        check(shared, &[("xadd|s|maxlen|9|*|f|JOBJOBJOBJOBJOBJOB", Finishes), ("xadd|s|maxlen|9|*|f|v", Adds)]);
+    }
+
+    #[test]
     fn a_new_connection_may_remove_and_update_but_not_store() {
         for unit in [
             ("sadd|queues|q;lpush|q|a", Adds),
             ("rpush|q|a;expire|q|9", Adds),
             ("set|ex|ex", Adds),
+            ("bitop|or|a|b", Adds),
+            ("sort|a|store|b", Adds),
+            ("bitfield|h|incrby|u16|#3|1;setbit|b|7|1;pfadd|p|a", Finishes),
             ("xadd|s|*|f|v", Adds),
             (r#"lpush|q|{"retries": 0, "delivery_tag": "a"}"#, Adds),
             (r#"lpush|q|{"retries": 1, "delivery_tag": "a"}"#, Finishes),

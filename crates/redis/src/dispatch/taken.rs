@@ -40,6 +40,7 @@ impl Taken {
     pub fn remember(&mut self, reply: &Reply) {
         match reply {
             Reply::Array(items) | Reply::Set(items) => items.iter().for_each(|item| self.remember(item)),
+            Reply::Map(pairs) => pairs.iter().for_each(|(_, value)| self.remember(value)),
             Reply::Bulk(job) => ids(job).for_each(|id| self.grant(id, 2 * job.len() + SLACK_BYTES)),
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 use super::tree::Node;
 use super::{Head, Kind};
+use crate::commands::hyperloglog::Sketch;
 
 /// Whether the bytes are the value of a head, or of a node in the generation `NODENODE`.
 ///
@@ -25,4 +26,22 @@ pub fn heads() -> Vec<Vec<u8>> {
     let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
     let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";
     vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec(), set.to_vec(), branch.to_vec()]
+}
+
+/// Whether the bytes are a HyperLogLog. A dense one is repeated to its full length, which a fuzzer's input lacks.
+///
+/// # Panics
+/// If its registers do not survive a round trip.
+pub fn hyperloglog(bytes: &[u8]) -> bool {
+    let repeated = || bytes.iter().copied().cycle().take(12_304).collect::<Vec<_>>();
+    let Ok(mut sketch) = Sketch::decode(bytes).or_else(|_| Sketch::decode(&repeated())) else { return false };
+    assert!(sketch.count() >= 0);
+    sketch.add(bytes);
+    assert_eq!(Sketch::decode(&sketch.encode()).map(|copy| copy.registers), Ok(sketch.registers));
+    true
+}
+
+/// Seeds for [`hyperloglog`]: a sparse and a dense one.
+pub fn hyperloglogs() -> Vec<Vec<u8>> {
+    vec![[&b"HYLL\x01"[..], &[0; 11], b"\x03\x87\x7f\xf7"].concat(), b"HYLL\0\x33".to_vec()]
 }

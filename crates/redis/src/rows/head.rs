@@ -5,6 +5,7 @@
 //! small collection    kind | meta | (element | value)*
 //! large collection    10 + kind | meta | generation (8) | extents
 //!   from 0.5 also     30 + kind | meta | generation (8) | width, or 0 | deletions | is trimmed | extents
+//! paged string        from 0.5, a large collection of kind 0
 //! meta                a count, and that many integers; the others are zero
 //! ```
 
@@ -63,8 +64,8 @@ pub(crate) fn encode_string(string: &[u8]) -> Bytes {
     [&[Kind::String as u8], string].concat().into()
 }
 
-/// The string in a head's value, or `WRONGTYPE`.
-pub(crate) fn decode_string(value: Bytes) -> Result<Bytes> {
+/// [`Head::string`] of a head's value.
+pub(crate) fn decode_string(value: Bytes) -> Result<Option<Bytes>> {
     Head::decode(value, None)?.string()
 }
 
@@ -98,7 +99,7 @@ impl Head {
     /// Reads only the type. The rest is decoded on demand.
     pub(super) fn decode(value: Bytes, expire_at: Option<u64>) -> Result<Self> {
         let (_, value) = name::split(value)?;
-        let Some(tag @ (0x00..=0x05 | 0x11..=0x15 | 0x31..=0x35)) = value.first() else { return Err(damaged()) };
+        let Some(tag @ (0x00..=0x05 | 0x10..=0x15 | 0x31..=0x35)) = value.first() else { return Err(damaged()) };
         Ok(Self { expire_at, kind: Kind::ALL[usize::from(tag & !(LARGE | EXTENDED))], value })
     }
 
@@ -116,9 +117,13 @@ impl Head {
         self.value[0] & LARGE != 0
     }
 
-    /// The string, or `WRONGTYPE`.
-    pub fn string(&self) -> Result<Bytes> {
-        if self.kind == Kind::String { Ok(self.value.slice(1..)) } else { Err(Error::WRONG_TYPE) }
+    /// The string unless it is in pages, or `WRONGTYPE`.
+    pub fn string(&self) -> Result<Option<Bytes>> {
+        if self.kind == Kind::String {
+            Ok((!self.is_large()).then(|| self.value.slice(1..)))
+        } else {
+            Err(Error::WRONG_TYPE)
+        }
     }
 
     pub(super) fn collection(&self) -> Result<(Meta, Elements)> {

@@ -7,7 +7,7 @@ use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 
 use super::name::Location;
-use super::{Generation, Head, Kind, tree};
+use super::{Generation, Head, Kind, nested, tree};
 use crate::{Db, Result};
 
 /// The latest expiry that a row can have, in the year 4199. A later one becomes this.
@@ -30,6 +30,14 @@ impl Outline {
 
 pub(super) fn decode(row: Row) -> Result<Head> {
     Head::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
+}
+
+/// Where a scan for heads continues if its next row would be `next`.
+pub(crate) fn next_head(next: &Bytes) -> Option<Bytes> {
+    match memcomparable::decode(next) {
+        Ok((_, head)) if head < next.len() => Interval::prefix(next.slice(..head)).end().as_key().cloned(),
+        _ => Some(next.clone()),
+    }
 }
 
 impl Db<'_> {
@@ -93,6 +101,9 @@ impl Db<'_> {
         if let Some(generation) = &outline.generation {
             self.txn.discard(tree::rows_of(&key, generation));
         }
+        if outline.kind == Some(Kind::Stream) {
+            self.txn.discard(nested::rows_of(&key));
+        }
         Ok(self.txn.delete(key)?)
     }
 
@@ -105,10 +116,7 @@ impl Db<'_> {
         rows: usize,
     ) -> drover_adapter::Result<(Vec<Bytes>, Option<Interval>)> {
         let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
-        let next = rest.as_ref().map(Interval::start).and_then(|next| match memcomparable::decode(next) {
-            Ok((_, head)) if head < next.len() => Interval::prefix(next.slice(..head)).end().as_key().cloned(),
-            _ => Some(next.clone()),
-        });
+        let next = rest.as_ref().map(Interval::start).and_then(next_head);
         let heads =
             keys.iter().filter_map(|key| memcomparable::decode(key).ok().filter(|(_, used)| *used == key.len()));
         let names = heads.map(|(name, _)| name.into()).collect();

@@ -8,8 +8,9 @@
 //! | row | value |
 //! |---|---|
 //! | `N`, the [`Head`] | the type, and a string, a small collection or a generation; its expiry is the key's |
-//! | `N generation element` | the value of one element of a large collection |
+//! | `N generation element` | the value of one element of a large collection, or a page of a bitmap |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
+//! | `N 00 "nested" …` | the maps of a stream's consumer groups; see `nested` |
 //! | `N 00 "receipt" …` | the adapter's receipt of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
 //! | `00 00 l` | the notice of a large transaction |
@@ -32,6 +33,7 @@ mod head;
 mod heads;
 mod map;
 mod name;
+mod nested;
 mod span;
 mod sweep;
 #[cfg(test)]
@@ -44,15 +46,16 @@ use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use head::{Head, Kind, decode_string, encode_string};
-pub(crate) use map::Map;
+pub(crate) use heads::next_head;
+pub(crate) use map::{Map, PAGE_BYTES, Paged, Pages};
 pub(crate) use name::{KEPT_BYTES, head_key, head_keys, is_long, plain_key};
 pub(crate) use span::Span;
 pub(crate) use sweep::sweep;
 
 use crate::Error;
 
-/// The release that added long names and elements, the count of deletions, and trims that leave their rows.
-const SINCE_0_5: Version = Version::new(0, 5);
+/// The release that added long names and elements, nested maps, the count of deletions, and trims that leave rows.
+pub(crate) const SINCE_0_5: Version = Version::new(0, 5);
 
 type Generation = [u8; 8];
 

@@ -16,7 +16,7 @@ use drover_keys::memcomparable;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use super::codec::{put_bytes, take_bytes};
-use super::{Generation, Head, SINCE_0_5, damaged, tree};
+use super::{Generation, Head, SINCE_0_5, damaged, nested, tree};
 use crate::{Db, Error, Result};
 
 /// The longest encoding of a name that is not long. It is part of the format, and does not follow `limits.key_bytes`.
@@ -69,6 +69,10 @@ pub(super) fn split(mut value: Bytes) -> Result<(Option<Bytes>, Bytes)> {
 }
 
 impl Location {
+    pub fn nested(&self, family: u64, number: u64) -> Self {
+        Self { key: nested::key(&self.key, family, number), name: None }
+    }
+
     /// The value of the row.
     pub fn value(&self, head: &Head) -> Result<Bytes> {
         let Some(name) = &self.name else { return Ok(head.encoded().clone()) };

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_adapter::{Job, Layout, Result, Store, Txn};
 use drover_guards::{self as guards, Guard};
-use drover_keys::{Interval, memcomparable};
+use drover_keys::Interval;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use super::{Generation, Head};
+use super::{Head, Kind, nested};
 
 const PAGE_ROWS: usize = 1024;
 
@@ -22,7 +22,7 @@ struct Generations<'a>(&'a Arc<Store>);
 
 impl Layout for Generations<'_> {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        generation(row)
+        nested::owner(row)
     }
 
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
@@ -34,17 +34,12 @@ impl Layout for Generations<'_> {
     }
 }
 
-pub(super) fn generation(row: &Bytes) -> Option<(Bytes, Bytes)> {
-    let (_, head_bytes) = memcomparable::decode(row).ok()?;
-    let prefix_bytes = head_bytes + size_of::<Generation>();
-    (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
-}
-
 pub(super) fn is_live(prefix: &[u8], head: Bytes) -> bool {
-    match Head::decode(head, None).and_then(|head| head.tree()) {
-        Ok(tree) => tree.is_some_and(|tree| tree.owns(prefix)) && guards::on(Guard::SweepSparesLive),
-        Err(_) => true,
-    }
+    let is_named = Head::decode(head, None).and_then(|head| match nested::family(prefix) {
+        Some(family) => Ok(head.kind() != Kind::String && head.collection()?.0[nested::FAMILY] == family),
+        None => Ok(head.tree()?.is_some_and(|tree| tree.owns(prefix))),
+    });
+    is_named.map_or(true, |is_named| is_named && guards::on(Guard::SweepSparesLive))
 }
 
 /// Nothing of a damaged head.

@@ -5,7 +5,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::head::Elements;
-use super::sweep::{delete_trimmed, generation, is_live};
+use super::nested::owner;
+use super::sweep::{delete_trimmed, is_live};
 use super::*;
 use crate::testing::run;
 use crate::{Context, Db};
@@ -114,10 +115,10 @@ async fn only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_repor
     let head = db.head(b"k\0").await.unwrap().unwrap();
     let mut rows = db.txn.keys(Interval::all(), usize::MAX).await.unwrap();
     assert_eq!(rows.len(), 1_301);
-    rows.retain(|row| generation(row).is_some_and(|(_, at)| is_live(&at, head.encoded().clone())));
+    rows.retain(|row| owner(row).is_some_and(|(_, at)| is_live(&at, head.encoded().clone())));
     assert_eq!(rows.len(), 600);
     assert_eq!(rows[5], [&b"k\0\xff\0\x01"[..], &head.generation().unwrap().unwrap(), &[0, 5]].concat());
-    assert_eq!(generation(&"\0\0m\0\x01 an internal row".into()), None);
+    assert_eq!(owner(&"\0\0m\0\x01 an internal row".into()), None);
 
     db.txn.delete(rows[5].clone()).unwrap();
     let map = Map::open(db, b"k\0", Kind::Set).await.unwrap();

@@ -2,8 +2,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::Result;
+use super::Id;
 use crate::rows::damaged;
+use crate::{Db, Reply, Result};
 
 pub(super) fn encode(fields: &[Bytes]) -> Bytes {
     let mut value = Vec::with_capacity(fields.iter().map(|field| 4 + field.len()).sum());
@@ -14,7 +15,13 @@ pub(super) fn encode(fields: &[Bytes]) -> Bytes {
     value.into()
 }
 
-pub(super) fn decode(mut value: Bytes) -> Result<Vec<Bytes>> {
+pub(super) fn reply(db: &mut Db<'_>, id: Id, value: Bytes) -> Result<Reply> {
+    let fields = decode(value)?;
+    db.txn.hold(fields.len() * size_of::<Reply>())?;
+    Ok(Reply::Array(vec![id.into(), Reply::array(fields)]))
+}
+
+fn decode(mut value: Bytes) -> Result<Vec<Bytes>> {
     let mut fields = Vec::new();
     while !value.is_empty() {
         let length = value.try_get_u32().ok().filter(|length| *length as usize <= value.len()).ok_or_else(damaged)?;
@@ -25,7 +32,6 @@ pub(super) fn decode(mut value: Bytes) -> Result<Vec<Bytes>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Id;
     use super::*;
 
     #[test]

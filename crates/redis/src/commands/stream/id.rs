@@ -1,5 +1,7 @@
 //! The ids of entries.
 
+use std::ops::Bound::{Excluded, Unbounded};
+
 use bytes::Bytes;
 
 use crate::rows::{Span, damaged};
@@ -35,6 +37,13 @@ impl Id {
         Self::parse_or(text, 0)
     }
 
+    pub fn parse_distinct(texts: &[Bytes]) -> Result<Vec<Self>> {
+        let mut ids = texts.iter().map(|text| Self::parse(text)).collect::<Result<Vec<_>>>()?;
+        ids.sort_unstable();
+        ids.dedup();
+        Ok(ids)
+    }
+
     /// Uses `sequence` if the text has none.
     fn parse_or(text: &[u8], sequence: u64) -> Result<Self> {
         match text.iter().position(|byte| *byte == b'-') {
@@ -61,8 +70,17 @@ impl Id {
         Bytes::copy_from_slice(&self.0.to_be_bytes())
     }
 
+    pub fn encode_all(ids: &[Self]) -> Vec<Bytes> {
+        ids.iter().map(|id| id.encode()).collect()
+    }
+
     pub fn decode(element: &[u8]) -> Result<Self> {
         element.try_into().map(|bytes| Self(u128::from_be_bytes(bytes))).map_err(|_| damaged())
+    }
+
+    /// All later ids.
+    pub fn after(self) -> Span {
+        Span::new(Excluded(self.encode()), Unbounded)
     }
 
     pub fn through(self, last: Self) -> Span {

@@ -1,25 +1,34 @@
 //! `XINFO`.
 
+use super::groups::{self, Directory};
 use super::trim::BLOCK_ENTRIES;
-use super::{Id, Stream};
+use super::{Id, Stream, bad_arguments};
 use crate::args::quoted;
 use crate::rows::Span;
 use crate::{Args, Db, Error, Reply, Result};
 
 /// The entries that `FULL` shows by default.
 const FULL_COUNT: usize = 10;
-const HELP: [&str; 3] = ["XINFO STREAM <key> [FULL [COUNT <count>]]", "XINFO GROUPS <key>", "XINFO HELP"];
+const HELP: [&str; 4] =
+    ["XINFO STREAM <key> [FULL [COUNT <count>]]", "XINFO GROUPS <key>", "XINFO CONSUMERS <key> <group>", "XINFO HELP"];
 
 pub(crate) async fn xinfo(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let given = quoted(args.next()?);
     match (given.to_ascii_lowercase().as_str(), args.len()) {
         ("stream", 1..) => {
             let stream = existing(db, &mut args).await?;
-            describe(db, &stream, full_count(args, &given)?).await
+            describe(db, stream, full_count(args, &given)?).await
         }
-        ("groups", 1) => existing(db, &mut args).await.map(|_| Reply::Array(Vec::new())),
+        ("groups", 1) => {
+            let mut stream = existing(db, &mut args).await?;
+            groups::describe_groups(db, &mut stream, None).await
+        }
+        ("consumers", 2) => {
+            let (key, mut stream) = (&args.rest()[0], existing(db, &mut args).await?);
+            groups::describe_consumers(db, &mut stream, key, args.next()?).await
+        }
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
-        (known @ ("stream" | "groups" | "help"), _) => Err(Error::arity(&format!("xinfo|{known}"))),
+        (known @ ("stream" | "groups" | "consumers" | "help"), _) => Err(Error::arity(&format!("xinfo|{known}"))),
         _ => Err(Error::new(format_args!("unknown subcommand '{given}'. Try XINFO HELP."))),
     }
 }
@@ -36,13 +45,11 @@ fn full_count(mut args: Args<'_>, subcommand: &str) -> Result<Option<usize>> {
             0 => Ok(Some(usize::MAX)),
             count => Ok(Some(count.try_into().unwrap_or(FULL_COUNT))),
         },
-        _ => Err(Error::new(format_args!(
-            "unknown subcommand or wrong number of arguments for '{subcommand}'. Try XINFO HELP."
-        ))),
+        _ => Err(bad_arguments("XINFO", subcommand)),
     }
 }
 
-async fn describe(db: &mut Db<'_>, stream: &Stream, full_count: Option<usize>) -> Result<Reply> {
+async fn describe(db: &mut Db<'_>, mut stream: Stream, full_count: Option<usize>) -> Result<Reply> {
     // There is no radix tree, but some clients read the fields by position.
     let (all, blocks) = (Span::all(), stream.map.len().div_ceil(BLOCK_ENTRIES));
     let mut fields: Vec<(&str, Reply)> = vec![
@@ -57,13 +64,13 @@ async fn describe(db: &mut Db<'_>, stream: &Stream, full_count: Option<usize>) -
     match full_count {
         Some(count) => fields.extend([
             ("entries", Reply::Array(stream.entries(db, &all, false, count).await?)),
-            ("groups", Reply::Array(Vec::new())),
+            ("groups", groups::describe_groups(db, &mut stream, full_count).await?),
         ]),
         None => fields.extend([
-            ("groups", Reply::Integer(0)),
+            ("groups", Directory::open(db, &mut stream.map).await?.len().into()),
             ("first-entry", stream.entries(db, &all, false, 1).await?.pop().into()),
             ("last-entry", stream.entries(db, &all, true, 1).await?.pop().into()),
         ]),
     }
-    Ok(Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
+    Ok(super::fields(fields))
 }

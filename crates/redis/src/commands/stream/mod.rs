@@ -1,4 +1,4 @@
-//! Streams, without consumer groups.
+//! Streams. `groups` has their consumer groups.
 //!
 //! | Part of the map | Format |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! An empty stream still exists, because its last id must not be issued again.
 
 mod entry;
+mod groups;
 mod id;
 mod info;
 mod read;
@@ -18,13 +19,14 @@ mod trim;
 mod write;
 
 use bytes::Bytes;
+pub(crate) use groups::{copy_groups, xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
 use id::Id;
 pub(crate) use info::xinfo;
-pub(crate) use read::{Read, xlen, xrange, xread, xrevrange};
+pub(crate) use read::{Options as ReadOptions, Read, xlen, xrange, xread, xrevrange};
 pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 
 use crate::rows::{Kind, Map, Span};
-use crate::{Db, Reply, Result};
+use crate::{Db, Error, Reply, Result};
 
 struct Stream {
     map: Map,
@@ -49,15 +51,26 @@ impl Stream {
     async fn entries(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Vec<Reply>> {
         let mut entries = Vec::new();
         for (element, value) in self.map.range(db, span, reverse, limit).await? {
-            let fields = entry::decode(value)?;
-            db.txn.hold(fields.len() * size_of::<Reply>())?;
-            entries.push(Reply::Array(vec![Id::decode(&element)?.into(), Reply::array(fields)]));
+            entries.push(entry::reply(db, Id::decode(&element)?, value)?);
         }
         Ok(entries)
+    }
+
+    /// The stored forms of the entries that still exist.
+    async fn values(&self, db: &mut Db<'_>, ids: &[Id]) -> Result<Vec<Option<Bytes>>> {
+        self.map.get_many(db, &Id::encode_all(ids)).await
     }
 
     /// The id of the first or the last entry.
     async fn edge(&self, db: &mut Db<'_>, reverse: bool) -> Result<Option<Id>> {
         self.map.elements(db, &Span::all(), reverse, 1).await?.first().map(|element| Id::decode(element)).transpose()
     }
+}
+
+fn fields(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
+}
+
+fn bad_arguments(command: &str, subcommand: &str) -> Error {
+    Error::new(format_args!("unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."))
 }

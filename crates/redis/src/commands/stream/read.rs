@@ -38,24 +38,44 @@ async fn range(db: &mut Db<'_>, mut args: Args<'_>, reverse: bool) -> Result<Rep
     stream.entries(db, &span, reverse, count).await.map(Reply::Array)
 }
 
-pub(crate) async fn xread(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (mut count, mut block) = (None, None);
-    loop {
-        match args.word().as_deref() {
-            Some("count") => count = usize::try_from(args.integer()?).ok().filter(|count| *count > 0),
-            Some("block") if !args.is_empty() => block = Some(timeout(&mut args, db.now_ms())?),
-            Some("streams") if !args.is_empty() => break,
-            Some("group") if args.len() > 1 => return Err(needs_group("GROUP")),
-            Some("noack") => return Err(needs_group("NOACK")),
-            _ => return Err(Error::SYNTAX),
+/// The arguments of `XREAD` and `XREADGROUP`.
+pub(crate) struct Options<'a> {
+    /// The names of the group and the consumer.
+    pub group: Option<(&'a Bytes, &'a Bytes)>,
+    pub is_acknowledged: bool,
+    pub count: Option<usize>,
+    pub block: Option<Option<Duration>>,
+    pub names: &'a [Bytes],
+    pub ids: &'a [Bytes],
+}
+
+impl<'a> Options<'a> {
+    pub fn parse(mut args: Args<'a>, allows_group: bool, now_ms: i64) -> Result<Self> {
+        let (mut group, mut is_acknowledged, mut count, mut block) = (None, true, None, None);
+        loop {
+            match args.word().as_deref() {
+                Some("count") => count = usize::try_from(args.integer()?).ok().filter(|count| *count > 0),
+                Some("block") if !args.is_empty() => block = Some(timeout(&mut args, now_ms)?),
+                Some("streams") if !args.is_empty() => break,
+                Some("group") if allows_group => group = Some((args.next()?, args.next()?)),
+                Some("noack") if allows_group => is_acknowledged = false,
+                Some("group") if args.len() > 1 => return Err(needs_group("GROUP")),
+                Some("noack") => return Err(needs_group("NOACK")),
+                _ => return Err(Error::SYNTAX),
+            }
         }
+        if !args.len().is_multiple_of(2) {
+            return Err(Error::new(
+                "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+            ));
+        }
+        let (names, ids) = args.rest().split_at(args.len() / 2);
+        Ok(Self { group, is_acknowledged, count, block, names, ids })
     }
-    if !args.len().is_multiple_of(2) {
-        return Err(Error::new(
-            "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-        ));
-    }
-    let (names, ids) = args.rest().split_at(args.len() / 2);
+}
+
+pub(crate) async fn xread(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let Options { count, block, names, ids, .. } = Options::parse(args, false, db.now_ms())?;
     let mut read = Read { after: Vec::new(), count: count.unwrap_or(usize::MAX) };
     for (name, id) in names.iter().zip(ids) {
         read.after.push(position(id, Stream::open(db, name).await?.last)?);
@@ -91,11 +111,16 @@ impl Read {
                 found.push((Reply::Bulk(name.clone()), Reply::Array(entries)));
             }
         }
-        Ok((!found.is_empty()).then(|| match db.resp3 {
-            true => Reply::Map(found),
-            false => Reply::array(found.into_iter().map(|(name, entries)| Reply::array([name, entries]))),
-        }))
+        Ok(by_stream(db, found))
     }
+}
+
+/// The reply that lists streams with their entries, unless there is none.
+pub(super) fn by_stream(db: &Db<'_>, found: Vec<(Reply, Reply)>) -> Option<Reply> {
+    (!found.is_empty()).then(|| match db.resp3 {
+        true => Reply::Map(found),
+        false => Reply::array(found.into_iter().map(|(name, entries)| Reply::array([name, entries]))),
+    })
 }
 
 fn position(text: &[u8], last: Id) -> Result<Id> {

@@ -50,11 +50,8 @@ pub(crate) async fn xdel(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     if !stream.map.exists() {
         return Ok(Reply::Integer(0));
     }
-    let mut ids = args.iter().map(|id| Id::parse(id)).collect::<Result<Vec<_>>>()?;
-    ids.sort_unstable();
-    ids.dedup();
-    let elements: Vec<_> = ids.iter().map(|id| id.encode()).collect();
-    let (before, values) = (stream.map.len(), stream.map.get_many(db, &elements).await?);
+    let ids = Id::parse_distinct(&args)?;
+    let (before, values) = (stream.map.len(), stream.values(db, &ids).await?);
     for (id, _) in ids.into_iter().zip(values).filter(|(_, value)| value.is_some()) {
         stream.map.delete(db, &id.encode()).await?;
         stream.max_deleted = stream.max_deleted.max(id);

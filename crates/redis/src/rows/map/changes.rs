@@ -3,10 +3,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_keys::Interval;
 
 use super::{ELEMENT_BYTES, INLINE_BYTES, Map, find};
 use crate::rows::extents::Extents;
 use crate::rows::head::Elements;
+use crate::rows::nested::FAMILY;
 use crate::rows::tree::{self, MIN_WIDTH, Tree};
 use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
@@ -76,6 +78,17 @@ impl Map {
         self.elements = Elements::Inline(Vec::new());
     }
 
+    /// Deletes the map and those that are nested in it, in constant time.
+    pub fn destroy(self, db: &mut Db<'_>) -> Result<()> {
+        db.txn.discard(Interval::prefix(self.location.key.clone()));
+        Ok(db.txn.delete(self.location.key)?)
+    }
+
+    /// Makes [`Map::save`] write the head, which wakes the clients that wait for it.
+    pub fn touch(&mut self) {
+        self.is_changed = true;
+    }
+
     /// Writes the head if anything has changed. Only a stream exists without elements.
     pub async fn save(mut self, db: &mut Db<'_>) -> Result<()> {
         if !self.is_changed && self.meta == self.stored_meta.unwrap_or_default() {
@@ -122,15 +135,15 @@ impl Map {
         Ok(())
     }
 
-    /// Replaces another key with a copy, which has the same expiry.
-    pub async fn copy(&self, db: &mut Db<'_>, name: &[u8]) -> Result<()> {
+    /// Gives an empty map the same elements, metadata and expiry, but not the nested maps.
+    pub async fn copy_to(&self, db: &mut Db<'_>, copy: &mut Self) -> Result<()> {
         db.txn.expect_writes(self.len() as usize)?;
-        let mut copy = Self::replace(db, name, self.kind).await?;
-        (copy.meta, copy.expire_at, copy.is_changed) = (self.meta, self.expire_at, true);
+        copy.meta[..FAMILY].copy_from_slice(&self.meta[..FAMILY]);
+        (copy.expire_at, copy.is_changed) = (self.expire_at, true);
         for (element, value) in self.range(db, &Span::all(), false, usize::MAX).await? {
             copy.insert(db, element, value).await?;
         }
-        copy.save(db).await
+        Ok(())
     }
 
     async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {

@@ -4,14 +4,17 @@
 //! or compacted. A command opens a key at most once at a time, and must [save](Map::save) a map that it has changed.
 
 mod changes;
+mod pages;
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_adapter::Row;
+pub(crate) use pages::{PAGE_BYTES, Paged, Pages};
 
 use super::head::{Elements, Meta};
 use super::name::Location;
+use super::nested::FAMILY;
 use super::{Generation, Kind, Span, Visitor, directed, heads};
 use crate::{Db, Error, Result};
 
@@ -50,6 +53,17 @@ impl Map {
     pub async fn replace(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
         db.remove(name).await?;
         Self::new(db.locate(name).await?, kind, None)
+    }
+
+    /// Opens a [nested](super::nested) map. Whoever saves the first one must also save this map.
+    pub async fn nested(&mut self, db: &mut Db<'_>, number: u64, kind: Kind) -> Result<Self> {
+        let is_first = self.meta[FAMILY] == 0;
+        if is_first {
+            self.meta[FAMILY] = rand::random_range(1..=u64::MAX);
+        }
+        let location = self.location.nested(self.meta[FAMILY], number);
+        let row = if is_first { None } else { db.txn.get(&location.key).await? };
+        Self::new(location, kind, row)
     }
 
     fn new(location: Location, kind: Kind, row: Option<Row>) -> Result<Self> {
@@ -95,6 +109,31 @@ impl Map {
             }
             Elements::Rows(tree) => tree.get_many(db.txn, &self.location.key, elements).await,
         }
+    }
+
+    /// Reads one element of many keys with few requests. A key of another type has none.
+    pub async fn get_in_each(
+        db: &mut Db<'_>,
+        names: &[Bytes],
+        kind: Kind,
+        element: &Bytes,
+    ) -> Result<Vec<Option<Bytes>>> {
+        let (heads, mut rows) = (db.heads(names).await?, Vec::new());
+        let heads: Vec<_> = heads.into_iter().map(|head| head.filter(|head| head.kind() == kind)).collect();
+        for (name, head) in names.iter().zip(&heads) {
+            if let Some(head) = head
+                && let Some(tree) = head.tree()?
+            {
+                rows.push(tree.top_row(&db.locate(name).await?.key, element));
+            }
+        }
+        // The reads below find these rows in the cache.
+        db.txn.peek_many(&rows).await?;
+        let mut values = Vec::with_capacity(names.len());
+        for (name, head) in names.iter().zip(heads) {
+            values.push(if head.is_some() { Self::open(db, name, kind).await?.get(db, element).await? } else { None });
+        }
+        Ok(values)
     }
 
     /// The first or last `limit` elements of `span` and their values, in the order of the scan.

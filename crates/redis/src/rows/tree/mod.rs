@@ -85,6 +85,11 @@ impl Tree {
         sides.into_iter().filter_map(|side| side?.rows(&prefix, key_bytes)).collect()
     }
 
+    /// The row at which a lookup of `element` starts.
+    pub fn top_row(&self, head: &[u8], element: &Bytes) -> Bytes {
+        self.top(head).place(element).key
+    }
+
     /// Starts the lower levels, since every key under the generation itself can be an element.
     fn twin(&self) -> Generation {
         (u64::from_be_bytes(self.generation) ^ 1).to_be_bytes()

@@ -41,7 +41,7 @@ pub async fn wait_blocked(client: &mut Client, count: usize) {
 }
 
 /// Blocks one client of node 1 after another.
-async fn block<const N: usize>(redis: &Redis, lines: [&str; N]) -> [Client; N] {
+pub async fn block<const N: usize>(redis: &Redis, lines: [&str; N]) -> [Client; N] {
     let (mut observer, mut clients) = (redis.client(1).await, Vec::new());
     for line in lines {
         let mut client = redis.client(1).await;

@@ -54,7 +54,7 @@ fn rows_of(name: &str) -> Interval {
     Interval::prefix(head_key(name))
 }
 
-async fn nth_row(redis: &Redis, name: &str, index: usize) -> Bytes {
+pub(super) async fn nth_row(redis: &Redis, name: &str, index: usize) -> Bytes {
     let rows = redis.native().await.scan(ScanQuery::new(rows_of(name))).into_stream();
     Box::pin(rows.skip(index)).try_next().await.unwrap().unwrap().key
 }

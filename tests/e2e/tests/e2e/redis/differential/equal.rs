@@ -29,6 +29,13 @@ fn normalized(command: &Command, mut reply: Reply) -> Reply {
     match (command.name(), &mut reply) {
         ("SCAN" | "SSCAN", Reply::Array(parts)) => sort(&mut parts[1], false),
         ("HSCAN" | "ZSCAN", Reply::Array(parts)) => sort(&mut parts[1], true),
+        // Idle times come before the count of deliveries, and last for a consumer.
+        ("XPENDING", Reply::Array(entries)) if command.words.len() > 3 => round_times(entries, 2),
+        ("XINFO", Reply::Array(consumers)) if command.words[1] == "CONSUMERS" => round_times(consumers, 5),
+        // Drover caches no count in a HyperLogLog.
+        ("GET", Reply::Bulk(value)) if value.starts_with(b"HYLL") => {
+            *value = [&value[..8], &value[16..]].concat().into()
+        }
         ("HGETALL", reply) => sort(reply, true),
         ("HRANDFIELD" | "ZRANDMEMBER", reply) => sort(reply, command.words.len() > 3),
         ("KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SPOP" | "SRANDMEMBER", reply) => {
@@ -37,6 +44,19 @@ fn normalized(command: &Command, mut reply: Reply) -> Reply {
         _ => {}
     }
     reply
+}
+
+fn round_times(items: &mut [Reply], at: usize) {
+    for item in items {
+        let time = match item {
+            Reply::Array(parts) => parts.get_mut(at),
+            Reply::Map(pairs) => pairs.get_mut(at / 2).map(|(_, value)| value),
+            _ => None,
+        };
+        if let Some(Reply::Integer(ms)) = time {
+            *ms = (*ms + 500_000) / 1_000_000;
+        }
+    }
 }
 
 /// Drover stores a score of -0 as 0.

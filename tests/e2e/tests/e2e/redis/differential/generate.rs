@@ -35,6 +35,8 @@ pub struct Generator {
     pub rng: StdRng,
     /// Whether some commands have thousands of elements.
     pub has_bulk: bool,
+    /// The rule of the other commands.
+    pub rule: &'static str,
     drawn: u64,
 }
 
@@ -47,7 +49,7 @@ impl Generator {
                 None => name = line.strip_suffix(':').unwrap(),
             }
         }
-        Self { rules, rng: StdRng::seed_from_u64(seed), has_bulk: false, drawn: 0 }
+        Self { rules, rng: StdRng::seed_from_u64(seed), has_bulk: false, rule: "$command", drawn: 0 }
     }
 
     /// Commands to send together.
@@ -58,8 +60,8 @@ impl Generator {
             8 => self.transaction(),
             _ => {
                 let mut watched = [vec![self.expand("WATCH $key{1,6}")], self.commands(2)].concat();
-                // In Drover, an LTRIM that removes nothing is not a change.
-                watched.retain(|command| command.name() != "LTRIM");
+                // In Drover, an LTRIM that removes nothing is not a change, and XGROUP is one.
+                watched.retain(|command| !["LTRIM", "XGROUP"].contains(&command.name()));
                 [watched, self.transaction()].concat()
             }
         }
@@ -80,7 +82,7 @@ impl Generator {
     fn command(&mut self) -> Command {
         self.drawn += 1;
         let is_bulk = self.has_bulk && self.rng.random_ratio(1, 4);
-        let mut words = self.expand(if is_bulk { "$bulk" } else { "$command" }).words;
+        let mut words = self.expand(if is_bulk { "$bulk" } else { self.rule }).words;
         if words[0] == "!" {
             words.remove(0);
         } else if self.rng.random_ratio(1, 8) {

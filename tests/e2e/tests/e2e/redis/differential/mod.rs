@@ -32,6 +32,24 @@ async fn random_commands_get_the_same_replies_as_from_valkey() {
     servers.finish().await;
 }
 
+async fn compare_rule(rule: &'static str) {
+    let drover = Redis::single().await;
+    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+    generator.rule = rule;
+    servers.run(&mut generator, 400).await;
+    servers.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumer_groups_get_the_same_replies_as_from_valkey() {
+    compare_rule("$group-command").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bitmaps_hyperloglogs_and_sorts_get_the_same_replies_as_from_valkey() {
+    compare_rule("$string-mix").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn bulk_commands_get_the_same_replies_as_from_valkey() {

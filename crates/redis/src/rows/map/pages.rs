@@ -1,0 +1,252 @@
+//! A string whose parts are read and written separately.
+//!
+//! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap. From cluster version
+//! 0.5, [`Paged::write`] therefore moves a string of more than a page from its head to a map:
+//!
+//! ```text
+//! meta       the length in bytes
+//! element    the index of a page (4, big-endian)
+//! value      the page (4,096), with zeros after the end of the string
+//! ```
+//!
+//! A missing page is all zeros. The first page always exists, so the map is never empty or inline.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use drover_kv::Reason;
+
+use super::{INLINE_BYTES, Map};
+use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
+use crate::{Db, Result};
+
+pub(crate) const PAGE_BYTES: usize = 4096;
+const _: () = assert!(PAGE_BYTES > INLINE_BYTES);
+/// The index in the metadata of the length.
+const LENGTH: usize = 0;
+
+/// Whole pages by their index.
+pub(crate) type Pages = BTreeMap<usize, Vec<u8>>;
+
+/// Sees an offset in the string and the bytes there, and continues with the number of bytes that it kept.
+type Visitor<'a> = dyn FnMut(usize, &[u8]) -> ControlFlow<(), usize> + Send + 'a;
+
+/// A string in either form. It is empty if the key does not exist.
+pub(crate) struct Paged<'a> {
+    name: &'a [u8],
+    form: Form,
+}
+
+enum Form {
+    Absent,
+    Whole(Bytes, Option<u64>),
+    Rows(Box<Map>),
+}
+
+impl<'a> Paged<'a> {
+    /// Another type is `WRONGTYPE`.
+    pub async fn open(db: &mut Db<'_>, name: &'a [u8]) -> Result<Self> {
+        let head = db.head(name).await?;
+        Self::of(db, name, head.as_ref()).await
+    }
+
+    /// Like [`Paged::open`], for a head that is already read.
+    pub async fn of(db: &mut Db<'_>, name: &'a [u8], head: Option<&Head>) -> Result<Self> {
+        let Some(head) = head else { return Ok(Self { name, form: Form::Absent }) };
+        let form = match head.string()? {
+            Some(string) => Form::Whole(string, head.expire_at),
+            None => Form::Rows(Box::new(Map::open(db, name, Kind::String).await?)),
+        };
+        Ok(Self { name, form })
+    }
+
+    pub fn exists(&self) -> bool {
+        !matches!(self.form, Form::Absent)
+    }
+
+    pub fn has_rows(&self) -> bool {
+        matches!(self.form, Form::Rows(_))
+    }
+
+    pub fn len(&self) -> usize {
+        if let Form::Rows(map) = &self.form { map.meta[LENGTH] as usize } else { self.in_head().len() }
+    }
+
+    pub fn expire_at(&self) -> Option<u64> {
+        match &self.form {
+            Form::Absent => None,
+            Form::Whole(_, expire_at) => *expire_at,
+            Form::Rows(map) => map.expire_at,
+        }
+    }
+
+    /// The whole string, if the key exists.
+    pub async fn value(&self, db: &mut Db<'_>) -> Result<Option<Bytes>> {
+        match &self.form {
+            Form::Absent => Ok(None),
+            Form::Whole(string, _) => Ok(Some(string.clone())),
+            Form::Rows(_) => Box::pin(self.read(db, 0..self.len())).await.map(Some),
+        }
+    }
+
+    /// Copies a range, which is empty or within the string.
+    pub async fn read(&self, db: &mut Db<'_>, range: Range<usize>) -> Result<Bytes> {
+        db.txn.hold(range.len())?;
+        let (mut bytes, start) = (vec![0; range.len()], range.start);
+        let mut copy = |offset: usize, part: &[u8]| {
+            bytes[offset - start..][..part.len()].copy_from_slice(part);
+            ControlFlow::Continue(0)
+        };
+        self.walk(db, range, &mut copy).await?;
+        Ok(bytes.into())
+    }
+
+    /// Visits what each stored page has of such a range.
+    pub async fn walk(&self, db: &mut Db<'_>, range: Range<usize>, visit: &mut Visitor<'_>) -> Result<()> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let indexes = page_indexes(&range);
+        let mut clipped = |index: usize, page: &[u8]| {
+            let (offset, within) = overlap(index, &range);
+            visit(offset, &page[within])
+        };
+        let Form::Rows(map) = &self.form else {
+            tokio::task::consume_budget().await;
+            let pages = self.in_head().chunks(PAGE_BYTES).enumerate().take(indexes.end).skip(indexes.start);
+            return Ok(db.txn.hold(pages.map_while(|(index, page)| clipped(index, page).continue_value()).sum())?);
+        };
+        let (span, mut result) = (Span { start: element(indexes.start), end: Some(element(indexes.end)) }, Ok(()));
+        let mut checked = |element: Bytes, page: &Bytes| match element[..].try_into() {
+            Ok(index) if page.len() == PAGE_BYTES => clipped(u32::from_be_bytes(index) as usize, page),
+            _ => {
+                result = Err(damaged());
+                ControlFlow::Break(())
+            }
+        };
+        map.walk(db, &span, false, indexes.len(), &mut checked).await?;
+        result
+    }
+
+    /// Reads the pages that overlap `ranges` together. They may lie beyond the end.
+    pub async fn pages(&self, db: &mut Db<'_>, ranges: &[Range<usize>]) -> Result<Pages> {
+        let mut pages: Pages = ranges.iter().flat_map(page_indexes).map(|index| (index, Vec::new())).collect();
+        db.txn.hold(pages.len() * PAGE_BYTES)?;
+        if let Form::Rows(map) = &self.form {
+            let elements: Vec<_> = pages.keys().copied().map(element).collect();
+            for (stored, page) in map.get_many(db, &elements).await?.into_iter().zip(pages.values_mut()) {
+                if stored.as_ref().is_some_and(|stored| stored.len() != PAGE_BYTES) {
+                    return Err(damaged());
+                }
+                *page = padded(&stored.unwrap_or_default());
+            }
+        } else {
+            for (index, page) in &mut pages {
+                *page = padded(self.in_head().chunks(PAGE_BYTES).nth(*index).unwrap_or_default());
+            }
+        }
+        Ok(pages)
+    }
+
+    /// Overwrites the bytes from `start` on.
+    pub async fn write_at(self, db: &mut Db<'_>, start: usize, bytes: &[u8]) -> Result<()> {
+        let range = start..start + bytes.len();
+        let mut pages = self.pages(db, std::slice::from_ref(&range)).await?;
+        for (index, page) in &mut pages {
+            let (offset, within) = overlap(*index, &range);
+            page[within.clone()].copy_from_slice(&bytes[offset - start..][..within.len()]);
+        }
+        self.write(db, pages, range.end).await
+    }
+
+    /// Extends the string to at least `len` bytes, and replaces some of its pages. The expiry stays.
+    pub async fn write(self, db: &mut Db<'_>, mut pages: Pages, len: usize) -> Result<()> {
+        let len = len.max(self.len());
+        let mut map = match self.form {
+            Form::Rows(map) => *map,
+            _ if len <= PAGE_BYTES || !db.txn.has_version(SINCE_0_5).await? => {
+                return self.write_whole(db, pages, len).await;
+            }
+            _ => {
+                db.txn.hold(self.len())?;
+                for (index, page) in self.in_head().chunks(PAGE_BYTES).enumerate() {
+                    pages.entry(index).or_insert_with(|| padded(page));
+                }
+                pages.retain(|_, page| page[..] != [0; PAGE_BYTES]);
+                pages.entry(0).or_insert_with(|| padded(&[]));
+                Map { expire_at: self.expire_at(), ..Map::replace(db, self.name, Kind::String).await? }
+            }
+        };
+        let elements: Vec<_> = pages.keys().copied().map(element).collect();
+        for (old, (index, page)) in map.get_many(db, &elements).await?.into_iter().zip(pages) {
+            match old {
+                Some(_) => map.update(db, element(index), page.into()).await?,
+                None => map.insert(db, element(index), page.into()).await?,
+            }
+        }
+        (map.meta[LENGTH], map.is_changed) = (len as u64, true);
+        map.save(db).await
+    }
+
+    async fn write_whole(&self, db: &mut Db<'_>, pages: Pages, len: usize) -> Result<()> {
+        let limit = db.txn.limits().value_bytes;
+        if len >= limit.max(PAGE_BYTES + 1) {
+            let message = format!(
+                "the bitmap would have {len} bytes, and limits.value_bytes is {limit}; nothing was changed; finish the \
+                 upgrade to cluster version {SINCE_0_5}"
+            );
+            return Err(drover_kv::Error::definite(Reason::ValueTooLarge, message).into());
+        }
+        db.txn.hold(len)?;
+        let mut string = self.in_head().to_vec();
+        string.resize(len.next_multiple_of(PAGE_BYTES), 0);
+        for (index, page) in pages {
+            string[index * PAGE_BYTES..][..PAGE_BYTES].copy_from_slice(&page);
+        }
+        db.store(self.name, &Head::of_string(&string[..len], self.expire_at())).await
+    }
+
+    fn in_head(&self) -> &[u8] {
+        if let Form::Whole(string, _) = &self.form { string } else { &[] }
+    }
+}
+
+fn element(index: usize) -> Bytes {
+    Bytes::copy_from_slice(&(index as u32).to_be_bytes())
+}
+
+fn padded(bytes: &[u8]) -> Vec<u8> {
+    [bytes, &[0; PAGE_BYTES][bytes.len()..]].concat()
+}
+
+fn page_indexes(range: &Range<usize>) -> Range<usize> {
+    range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES)
+}
+
+/// Where a page's part of `range` starts in the string, and where it is in the page.
+fn overlap(index: usize, range: &Range<usize>) -> (usize, Range<usize>) {
+    let base = index * PAGE_BYTES;
+    (range.start.max(base), range.start.saturating_sub(base)..(range.end - base).min(PAGE_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_adapter::Txn;
+
+    use super::*;
+    use crate::Context;
+    use crate::testing::run;
+
+    #[tokio::test]
+    async fn pages_keep_their_stored_form() {
+        let (mut txn, context) = (Txn::default(), Context::default());
+        let db = &mut Db::new(&mut txn, &context);
+        assert_eq!(run(db, "SETBIT b 65537 1").await, "0");
+        let rows = db.txn.scan(drover_keys::Interval::all(), false, 9).await.unwrap();
+        let [(key, head), _, (last, page)] = &rows[..] else { panic!("{} rows", rows.len()) };
+        assert_eq!(head.value[..4], *b"\x10\x01\x81\x40");
+        assert_eq!(*last, [key, &head.value[4..12], b"\0\0\0\x02"].concat());
+        assert_eq!(page.value, padded(b"\x40"));
+    }
+}

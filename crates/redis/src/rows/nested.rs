@@ -1,0 +1,66 @@
+//! Where the maps are that belong to another map, as consumer groups do to their stream.
+//!
+//! ```text
+//! nested head    the parent's head | "\0nested\0" | family (8) | number (8)
+//! ```
+//!
+//! A nested map has the usual head and generations, and may be a parent itself. The *family* is random, and is the last
+//! integer of the parent's metadata. Like a generation, it is dead for good once the parent no longer names it.
+//!
+//! A transaction validates every head on its way down, so changing a nested map need not rewrite the parent.
+
+use bytes::Bytes;
+use drover_keys::{Interval, memcomparable};
+
+use super::Generation;
+
+const MARK: &[u8; 8] = b"\0nested\0";
+const LEVEL_BYTES: usize = MARK.len() + 2 * size_of::<u64>();
+/// The index of the family in a map's metadata.
+pub(super) const FAMILY: usize = 5;
+
+pub(super) fn key(parent: &[u8], family: u64, number: u64) -> Bytes {
+    [parent, MARK, &family.to_be_bytes(), &number.to_be_bytes()].concat().into()
+}
+
+/// The rows of all of a head's families.
+pub(super) fn rows_of(parent: &[u8]) -> Interval {
+    Interval::prefix([parent, MARK].concat())
+}
+
+/// The head that keeps a row alive, and the prefix of the rows that die with it.
+pub(super) fn owner(row: &Bytes) -> Option<(Bytes, Bytes)> {
+    let (_, mut head_bytes) = memcomparable::decode(row).ok()?;
+    while row[head_bytes..].starts_with(MARK) && row.len() > head_bytes + LEVEL_BYTES {
+        head_bytes += LEVEL_BYTES;
+    }
+    let prefix_bytes =
+        head_bytes + if row[head_bytes..].starts_with(MARK) { LEVEL_BYTES } else { size_of::<Generation>() };
+    (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
+}
+
+/// The family, if this is the key of a nested head.
+pub(super) fn family(key: &[u8]) -> Option<u64> {
+    let (parent, _) = owner(&Bytes::copy_from_slice(key))?;
+    key[parent.len()..].strip_prefix(MARK)?.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_row_belongs_to_the_nearest_head_above_it() {
+        let top = Bytes::from("s\0\x01");
+        let child = key(&top, 7, 1);
+        let grandchild = key(&child, 8, 0);
+        assert_eq!(child, "s\0\x01\0nested\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01");
+        assert_eq!([&top, &child, &grandchild].map(|key| family(key)), [None, Some(7), Some(8)]);
+        assert_eq!(owner(&grandchild), Some((child.clone(), grandchild.clone())));
+        for head in [top, child, grandchild] {
+            let prefix = Bytes::from([&head[..], b"12345678"].concat());
+            assert_eq!(family(&prefix), None);
+            assert_eq!(owner(&key(&prefix, 1, 1)), Some((head, prefix)), "an element can have any bytes");
+        }
+    }
+}
