@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{Item, Placeholders, decode_item, encode_item, item_from_json, item_size};
+use crate::{Item, Placeholders, decode_item, encode_item, item_from_json, item_size, legacy};
 
 const SAMPLE: &str = r#"{"b":{"B":"AP8="},"bs":{"BS":["AQ=="]},"f":{"BOOL":false},
 "l":{"L":[{"N":"0"},{"N":"1"},{"N":"2e2"}]},"m":{"M":{"t":{"BOOL":true},"z":{"NULL":true}}},
@@ -22,7 +22,8 @@ pub fn items() -> Vec<Vec<u8>> {
     vec![SAMPLE.into(), encode_item(&sample())]
 }
 
-/// Whether the bytes are an expression of any kind. Evaluates it, and checks that any result is a valid item.
+/// Whether the bytes are an expression of any kind, or a parameter that predates them. Evaluates it, and
+/// checks that any result is a valid item.
 pub fn expression(bytes: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(bytes) else { return false };
     let (item, mut placeholders) = (sample(), placeholders());
@@ -32,8 +33,9 @@ pub fn expression(bytes: &[u8]) -> bool {
             assert_ne!(negation.matches(&item), matches);
         }
     });
-    if let Ok((start, end)) = placeholders.key_condition(text).and_then(|key| key.resolve(&["s"], &["n"])?.bounds(b"p"))
-    {
+    let translated = legacy::condition(text, legacy::Join::Or).map(|test| test.map(|test| test.matches(&item)));
+    let key = placeholders.key_condition(text).or_else(|_| legacy::key_condition(text));
+    if let Ok((start, end)) = key.and_then(|key| key.resolve(&["s"], &["n"])?.bounds(b"p")) {
         assert!(start <= end);
     }
     let projection = placeholders.projection(text).inspect(|projection| {
@@ -41,14 +43,14 @@ pub fn expression(bytes: &[u8]) -> bool {
         assert_round_trips(&part);
         assert!(item_size(&part) <= item_size(&item));
     });
-    let update = placeholders.update(text).inspect(|update| {
+    let update = placeholders.update(text).ok().or_else(|| legacy::update(text).ok()?).inspect(|update| {
         let Ok(new) = update.apply(&item) else { return };
         assert!(item.keys().chain(new.keys()).all(|name| update.modifies(name) || item.get(name) == new.get(name)));
         assert_round_trips(&new);
         assert_round_trips(&update.updated_old(&item));
         assert_round_trips(&update.updated_new(&item).expect("the update applies"));
     });
-    condition.is_ok() || projection.is_ok() || update.is_ok()
+    condition.is_ok() || projection.is_ok() || update.is_some() || translated.is_ok()
 }
 
 pub fn expressions() -> Vec<Vec<u8>> {
@@ -58,6 +60,8 @@ pub fn expressions() -> Vec<Vec<u8>> {
         "attribute_exists(l[1]) AND begins_with(b, :b) AND attribute_type(n, :type)",
         "SET n = if_not_exists(x, :1) - n, l[7] = list_append(l, :l) REMOVE l[0] ADD ns :ns DELETE ss :ss",
         "#m.t, l[2], l[0], s",
+        r#"{"s":{"Value":{"S":"a"}},"n":{"ComparisonOperator":"BETWEEN","AttributeValueList":[{"N":"1"},{"N":"2"}]}}"#,
+        r#"{"l":{"Action":"ADD","Value":{"L":[]}},"ss":{"Action":"DELETE","Value":{"SS":["d"]}}}"#,
     ];
     seeds.map(Vec::from).into()
 }

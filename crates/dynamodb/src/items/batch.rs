@@ -55,7 +55,8 @@ pub(crate) async fn batch_get_item(db: &Database, call: &Call) -> Result<Reply> 
         responses.entry(name).or_default();
     }
     let unprocessed = by_table(requested.drain(items.len()..)).into_iter().map(|(name, keys)| {
-        let options = ["ProjectionExpression", "ExpressionAttributeNames", "ConsistentRead"].into_iter();
+        let options =
+            ["AttributesToGet", "ProjectionExpression", "ExpressionAttributeNames", "ConsistentRead"].into_iter();
         let options = options.filter_map(|option| Some((option, tables[name].get(option)?.clone())));
         (name, Json::from_iter(options.chain([("Keys", keys.into_iter().cloned().collect())])))
     });

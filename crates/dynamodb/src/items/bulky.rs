@@ -18,19 +18,29 @@ pub(super) const VALUES: &str = "ExpressionAttributeValues";
 pub(crate) const BULKY: &[&[&str]] = &[
     &[ITEM],
     &[VALUES],
+    &["AttributeUpdates"],
+    &["Expected"],
+    &["KeyConditions"],
+    &["QueryFilter"],
+    &["ScanFilter"],
     &["TransactItems", "*", ITEM],
     &["TransactItems", "*", VALUES],
     &["RequestItems", "*", "*", ITEM],
     &["RequestItems", "*", "*", VALUES],
 ];
 
-/// The member `name`, if it is text.
+/// The item or the values, if `name` is one of them and is text.
 pub(super) fn text_of<'a>(params: Params<'a>, name: &str) -> Option<&'a str> {
     params.members().get(name)?.as_str().filter(|_| [ITEM, VALUES].contains(&name))
 }
 
 pub(super) fn has_text(params: Params<'_>) -> bool {
-    text_of(params, ITEM).or(text_of(params, VALUES)).is_some()
+    text_bytes(params) > 0
+}
+
+/// The size of all members that are text.
+pub(super) fn text_bytes(params: Params<'_>) -> usize {
+    BULKY.iter().filter(|path| path.len() == 1).filter_map(|path| params.get(path[0])?.as_str()).map(str::len).sum()
 }
 
 /// An entry of a batch or a transaction, as the client sent it.

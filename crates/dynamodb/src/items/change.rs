@@ -83,7 +83,8 @@ impl Action {
     }
 
     pub fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
-        let is_conditional = params.get("ConditionExpression").is_some();
+        let expected = params.get("Expected").filter(|expected| expected.as_object().is_none_or(|map| !map.is_empty()));
+        let is_conditional = params.get("ConditionExpression").or(expected).is_some();
         Ok(Self { kind, returns: ReturnValues::None, parts: Kept::new(kind, params)?, is_conditional })
     }
 

@@ -4,10 +4,12 @@
 //! ends with a hash of the primary key, which orders equal index keys.
 //!
 //! A page that meets only deleted or expired rows has no item to name, and a row's hash cannot be turned back into a key.
-//! Its cursor is the single attribute [`POSITION`]: a list of the bound of the unread rows, without the table's prefix. No
-//! key attribute can be a list.
+//! Its cursor is the single attribute [`POSITION`]: the bound of the unread rows, without the table's prefix. It is a string of
+//! hex digits, because applications pass cursors through plain JSON, which has no bytes. If a key attribute has that name, the
+//! string is inside a list, which no key can be. Below [`TEXT_SINCE`] it is a list of the bytes, as older nodes expect.
 
 use bytes::Bytes;
+use drover_adapter::Version;
 use drover_aws::{Error, Result};
 use drover_dynamotypes::{Item, Value};
 use drover_keys::{End, Interval};
@@ -16,6 +18,7 @@ use super::key::MISMATCH;
 use crate::rows::MAX_SORT_KEY_BYTES;
 use crate::table::{Index, Table};
 
+pub(super) const TEXT_SINCE: Version = Version::new(0, 5);
 const POSITION: &str = "drover:position";
 /// Exceeds two hashes and the longest encoded sort key.
 const MAX_POSITION_BYTES: usize = 3 * MAX_SORT_KEY_BYTES;
@@ -34,10 +37,15 @@ impl Order<'_> {
         item
     }
 
-    pub fn cursor_before(self, unread: &Interval) -> Item {
+    pub fn cursor_before(self, unread: &Interval, as_text: bool) -> Item {
         let bound = if self.reverse { unread.end().as_key().expect("a query is bounded") } else { unread.start() };
-        let position = Value::B(bound[self.table.prefix(self.index).len()..].to_vec());
-        [(POSITION.into(), Value::L(vec![position]))].into()
+        let bytes = &bound[self.table.prefix(self.index).len()..];
+        if !as_text {
+            return [(POSITION.into(), Value::L(vec![Value::B(bytes.to_vec())]))].into();
+        }
+        let digits = bytes.iter().map(|byte| format!("{byte:02x}"));
+        let position = Value::S(Vec::from_iter(digits).concat());
+        [(POSITION.into(), if self.is_key(POSITION) { Value::L(vec![position]) } else { position })].into()
     }
 
     /// The part of `range` that follows `cursor`. `outside` is the error for a cursor of another range.
@@ -57,9 +65,16 @@ impl Order<'_> {
     }
 
     fn position(self, cursor: &Item) -> Option<Bytes> {
-        let Value::L(list) = cursor.get(POSITION).filter(|_| cursor.len() == 1)? else { return None };
-        let [Value::B(position)] = &list[..] else { return None };
-        (position.len() <= MAX_POSITION_BYTES).then(|| [&self.table.prefix(self.index)[..], position].concat().into())
+        let position = match cursor.get(POSITION).filter(|_| cursor.len() == 1)? {
+            Value::S(digits) if !self.is_key(POSITION) => from_hex(digits)?,
+            Value::L(list) => match &list[..] {
+                [Value::S(digits)] => from_hex(digits)?,
+                [Value::B(bytes)] => bytes.clone(),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        (position.len() <= MAX_POSITION_BYTES).then(|| [self.table.prefix(self.index), position].concat().into())
     }
 
     fn row(self, cursor: &Item) -> Option<Bytes> {
@@ -69,4 +84,8 @@ impl Order<'_> {
     fn is_key(self, name: &str) -> bool {
         self.table.key.contains(name) || self.table.schema(self.index).contains(name)
     }
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }

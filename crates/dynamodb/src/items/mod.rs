@@ -24,6 +24,7 @@ mod bulky;
 mod capacity;
 mod change;
 mod cursor;
+mod expressions;
 mod key;
 mod lookup;
 mod page;

@@ -1,12 +1,13 @@
 //! The item and the expressions of one action.
 
 use drover_aws::{Params, Result};
-use drover_dynamotypes::{Condition, Item, Placeholders, Update};
+use drover_dynamotypes::{Condition, Item, Update};
 use serde_json::{Map, Value as Json};
 
 use super::bulky;
 use super::change::Kind;
-use super::request::{self, Expressions, choice};
+use super::expressions::Expressions;
+use super::request::{self, choice};
 
 pub(super) struct Parts {
     /// The whole item of a put, and otherwise the key.
@@ -61,9 +62,9 @@ impl Parts {
     fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
         let (mut parts, mut expressions) = (Self::of_item(kind, params)?, Expressions::of(params)?);
         if kind == Kind::Update {
-            parts.update = expressions.parse("UpdateExpression", Placeholders::update)?;
+            parts.update = expressions.update()?;
         }
-        parts.condition = expressions.parse("ConditionExpression", Placeholders::condition)?;
+        parts.condition = expressions.condition()?;
         let options = [("ALL_OLD", true), ("NONE", false)];
         parts.returns_on_failure = choice(params, "ReturnValuesOnConditionCheckFailure", &options)? == Some(true);
         expressions.finish().map(|()| parts)

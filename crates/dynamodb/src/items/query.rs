@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use drover_aws::{Call, Error, Params, Reply, Result};
-use drover_dynamotypes::{KeyCondition, Placeholders, Value, item_from_json};
+use drover_dynamotypes::{KeyCondition, Value, item_from_json};
 use drover_keys::{End, Interval};
 
 use super::bulky;
 use super::capacity::{Meter, read_rate};
 use super::cursor::Order;
+use super::expressions::Expressions;
 use super::key::{check_not_empty, check_sizes};
 use super::page::PageRead;
-use super::request::{Expressions, integer};
+use super::request::integer;
 use super::selection::Selection;
 use crate::database::{Access, Database};
 use crate::errors::{invalid, of_types};
@@ -35,8 +36,8 @@ pub(crate) async fn scan(db: &Database, call: &Call) -> Result<Reply> {
 
 async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
     // A filter keeps its values decoded, and the port has charged only their text.
-    let (memory, values) = (call.session.memory(), bulky::text_of(call.params(), bulky::VALUES));
-    let decoded_bytes = values.map(|text| (DECODED_FACTOR * text.len()).min(memory.request_capacity() / 2));
+    let (memory, text_bytes) = (call.session.memory(), bulky::text_bytes(call.params()));
+    let decoded_bytes = (text_bytes > 0).then(|| (DECODED_FACTOR * text_bytes).min(memory.request_capacity() / 2));
     let _charge = decoded_bytes.map(|bytes| memory.receive(bytes)).transpose()?;
     let search = parse(call.params())?;
     let table = db.table(call, call.params().required_string("TableName")?, Access::Read).await?;
@@ -59,16 +60,15 @@ enum Scope {
 impl Search {
     pub fn query(params: Params<'_>) -> Result<Self> {
         let mut expressions = Expressions::of(params)?;
-        let selection = Selection::parse(params, &mut expressions)?;
-        let condition = expressions.parse("KeyConditionExpression", Placeholders::key_condition)?;
-        let scope = Scope::Partition(condition.ok_or_else(|| Error::missing("KeyConditionExpression"))?);
+        let selection = Selection::parse(params, &mut expressions, "QueryFilter")?;
+        let scope = Scope::Partition(expressions.key_condition()?);
         expressions.finish()?;
         Ok(Self { scope, selection, reverse: params.boolean("ScanIndexForward")? == Some(false) })
     }
 
     pub fn scan(params: Params<'_>) -> Result<Self> {
         let mut expressions = Expressions::of(params)?;
-        let selection = Selection::parse(params, &mut expressions)?;
+        let selection = Selection::parse(params, &mut expressions, "ScanFilter")?;
         expressions.finish()?;
         let segment = integer(params, "Segment", 0..=MAX_SEGMENTS - 1)?;
         let scope = match (segment, integer(params, "TotalSegments", 1..=MAX_SEGMENTS)?) {

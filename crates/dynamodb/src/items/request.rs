@@ -5,60 +5,16 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drover_aws::{Dialect, Error, Params, Result};
-use drover_dynamotypes::{Item, Placeholders, Projection, item_from_json, item_from_text};
+use drover_dynamotypes::{Item, Projection, item_from_json, item_from_text};
 
-use super::bulky::{self, VALUES};
+use super::bulky;
+use super::expressions::Expressions;
 use crate::errors::{constraint, of_types};
-
-/// The parameters that predate expressions, and what replaces each.
-const LEGACY: [(&str, &str); 7] = [
-    ("AttributesToGet", "ProjectionExpression"),
-    ("AttributeUpdates", "UpdateExpression"),
-    ("Expected", "ConditionExpression"),
-    ("KeyConditions", "KeyConditionExpression"),
-    ("QueryFilter", "FilterExpression"),
-    ("ScanFilter", "FilterExpression"),
-    ("ConditionalOperator", "an expression"),
-];
-
-/// The expressions of one request, which share their placeholders.
-pub(super) struct Expressions<'a> {
-    params: Params<'a>,
-    placeholders: Placeholders,
-}
-
-impl<'a> Expressions<'a> {
-    pub fn of(params: Params<'a>) -> Result<Self> {
-        if let Some((legacy, successor)) = LEGACY.iter().find(|(legacy, _)| params.get(legacy).is_some()) {
-            return Err(Error::unsupported(format_args!("the parameter {legacy} (use {successor})")));
-        }
-        let names = params.get("ExpressionAttributeNames");
-        let placeholders = match bulky::text_of(params, VALUES) {
-            Some(text) => Placeholders::with_text(names, text),
-            None => Placeholders::new(names, params.get(VALUES)),
-        };
-        Ok(Self { params, placeholders: placeholders.map_err(of_types)? })
-    }
-
-    /// Parses the parameter `name`, if it is present.
-    pub fn parse<T>(
-        &mut self,
-        name: &str,
-        parser: fn(&mut Placeholders, &str) -> Result<T, drover_dynamotypes::Error>,
-    ) -> Result<Option<T>> {
-        self.params.string(name)?.map(|text| parser(&mut self.placeholders, text).map_err(of_types)).transpose()
-    }
-
-    /// Refuses unused placeholders.
-    pub fn finish(self) -> Result<()> {
-        self.placeholders.finish().map_err(of_types)
-    }
-}
 
 /// The projection of a request that has no other expression.
 pub(super) fn projection(params: Params<'_>) -> Result<Option<Projection>> {
     let mut expressions = Expressions::of(params)?;
-    let projection = expressions.parse("ProjectionExpression", Placeholders::projection)?;
+    let projection = expressions.projection()?;
     expressions.finish().map(|()| projection)
 }
 

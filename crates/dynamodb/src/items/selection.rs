@@ -1,9 +1,10 @@
 //! Which items of a page the client wants, and which of their attributes.
 
 use drover_aws::{Error, Params, Result};
-use drover_dynamotypes::{Condition, Item, Placeholders, Projection};
+use drover_dynamotypes::{Condition, Item, Projection};
 
-use super::request::{Expressions, choice, numbered};
+use super::expressions::Expressions;
+use super::request::{choice, numbered};
 use super::response::{Text, projected};
 use crate::errors::invalid;
 use crate::table::{Index, Table};
@@ -23,17 +24,18 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn parse(params: Params<'_>, expressions: &mut Expressions<'_>) -> Result<Self> {
+    pub fn parse(params: Params<'_>, expressions: &mut Expressions<'_>, legacy_filter: &str) -> Result<Self> {
         let options = [
             ("SPECIFIC_ATTRIBUTES", Select::Specific),
             ("COUNT", Select::Count),
             ("ALL_ATTRIBUTES", Select::All),
             ("ALL_PROJECTED_ATTRIBUTES", Select::AllProjected),
         ];
-        let filter = expressions.parse("FilterExpression", Placeholders::filter)?;
-        let projection = expressions.parse("ProjectionExpression", Placeholders::projection)?;
+        let filter = expressions.filter(legacy_filter)?;
+        let projection = expressions.projection()?;
         let refuse = |message: &str| Err(numbered(Error::validation(message)));
-        let conflict = |with| refuse(&format!("Cannot specify the ProjectionExpression when choosing to get {with}"));
+        let source = if params.get("AttributesToGet").is_some() { "AttributesToGet" } else { "ProjectionExpression" };
+        let conflict = |with| refuse(&format!("Cannot specify the {source} when choosing to get {with}"));
         let select = match (choice(params, "Select", &options)?, &projection) {
             (None | Some(Select::Specific), Some(_)) => Ok(Select::Specific),
             (Some(Select::Count), Some(_)) => conflict("only the Count"),

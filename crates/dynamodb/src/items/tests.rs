@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_adapter::{Command, Txn};
 use drover_aws::{Dialect, Params, Reply, Result};
+use drover_dynamotypes::item_from_json;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, Interval};
 use futures::executor::block_on;
@@ -63,7 +64,8 @@ impl Fixture {
 
     fn page(&mut self, input: &Json) -> Result<Json> {
         let params = Params::of(input, "input")?;
-        let parse = if params.get("KeyConditionExpression").is_some() { Search::query } else { Search::scan };
+        let condition = params.get("KeyConditionExpression").or(params.get("KeyConditions"));
+        let parse = if condition.is_some() { Search::query } else { Search::scan };
         let read = parse(params)?.plan(params, self.table.clone(), self.max_time)?;
         Ok(parsed(block_on(read.run(&mut self.txn))?))
     }
@@ -170,7 +172,16 @@ fn a_cursor_without_an_item_resumes_at_the_unread_rows() {
     let rows = |start, end| Interval::new(row(start), End::Key(row(end).into())).unwrap();
     for (reverse, unread) in [(false, rows(5, 9)), (true, rows(1, 5))] {
         let order = Order { table: &table, index: None, reverse };
-        let cursor = order.cursor_before(&unread);
+        let cursor = order.cursor_before(&unread, true);
+        assert_eq!(json!(cursor), json!({"drover:position": {"S": "05"}}));
+        let of_release_0_4 = item_from_json(&json!({"drover:position": {"L": [{"B": "BQ=="}]}})).unwrap();
+        assert_eq!(order.resume(&rows(1, 9), &of_release_0_4, "outside"), Ok(Some(unread.clone())));
+        assert_eq!(order.cursor_before(&unread, false), of_release_0_4);
+        let mut namesake = example();
+        namesake.key.partition[0].name = "drover:position".into();
+        let other = Order { table: &namesake, ..order };
+        assert!(other.resume(&rows(1, 9), &cursor, "outside").is_err());
+        assert_eq!(other.resume(&rows(1, 9), &other.cursor_before(&unread, true), "outside"), Ok(Some(unread.clone())));
         assert_eq!(order.resume(&rows(1, 9), &cursor, "outside"), Ok(Some(unread)));
         assert_eq!(order.resume(&rows(6, 9), &cursor, "outside").unwrap_err().message(), "outside");
     }
@@ -202,7 +213,9 @@ fn invalid_queries_say_what_is_wrong() {
         (json!({"FilterExpression": "sk = :v"}), "Primary key attribute: sk"),
         (json!({"ExpressionAttributeValues": {":v": {"N": "0"}}}), "does not match schema type"),
         (json!({"IndexName": "absent"}), "does not have the specified index"),
-        (json!({"QueryFilter": {}}), "use FilterExpression"),
+        (json!({"QueryFilter": {}}), "Can not use both"),
+        (json!({"KeyConditions": {}}), "Can not use both"),
+        (json!({"ExclusiveStartKey": {"drover:position": {"S": "0é"}}}), "key is invalid"),
     ] {
         let error = Fixture::with([]).page(&merged(query(None, "pk = :v", "0"), options)).unwrap_err();
         assert!(error.message().contains(message), "{error}");
@@ -272,4 +285,27 @@ fn an_update_that_only_removes_creates_no_item() {
     assert!(table.items(json!({})).is_empty());
     table.write(Kind::Update, json!({"Key": key})).unwrap();
     assert_eq!(table.items(json!({})), [key]);
+}
+
+#[test]
+fn the_parameters_that_predate_expressions_write_and_read() {
+    let mut fixture = Fixture::with([red(0, 0, "a"), red(0, 1, "b"), red(1, 0, "b")]);
+    let is = |value: &str| json!({"ComparisonOperator": "EQ", "AttributeValueList": [{"S": value}]});
+    let update = json!({
+        "Key": key(0, 0), "Item": key(0, 0), "Expected": {"hidden": is("a"), "color": is("blue")},
+        "AttributeUpdates": {"hidden": {"Value": {"S": "c"}}},
+    });
+    for kind in [Kind::Put, Kind::Update, Kind::Delete] {
+        assert_eq!(fixture.write(kind, update.clone()).unwrap_err().message(), "The conditional request failed");
+    }
+    fixture.write(Kind::Update, merged(update, json!({"ConditionalOperator": "OR"}))).unwrap();
+    assert_eq!(fixture.items(json!({"ScanFilter": {"hidden": is("c")}})), [red(0, 0, "c")]);
+
+    let query = |options| merged(json!({"KeyConditions": {"pk": is("0")}}), options);
+    let filtered = query(json!({"QueryFilter": {"hidden": is("b")}, "AttributesToGet": ["sk", "pk"]}));
+    assert_eq!(fixture.items(filtered), [key(0, 1)]);
+    assert_eq!(fixture.items(query(json!({"ProjectionExpression": "sk, pk"}))), [key(0, 0), key(0, 1)]);
+
+    fixture.write(Kind::Update, json!({"Key": key(2, 0), "AttributeUpdates": {}, "Expected": {}})).unwrap();
+    assert_eq!(fixture.items(json!({"ScanFilter": {}})).len(), 4);
 }

@@ -77,6 +77,7 @@ pub(super) fn parse_actions(params: Params<'_>) -> Result<Vec<(&str, Action)>> {
         };
         let params = entry.required_object(name)?;
         params.get(required).ok_or_else(|| Error::missing(required))?;
+        params.refuse(&["Expected"])?;
         let action = Action::parse(kind, params)?;
         // The others count when they are applied.
         bytes += action.parts.decoded().map_or(0, |parts| item_size(&parts.item));

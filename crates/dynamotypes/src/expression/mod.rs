@@ -18,6 +18,7 @@
 
 mod condition;
 mod key_condition;
+pub mod legacy;
 mod operand;
 mod parser;
 mod path;

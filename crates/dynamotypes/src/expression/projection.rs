@@ -20,7 +20,12 @@ impl Projection {
 
     /// The selected part of `item`. Missing paths are left out, and elements of a list keep their order.
     pub fn apply(&self, item: &Item) -> Item {
-        assemble(self.paths.iter().filter_map(|path| Some((path, path.get(item)?))).collect())
+        // `AttributesToGet` has no limit, so the item must bound the work.
+        let paths = item.keys().flat_map(|name| {
+            let first = self.paths.partition_point(|path| *path.attribute < **name);
+            self.paths[first..].iter().take_while(move |path| *path.attribute == **name)
+        });
+        assemble(paths.filter_map(|path| Some((path, path.get(item)?))).collect())
     }
 
     /// The top-level attribute of each path.

@@ -1,13 +1,13 @@
 //! Updates. Every operand and every list index refers to the item as it was before the update.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::operand::{Budget, Operand, Undefined};
 use super::path::{Path, Slot};
 use super::projection::{assemble, check_disjoint};
-use crate::error::{Result, invalid};
+use crate::error::{Error, Result, invalid};
 use crate::value::{MAX_NESTING, TOO_DEEP};
 use crate::{Item, Number, Value, item_size};
 
@@ -16,6 +16,8 @@ use crate::{Item, Number, Value, item_size};
 pub struct Update {
     /// The paths are disjoint and ascending.
     actions: Vec<(Path, Action)>,
+    /// Whether it came from `AttributeUpdates`.
+    is_legacy: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -35,7 +37,12 @@ impl Update {
     pub(super) fn new(mut actions: Vec<(Path, Action)>) -> Result<Self> {
         check_disjoint(actions.iter().map(|(path, _)| path).collect())?;
         actions.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(Self { actions })
+        Ok(Self { actions, is_legacy: false })
+    }
+
+    /// Each path is a top-level attribute.
+    pub(super) fn legacy(actions: BTreeMap<Path, Action>) -> Self {
+        Self { actions: actions.into_iter().collect(), is_legacy: true }
     }
 
     /// Returns the updated item. For an item that does not exist, `old` is its key.
@@ -89,7 +96,10 @@ impl Update {
         let mut budget = Budget::new();
         let mut changes = Vec::with_capacity(self.actions.len());
         for (path, action) in &self.actions {
-            let value = action.evaluate(path, old)?;
+            let value = action.evaluate(path, old).map_err(|error| {
+                let is_mismatch = self.is_legacy && error == Error::from(Undefined::WrongType);
+                if is_mismatch { invalid("Type mismatch for attribute to update") } else { error }
+            })?;
             if let Some(value) = &value {
                 budget.spend(path.name_bytes() + value.size())?;
                 if 1 + path.steps.len() + value.nesting() > MAX_NESTING {
@@ -134,6 +144,8 @@ fn add(current: &Value, value: &Value) -> Result<Value> {
         (Value::Ss(set), Value::Ss(members)) => Ok(Value::Ss(set | members)),
         (Value::Ns(set), Value::Ns(members)) => Ok(Value::Ns(set | members)),
         (Value::Bs(set), Value::Bs(members)) => Ok(Value::Bs(set | members)),
+        // Only `AttributeUpdates` can add a list.
+        (Value::L(list), Value::L(more)) => Ok(Value::L([&list[..], &more[..]].concat())),
         _ => Err(Undefined::WrongType.into()),
     }
 }

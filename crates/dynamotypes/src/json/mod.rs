@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use reader::{Shape, read};
 use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value as Json};
 
 use crate::error::{Error, Result, invalid, invalid_parameter};
@@ -38,6 +39,11 @@ pub(crate) fn map_from_text(text: &str, max_bytes: usize) -> Result<Item> {
     let mut input = serde_json::Deserializer::from_str(text);
     let map = read(&mut input, Shape::M, max_bytes)?;
     input.end().map_err(malformed).map(|()| members(map))
+}
+
+/// Reads one value. It may stop early if that exceeds `max_bytes`.
+pub(crate) fn value_from_text(text: &RawValue, max_bytes: usize) -> Result<Value> {
+    read(text, Shape::Typed, max_bytes)
 }
 
 fn members(map: Value) -> Item {

@@ -3,6 +3,7 @@
 mod conditions;
 mod items;
 mod keys;
+mod legacy;
 mod numbers;
 mod parsing;
 mod updates;

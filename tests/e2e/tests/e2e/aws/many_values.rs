@@ -80,6 +80,11 @@ async fn long_lists_are_written_compared_and_imported() {
     let text = call(client, "PutItem", json!({"TableName": "Item", "Item": item(0, NUMBER)}).to_string()).await;
     assert!(text.unwrap_err().contains("STRING_VALUE cannot be converted to Map"));
 
+    let legacy = |members: String| format!(r#"{{"TableName":"Item","Key":{{"id":{{"N":"2"}}}},{members}}}"#);
+    let equal = format!(r#"{{"v":{{"ComparisonOperator":"EQ","AttributeValueList":[{long}]}}}}"#);
+    call(client, "UpdateItem", legacy(format!(r#""AttributeUpdates":{{"v":{{"Value":{long}}}}}"#))).await.unwrap();
+    call(client, "DeleteItem", legacy(format!(r#""Expected":{equal}"#))).await.unwrap();
+
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, format!(r#"{{"Item":{}}}"#, item(3, &long))).unwrap();
     let (path, address) = (file.path().display(), aws.address(1));
