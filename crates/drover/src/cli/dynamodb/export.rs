@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use super::reader::{BYTE_ORDER_MARK, for_each_line, parse_json};
+use super::reader::{BYTE_ORDER_MARK, decompressed, for_each_line, parse_json};
 
 const SUMMARY: &str = "manifest-summary.json";
 const FILES: &str = "manifest-files.json";
@@ -75,7 +75,7 @@ fn listed(directory: &Path) -> Result<Vec<DataFile>> {
     let total = read_summary(&summary).with_context(|| format!("{summary:?}"))?.item_count;
     let (mut files, mut items) = (Vec::new(), 0u64);
     let mut source = File::open(&manifest).with_context(|| format!("cannot open {manifest:?}"))?;
-    for_each_line(&manifest, &mut source, &mut |_, line| {
+    for_each_line(&manifest, &mut decompressed(&manifest, &mut source)?, &mut |_, line| {
         let entry: Entry = serde_json::from_value(parse_json(line)?)?;
         // The key starts with the bucket's prefix, which a download need not keep.
         let name = Path::new(&entry.data_file_s3_key).file_name().context("dataFileS3Key names no file")?;

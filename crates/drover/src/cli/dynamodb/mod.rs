@@ -1,4 +1,4 @@
-//! `drover dynamodb import`: loads the files of a DynamoDB export into a table.
+//! `drover dynamodb import`: loads the files of a DynamoDB export or scan into a table.
 //!
 //! The import is an ordinary client of the AWS port, so the node maintains indexes and TTLs. `export` finds the files,
 //! `reader` parses and checks them, and `writer` sends their items to the `table`. This file orders three passes: check,
@@ -12,6 +12,7 @@
 
 mod export;
 mod reader;
+mod scan;
 mod schema;
 mod table;
 #[cfg(test)]
@@ -39,7 +40,7 @@ const UNFINISHED: &str = "the import is unfinished; repeat it with --overwrite";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Check a DynamoDB JSON export, and load it into an existing table
+    /// Check a DynamoDB JSON export or the output of `aws dynamodb scan`, and load it into an existing table
     Import(ImportArgs),
 }
 
@@ -110,12 +111,24 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
 
 fn check(files: &[DataFile], schema: &Schema) -> Result<Counts> {
     let (mut counts, bar) = (Counts::default(), progress("checking", files.iter().map(|file| file.bytes).sum()));
+    let (mut unfinished, mut has_end) = (None, false);
     for file in files {
-        reader::read(file, &bar, &mut |_, item, _| {
+        let ends_scan = reader::read(file, &bar, &mut |_, item, _| {
             counts.items += 1;
             counts.expiring += u64::from(schema.has_ttl(&item));
             schema.key(&item).map(drop)
         })?;
+        match ends_scan {
+            Some(true) => has_end = true,
+            Some(false) => unfinished = Some(&file.path),
+            None => {}
+        }
+    }
+    if let Some(path) = unfinished.filter(|_| !has_end) {
+        anyhow::bail!(
+            "{path:?} is part of a scan whose last page is missing; scan without --max-items, --limit and \
+             --no-paginate, or extract this part with `jq .Items`"
+        );
     }
     Ok(counts)
 }

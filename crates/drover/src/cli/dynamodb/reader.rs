@@ -1,4 +1,4 @@
-//! Reads a data file one line at a time, and compares it with its manifest.
+//! Reads a data file one item at a time, and compares it with its manifest.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,23 +16,44 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::export::DataFile;
+use super::scan;
 
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The JSON of an item can be many times its 400 KB. This much still fits a request.
 pub const MAX_LINE_BYTES: usize = 15 << 20;
+pub const DAMAGED: &str = "the file is damaged or incomplete";
+/// This much of a file shows its format.
+const START_BYTES: u64 = 4096;
 const GZIP_SIGNATURE: &[u8] = b"\x1f\x8b";
 const EXPECTED: &str = r#"expected one item per line, such as {"Item":{"id":{"S":"a"}}}"#;
 
 /// Passes each item to `each`, with its line number and its text. Advances `bar` by the size of the file.
-pub fn read(file: &DataFile, bar: &ProgressBar, each: &mut dyn FnMut(u64, Item, &str) -> Result<()>) -> Result<()> {
+///
+/// For a scan, returns whether the file has its last page.
+pub fn read(
+    file: &DataFile,
+    bar: &ProgressBar,
+    each: &mut dyn FnMut(u64, Item, &str) -> Result<()>,
+) -> Result<Option<bool>> {
     let (path, mut items) = (&file.path, 0);
     let opened = File::open(path).with_context(|| format!("cannot open {path:?}"))?;
     let mut source = Checksummed { source: bar.wrap_read(opened), md5: Md5::new() };
-    for_each_line(path, &mut source, &mut |number, line| {
+    let mut each_text = |number: u64, text: &str| {
         items += 1;
-        let (item, text) = parse_item(line)?;
-        each(number, item, text)
-    })?;
+        each(number, parse_item(text)?, text)
+    };
+    let has_end = {
+        let (mut rest, mut start) = (decompressed(path, &mut source)?, Vec::new());
+        (&mut rest).take(START_BYTES).read_to_end(&mut start).with_context(|| format!("{path:?}: {DAMAGED}"))?;
+        let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start);
+        let text = &mut BufReader::new(Read::chain(start, rest));
+        if scan::recognizes(start) {
+            Some(scan::read(path, text, &mut each_text)?)
+        } else {
+            for_each_line(path, text, &mut |number, line| each_text(number, item_text(line)?))?;
+            None
+        }
+    };
     if let Some(expected) = &file.expected {
         let (count, checksum) = (expected.item_count, &expected.md5_checksum);
         let md5 = BASE64_STANDARD.encode(source.md5.finalize());
@@ -42,15 +63,22 @@ pub fn read(file: &DataFile, bar: &ProgressBar, each: &mut dyn FnMut(u64, Item, 
             "{path:?} has the MD5 {md5:?}, but the manifest says {checksum:?}; download it again"
         );
     }
-    Ok(())
+    Ok(has_end)
 }
 
-/// Passes each line that is not blank to `each`, with its number. An error names the file and the line.
-pub fn for_each_line(path: &Path, source: &mut dyn Read, each: &mut dyn FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+pub fn decompressed<'a>(path: &Path, source: &'a mut dyn Read) -> Result<Box<dyn BufRead + 'a>> {
     let mut source = BufReader::new(source);
     // A browser may decompress a download and keep its name.
     let is_gzip = source.fill_buf().with_context(|| format!("cannot read {path:?}"))?.starts_with(GZIP_SIGNATURE);
-    let text: &mut dyn BufRead = if is_gzip { &mut BufReader::new(MultiGzDecoder::new(source)) } else { &mut source };
+    Ok(if is_gzip { Box::new(BufReader::new(MultiGzDecoder::new(source))) } else { Box::new(source) })
+}
+
+/// Passes each line that is not blank to `each`, with its number. An error names the file and the line.
+pub fn for_each_line(
+    path: &Path,
+    text: &mut dyn BufRead,
+    each: &mut dyn FnMut(u64, &[u8]) -> Result<()>,
+) -> Result<()> {
     let mut buffer = Vec::new();
     for number in 1.. {
         match next_line(text, &mut buffer).with_context(|| place(path, number))? {
@@ -69,7 +97,7 @@ pub fn place(path: &Path, line: u64) -> String {
 fn next_line<'a>(text: &mut dyn BufRead, buffer: &'a mut Vec<u8>) -> Result<Option<&'a [u8]>> {
     buffer.clear();
     let read = text.take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', buffer);
-    let bytes = read.context("the file is damaged or incomplete")?;
+    let bytes = read.context(DAMAGED)?;
     ensure!(bytes <= MAX_LINE_BYTES, "the line is longer than {} MiB; {EXPECTED}", MAX_LINE_BYTES >> 20);
     Ok((bytes > 0).then(|| buffer.strip_prefix(BYTE_ORDER_MARK).unwrap_or(buffer).trim_ascii_end()))
 }
@@ -83,16 +111,18 @@ pub fn parse_json<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T> {
     })
 }
 
-fn parse_item(line: &[u8]) -> Result<(Item, &str)> {
+fn item_text(line: &[u8]) -> Result<&str> {
+    // The AWS CLI's other formats start like this.
+    let is_plain = line.first().is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+    ensure!(!is_plain || line.iter().any(|byte| *byte < b'\t'), "{EXPECTED}, or a scan with `--output json`");
     let object = parse_json::<&RawValue>(line)?.get();
     let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(object) else { bail!(EXPECTED) };
     ensure!(!fields.contains_key("Keys"), "this is an incremental export; only a full export can be imported");
-    ensure!(
-        !fields.contains_key("Items"),
-        "this is the output of a scan; convert it with `jq -c '{{Item: .Items[]}}'`"
-    );
-    let text = fields.get("Item").copied().filter(|_| fields.len() == 1).context(EXPECTED)?.get();
-    item_from_text(text).map(|item| (item, text)).map_err(|error| {
+    Ok(fields.get("Item").copied().filter(|_| fields.len() == 1).context(EXPECTED)?.get())
+}
+
+fn parse_item(text: &str) -> Result<Item> {
+    item_from_text(text).map_err(|error| {
         let is_untyped = matches!(error, Error::Serialization(_));
         let advice = if is_untyped { r#"; values must be DynamoDB JSON, such as {"S":"a"}"# } else { "" };
         anyhow!("{:.300}{advice}", escape_controls(&error.to_string(), &[]))

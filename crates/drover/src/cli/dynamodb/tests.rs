@@ -19,6 +19,10 @@ fn gzip(text: &str) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+fn scan(items: usize, token: Option<&str>) -> String {
+    format!("{:#}", json!({"Count": items, "Items": vec![json!({"id": {"S": "a"}}); items], "NextToken": token}))
+}
+
 fn count(path: &Path) -> Result<u64, String> {
     let id = json!([{"AttributeName": "id", "AttributeType": "S"}]);
     let types = json!([id[0], {"AttributeName": "rank", "AttributeType": "N"}]);
@@ -53,7 +57,8 @@ fn a_bad_line_is_named_with_its_cause() {
         (r#"{"Item":{"id":{"S":"a"},"rank":{"S":"1"}}}"#, "create the global index after"),
         (r#"{"Item":{"id":"a"}}"#, "must be DynamoDB JSON"),
         (r#"{"Keys":{},"NewImage":{}}"#, "incremental"),
-        (r#"{"Items":[]}"#, "'{Item: .Items[]}'"),
+        (r#"{"Items":[]}"#, "expected one item per line"),
+        ("None\t2\t2", "--output json"),
         ("$ion_1_0 {Item:{}}", "Amazon Ion"),
         ("{\0}\0", "UTF-8"),
         (&ITEM.replace('a', &"a".repeat(500_000)), "size"),
@@ -68,10 +73,15 @@ fn a_bad_line_is_named_with_its_cause() {
 
 #[test]
 fn a_line_with_one_wrong_byte_is_one_item_or_a_printable_error() {
-    let line = br#"{"Item":{"id":{"S":"\u001b"},"rank":{"N":"-1e2"},"m":{"M":{"\u001b":{"L":[{"BS":["YQ=="]}]}}}}}"#;
+    let item = r#"{"id":{"S":"\u001b"},"rank":{"N":"-1e2"},"m":{"M":{"\u001b":{"L":[{"BS":["YQ=="]}]}}}}"#;
+    assert_survives_a_wrong_byte(format!(r#"{{"Item":{item}}}"#).as_bytes());
+    assert_survives_a_wrong_byte(format!(r#"{{"Items":[{item}],"Count":1}}"#).as_bytes());
+}
+
+fn assert_survives_a_wrong_byte(line: &[u8]) {
     assert_eq!(count_file(line), Ok(1));
     for (at, byte) in (0..line.len()).flat_map(|at| b"\0\x1b\xff\"\\[}9".map(|byte| (at, byte))) {
-        let mut line = *line;
+        let mut line = line.to_vec();
         line[at] = byte;
         match count_file(&line) {
             Ok(items) => assert_eq!(items, 1),
@@ -81,10 +91,11 @@ fn a_line_with_one_wrong_byte_is_one_item_or_a_printable_error() {
 }
 
 #[test]
-fn every_truncation_of_a_compressed_file_is_refused() {
-    let whole = gzip(&ITEM.repeat(3));
-    for length in 1..whole.len() {
-        assert!(count_file(&whole[..length]).is_err(), "{length}");
+fn every_truncation_of_a_compressed_file_or_a_scan_is_refused() {
+    for whole in [gzip(&ITEM.repeat(3)), gzip(&scan(200, None)), scan(2, None).into()] {
+        for length in 1..whole.len() {
+            assert!(count_file(&whole[..length]).is_err(), "{length}");
+        }
     }
 }
 
@@ -122,4 +133,28 @@ fn only_ttls_and_earlier_items_explain_another_count() {
     let agrees = |stored, was_empty| Counts { items: 5, expiring: 1 }.compare(stored, was_empty).0 == Exit::Done;
     assert_eq!([3, 4, 5, 6].map(|stored| agrees(stored, true)), [false, true, true, false]);
     assert_eq!([3, 6].map(|stored| agrees(stored, false)), [false, true]);
+}
+
+#[test]
+fn a_scan_is_read_in_any_layout_if_it_has_its_last_page() {
+    let (whole, first) = (scan(2, None), scan(1, Some("next")));
+    let compact: serde_json::Value = whole.parse().unwrap();
+    let windows = format!("\u{feff}{}\r\n", whole.replace('\n', "\r\n"));
+    for text in [compact.to_string(), compact["Items"].to_string(), windows, format!("{first}\n{}", scan(1, None))] {
+        assert_eq!([count_file(text.as_bytes()), count_file(&gzip(&text))], [Ok(2), Ok(2)], "{text}");
+    }
+    for (text, cause) in [
+        (first.clone(), "last page is missing"),
+        (whole.replace("id", "other"), "line 4: the item lacks"),
+        (whole.replace("Items", "Other"), "missing field `Items`"),
+        (format!("{whole}\nAn error occurred"), "line 17: this is not the JSON of a scan"),
+        (format!("[\"{}", "a".repeat(reader::MAX_LINE_BYTES + 1)), "longer than 15 MiB"),
+    ] {
+        let error = count_file(text.as_bytes()).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("9.json"), first).unwrap();
+    fs::write(dir.path().join("10.json"), whole).unwrap();
+    assert_eq!(count(dir.path()), Ok(3));
 }
