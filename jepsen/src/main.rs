@@ -126,7 +126,7 @@ struct RunArgs {
     /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
     #[arg(long)]
     etcd: bool,
-    /// Use the Redis port, with the workloads append, wr, register, bank and queue.
+    /// Use the Redis port, with the workloads append, wr, register, bank, queue and stream.
     #[arg(long, conflicts_with_all = ["etcd", "watch"])]
     redis: bool,
     /// Use the AWS port, with the workloads append, index and fifo.

@@ -104,11 +104,9 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             let watch = light(true, &[Bank, Expiry], &[Kill, Partition, Move]);
             let both = light(true, &[Bank, Expiry, Clear], &[Adopt, Split, Merge, Kill]);
             let etcd = Test { etcd: true, ..light(true, Kind::ETCD, &[Move, Kill, Partition]) };
-            let redis = [&[Append, Kind::Queue][..], &[Kind::Wr, Kind::Register, Bank]].map(|kinds| Test {
-                redis: true,
-                watch: false,
-                ..light(true, kinds, &[Move, Kill, Partition])
-            });
+            let redis = [&[Append, Kind::Queue][..], &[Kind::Wr, Kind::Register, Bank], &[Kind::Stream]];
+            let redis =
+                redis.map(|kinds| Test { redis: true, watch: false, ..light(true, kinds, &[Move, Kill, Partition]) });
             let aws = [&[Append, Kind::Index][..], &[Kind::Fifo]].map(|kinds| Test {
                 aws: true,
                 watch: false,
@@ -293,7 +291,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 33);
+        assert_eq!(ci.len(), 34);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 162);
@@ -321,7 +319,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=33).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=34).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -337,7 +335,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 33);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 34);
     }
 
     /// Returns the results of an empty run.

@@ -17,6 +17,7 @@ mod pairs;
 mod queue;
 mod sets;
 mod settle;
+mod stream;
 pub mod watch;
 
 use std::collections::BTreeMap;
@@ -86,6 +87,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
         Kind::Queue => queue::check(&ops).into(),
+        Kind::Stream => stream::check(&ops),
         Kind::Index => index::check(&ops),
         Kind::Fifo => fifo::check(&ops).into(),
         // `etcd::check` checks it, together with the watch events.

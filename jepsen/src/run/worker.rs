@@ -72,6 +72,7 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Once => all("once"),
             Kind::Lease => all("lease"),
             Kind::Queue => all("queue"),
+            Kind::Stream => all("stream"),
             // `Nemesis::sampled` has their keys.
             Kind::Index | Kind::Fifo => Vec::new(),
             Kind::Clear => ["d", "k", "r"].map(|letter| format!("{CLEARED}{letter}")).to_vec(),

@@ -49,6 +49,10 @@ impl Clients {
         }
     }
 
+    pub(super) fn redis(&self) -> &RedisClient {
+        self.redis.as_ref().expect("`Test::kinds` requires the Redis port")
+    }
+
     pub(super) fn aws(&self) -> &AwsClient {
         self.aws.as_ref().expect("`Test::kinds` requires the AWS port")
     }

@@ -12,6 +12,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::Kind;
+use super::redis::stream::GROUPS;
 use crate::cluster::RANGES;
 
 /// Keys per range in the `monotonic` workload.
@@ -50,7 +51,7 @@ pub struct Generator {
     snapshots: Vec<(u64, u64)>,
     /// Settled puts, with the expiry of their idempotency keys.
     sent: VecDeque<Value>,
-    /// Received messages that the client has yet to delete.
+    /// Received messages that the client has yet to delete or acknowledge.
     received: VecDeque<Value>,
     /// Messages that the client left undeleted, so that their receipts become stale.
     abandoned: VecDeque<Value>,
@@ -166,6 +167,7 @@ impl Generator {
             Kind::Queue => self.queue(),
             Kind::Index => self.index(),
             Kind::Fifo => self.fifo(),
+            Kind::Stream => self.stream(),
             Kind::Once => {
                 let key = self.range("once", self.unique());
                 Request { f: "once", value: json!({"key": key, "named": self.rng.random_bool(0.5)}) }
@@ -200,12 +202,35 @@ impl Generator {
         }
     }
 
-    fn fifo(&mut self) -> Request {
+    /// A received message to delete or acknowledge. The client leaves some of them until much later.
+    fn finished(&mut self) -> Option<Value> {
         if self.rng.random_ratio(1, 10) {
             self.abandoned.extend(self.received.pop_front());
         }
         let messages = if self.rng.random_ratio(1, 40) { &mut self.abandoned } else { &mut self.received };
-        match messages.pop_front() {
+        messages.pop_front()
+    }
+
+    /// As in `queue`, the groups fall behind and catch up in turn.
+    fn stream(&mut self) -> Request {
+        if let Some(value) = self.finished() {
+            return Request { f: "ack", value };
+        }
+        let (key, adds) = (self.range("stream", 0), if self.drawn % 60 < 15 { 0.7 } else { 0.2 });
+        if self.rng.random_bool(adds) {
+            return Request { f: "add", value: json!({"key": key, "element": self.unique()}) };
+        }
+        let value = json!({
+            "key": key, "group": GROUPS.choose(&mut self.rng), "consumer": self.client.to_string(),
+            "count": self.rng.random_range(1..=4), "blocks": self.rng.random_bool(0.7),
+            // Without a minimum, a claim races with the owner's acknowledgement.
+            "idle_ms": if self.rng.random_bool(0.5) { 0 } else { 1000 },
+        });
+        Request { f: ["claim", "history", "take", "take", "take", "take"][self.rng.random_range(0..6)], value }
+    }
+
+    fn fifo(&mut self) -> Request {
+        match self.finished() {
             Some(value) => Request { f: "delete", value },
             None if self.rng.random_bool(0.6) => {
                 Request { f: "send", value: json!({"group": self.rng.random_range(0..5), "element": self.unique()}) }

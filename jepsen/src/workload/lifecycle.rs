@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::aws::fifo::drain;
 use super::generate::Request;
 use super::perform::{account, perform};
+use super::redis::stream;
 use super::{Clients, Kind};
 use crate::cluster::RANGES;
 
@@ -22,6 +23,9 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// If it cannot be written.
 pub async fn set_up(kind: Kind, clients: &Clients) -> Result<(), Error> {
+    if kind == Kind::Stream {
+        return stream::create_groups(clients.redis()).await;
+    }
     if kind != Kind::Bank {
         return Ok(());
     }
@@ -50,8 +54,8 @@ pub async fn final_reads(
             recorder.invoke(&who, request.f, request.value.clone());
             let ended = perform(kind, clients, &request).await;
             let (is_read, why) = (ended.kind == Type::Ok, ended.error.clone());
-            // Reads have no effect, so an unknown outcome counts as a failure.
-            let kind_of_end = if is_read { Type::Ok } else { Type::Fail };
+            // Only a consumer group's reads have an effect, so another unknown outcome counts as a failure.
+            let kind_of_end = if is_read || kind == Kind::Stream { ended.kind } else { Type::Fail };
             recorder.end(&who, request.f, Completion { kind: kind_of_end, ..ended });
             if is_read {
                 break;
@@ -89,6 +93,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::LongFork => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Predicate => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
         Kind::Queue => all("queue").map(|key| Request { f: "remaining", value: json!({"key": key}) }).collect(),
+        Kind::Stream => stream::final_requests(),
         Kind::Index => ["audit", "scan"].map(|f| Request { f, value: Value::Null }).to_vec(),
         Kind::Fifo => unreachable!("the queue is drained instead"),
         Kind::Lease => vec![Request { f: "all-expired", value: Value::Null }],

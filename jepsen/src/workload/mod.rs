@@ -2,8 +2,8 @@
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
 //! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
-//! needs the etcd port, `queue` the Redis port, `index` and `fifo` the AWS port, and the others use features of the
-//! native client.
+//! needs the etcd port, `queue` and `stream` the Redis port, `index` and `fifo` the AWS port, and the others use
+//! features of the native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
@@ -75,11 +75,13 @@ pub enum Kind {
     Index,
     /// Sends, receives and deletes on an SQS FIFO queue.
     Fifo,
+    /// Adds to Redis streams, whose consumer groups read, claim and acknowledge the entries.
+    Stream,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 19] = [
+    pub const ALL: [Kind; 20] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -99,13 +101,14 @@ impl Kind {
         Kind::Queue,
         Kind::Index,
         Kind::Fifo,
+        Kind::Stream,
     ];
     /// The workloads that run through the native client.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 4).0;
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 5).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
     /// The workloads that run through the Redis port.
-    pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue];
+    pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue, Kind::Stream];
     /// The workloads that run through the AWS port.
     pub const AWS: &[Kind] = &[Kind::Append, Kind::Index, Kind::Fifo];
 
@@ -131,6 +134,7 @@ impl Kind {
             Kind::Queue => "queue",
             Kind::Index => "index",
             Kind::Fifo => "fifo",
+            Kind::Stream => "stream",
         }
     }
 
@@ -154,7 +158,7 @@ impl Kind {
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,
-            Kind::Queue | Kind::Index | Kind::Fifo => return None,
+            Kind::Queue | Kind::Index | Kind::Fifo | Kind::Stream => return None,
         };
         Some((all / clients.max(1)).max(1))
     }

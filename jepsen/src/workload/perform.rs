@@ -20,6 +20,7 @@ use super::etcd::lease::lease;
 use super::generate::{Request, STAMPED, all_expiring};
 use super::once::once;
 use super::redis::queue::queue;
+use super::redis::stream::stream;
 use super::settle::settle;
 use super::{Clients, Kind};
 use crate::cluster::RANGES;
@@ -45,7 +46,8 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Once => once(clients, request).await,
         Kind::Index => index(clients.aws(), request).await,
         Kind::Fifo => fifo(clients.aws(), request).await,
-        Kind::Queue => queue(clients.redis.as_ref().expect("`Test::kinds` requires the Redis port"), request).await,
+        Kind::Queue => queue(clients.redis(), request).await,
+        Kind::Stream => stream(clients.redis(), request).await,
         Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,
     };
     done.unwrap_or_else(|error| failed(&request.value, &error))

@@ -7,6 +7,7 @@
 mod connection;
 mod kv;
 pub(super) mod queue;
+pub(super) mod stream;
 
 use bytes::Bytes;
 use drover_client::{Client, Error};
@@ -19,8 +20,8 @@ use connection::Connection;
 
 /// The served keyspace.
 pub const REDIS_KEYSPACE: &str = "redis";
-/// Stored keys that divide the bank and the ranges. The last separates a queue's head from its elements.
-const SPLITS: [&str; 4] = ["bank/4", "h", "o", "p/queue/000000\0\x01\0"];
+/// Stored keys that divide the bank and the ranges. The last two separate a queue's and a stream's head from the rest.
+const SPLITS: [&str; 5] = ["bank/4", "h", "o", "p/queue/000000\0\x01\0", "p/stream/000000\0\x01\0"];
 
 /// A client of the Redis port that uses its nodes in turn.
 #[derive(Debug, Clone)]
