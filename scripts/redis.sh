@@ -2,6 +2,8 @@
 # them on the PATH.
 # shellcheck shell=bash
 
+SIDEKIQ_RELEASE=6.4.1
+
 # Unpacks Debian 12's programs with their libraries. Installing them would start a server.
 install_redis() (
     ! { reports "$REDIS_RELEASE" redis-server --version && reports "$REDIS_RELEASE" redis-cli --version; } || return 0
@@ -48,7 +50,7 @@ install_tcl_tests() (
 # Installs Ruby, and unpacks Debian 12's Sidekiq with its gems.
 install_sidekiq() (
     have ruby || install_packages ruby || die "the tests need Ruby; run: sudo apt-get install -y ruby"
-    release=6.4.1 directory="$REDIS_CLIENTS/sidekiq"
+    release="$SIDEKIQ_RELEASE" directory="$REDIS_CLIENTS/sidekiq"
     [[ ! -e "$directory/.complete-$release" ]] || return 0
     say "installing Sidekiq into $directory"
     enter_temporary_directory
@@ -58,16 +60,17 @@ install_sidekiq() (
     touch "$directory/.complete-$release"
 )
 
-# Installs PHP, and unpacks Debian 12's Laravel queue with the PHP libraries that it depends on.
-install_laravel() (
+# Installs PHP, and unpacks Debian 12's packages of a framework with the PHP libraries that they depend on.
+#   install_php NAME RELEASE PACKAGE...
+install_php() (
     php --ri redis &>/dev/null && php --ri mbstring &>/dev/null || install_packages php-{cli,mbstring,redis} ||
         die "the deep tier needs PHP; run: sudo apt-get install -y php-cli php-mbstring php-redis"
-    release=8.83.26 directory="$REDIS_CLIENTS/laravel"
+    release="$2" directory="$REDIS_CLIENTS/$1" packages=("${@:3}")
     [[ ! -e "$directory/.complete-$release" ]] || return 0
-    say "installing Laravel into $directory"
+    say "installing $1 into $directory"
     enter_temporary_directory
     debian_get deb bookworm install --download-only --no-install-recommends php-cli \
-        php-illuminate-{events,queue,redis}="$release+*" || die "cannot download Laravel $release from Debian 12"
+        "${packages[@]/%/=$release+*}" || die "cannot download $1 $release from Debian 12"
     unpack_afresh "$directory" archives/php-*_all.deb
     touch "$directory/.complete-$release"
 )
@@ -82,9 +85,11 @@ unpack_afresh() {
     done
 }
 
-# Installs RQ, Celery and Laravel, and the foreign test suites.
+# Installs the job queues of PHP and Python, and the foreign test suites.
 install_redis_clients() {
-    install_laravel
+    install_php laravel 8.83.26 php-illuminate-{events,queue,redis}
+    install_php symfony 5.4.53 php-symfony-{event-dispatcher,messenger,redis-messenger}
+    python_environment "$REDIS_CLIENTS/python-streams" tests/e2e/programs/redis/requirements-streams.txt
     python_environment "$REDIS_CLIENTS/python" tests/e2e/programs/redis/requirements.txt
     python_sources "$REDIS_CLIENTS" tests/e2e/programs/redis/sources.txt
     install_tcl_tests

@@ -14,3 +14,12 @@ def square(number: int) -> int:
     with Path("done").open("a") as done:
         done.write(f"{number}\n")
     return number * number
+
+
+def payload(number: int) -> str:
+    return f"{number:08}" * 512
+
+
+def square_with_payload(number: int, text: str) -> int:
+    assert text == payload(number)
+    return square(number)

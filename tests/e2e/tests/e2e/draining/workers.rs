@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use drover_keys::NodeId;
@@ -13,16 +12,12 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
 use super::{FULL_MEGABYTES, Small};
-use crate::programs::{Process, command, confined, script};
+use crate::programs::{Process, confined, program, script};
 
 const JOBS: usize = 300;
 
-fn installed(path: &str) -> PathBuf {
-    Path::new(&std::env::var_os("REDIS_CLIENTS").expect("scripts/test sets REDIS_CLIENTS")).join(path)
-}
-
-fn python(name: &str) -> Command {
-    let mut python = command(installed("python/bin/python"));
+fn python(id: &str, name: &str) -> Command {
+    let mut python = program(id);
     python.arg("-B").arg(script(name));
     python
 }
@@ -70,9 +65,8 @@ async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
 #[ignore = "deep tier"]
 fn sidekiq_drains_a_full_disk_as_root() {
     let ruby = |_: &str| {
-        let mut ruby = command("ruby");
+        let mut ruby = program("sidekiq");
         ruby.arg(script("redis/backlog/with_sidekiq.rb"));
-        ruby.env("GEM_PATH", installed("sidekiq/usr/share/rubygems-integration/all"));
         ruby
     };
     confined(drain(ruby, &["work"]));
@@ -82,8 +76,7 @@ fn sidekiq_drains_a_full_disk_as_root() {
 #[ignore = "deep tier"]
 fn laravel_drains_a_full_disk_as_root() {
     let php = |_: &str| {
-        let mut php = command("php");
-        php.arg("-d").arg(format!("include_path={}", installed("laravel/usr/share/php").display()));
+        let mut php = program("laravel");
         php.arg(script("redis/backlog/with_laravel.php"));
         php
     };
@@ -94,8 +87,8 @@ fn laravel_drains_a_full_disk_as_root() {
 #[ignore = "deep tier"]
 fn bullmq_drains_a_full_disk_as_root() {
     let node = |_: &str| {
-        let mut node = command("node");
-        node.arg(script("redis/backlog/with_bullmq.cjs")).env("NODE_PATH", installed("bullmq/node_modules"));
+        let mut node = program("bullmq");
+        node.arg(script("redis/backlog/with_bullmq.cjs"));
         node
     };
     confined(drain(node, &["work"]));
@@ -107,9 +100,9 @@ fn rq_drains_a_full_disk_as_root() {
     // The stock `rq worker` runs each job in a process with a new connection.
     let rq = |role: &str| {
         if role != "worker" {
-            return python("redis/backlog/with_rq.py");
+            return python("rq", "redis/backlog/with_rq.py");
         }
-        let mut rq = command(installed("python/bin/python"));
+        let mut rq = program("rq");
         rq.args(["-B", "-m", "rq.cli"]).env("PYTHONPATH", script("redis/backlog"));
         rq
     };
@@ -119,5 +112,5 @@ fn rq_drains_a_full_disk_as_root() {
 #[test]
 #[ignore = "deep tier"]
 fn celery_drains_a_full_disk_as_root() {
-    confined(drain(|_| python("redis/draining_celery.py"), &["work"]));
+    confined(drain(|_| python("celery", "redis/draining_celery.py"), &["work"]));
 }

@@ -150,7 +150,7 @@ async fn the_lock_service_and_the_go_client_exclude_each_other() {
     grant(client, [1, 2]).await;
     client.call(lock(1)).await.unwrap();
     let endpoints = format!("--endpoints={}", etcd.address(1));
-    let mut etcdctl = tokio::process::Command::new("etcdctl");
+    let mut etcdctl = tokio::process::Command::from(crate::programs::program("etcdctl"));
     etcdctl.args([
         &endpoints,
         "lock",

@@ -179,7 +179,7 @@ async fn an_import_authenticates_with_a_certificate_or_a_password() {
     grant(&setup.source, 1, 3_600).await;
     put_leased(&setup.source, "k", 1).await;
     for line in ["user add root:secret", "auth enable"] {
-        let mut etcdctl = Command::new("etcdctl");
+        let mut etcdctl = Command::from(crate::programs::program("etcdctl"));
         etcdctl.args(["--command-timeout=60s", "--endpoints", &setup.reference.address()]).args(line.split(' '));
         assert!(etcdctl.output().await.unwrap().status.success(), "{line}");
     }

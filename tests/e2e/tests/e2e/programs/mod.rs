@@ -2,7 +2,9 @@
 
 pub mod balancer;
 pub mod jobs;
+mod page;
 mod process;
+mod table;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,7 +12,8 @@ use std::process::Command;
 
 use drover_subprocess::{assert_passes, this_test};
 
-pub use self::process::{Process, command};
+pub use self::process::Process;
+pub use self::table::{program, wrapper};
 
 /// A file in `tests/e2e/programs`.
 pub fn script(name: &str) -> PathBuf {

@@ -14,13 +14,6 @@ pub struct Process {
     log: PathBuf,
 }
 
-/// A command that inherits no endpoints, proxies or credentials from the environment.
-pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new(program);
-    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
-    command
-}
-
 impl Process {
     /// Starts the program in the directory of `log`, which receives all its output.
     pub fn start(mut command: Command, log: PathBuf) -> Self {

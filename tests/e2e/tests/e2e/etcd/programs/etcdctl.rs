@@ -5,12 +5,12 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
 
 use super::urls;
 use crate::etcd::Etcd;
-use crate::programs::{Process, command, script};
+use crate::programs::{Process, script, wrapper};
 
 async fn run_script(builder: ClusterBuilder) {
     let etcd = Etcd::start(builder.data_groups(2)).await;
     etcd.churn().await.place(b"fruit/b", etcd.cluster.data_groups()[1]).await.unwrap();
-    let mut bash = command("bash");
+    let mut bash = wrapper("bash", "etcdctl");
     bash.arg(script("etcdctl.sh")).arg(drover_binary().unwrap());
     bash.env("ETCDCTL_ENDPOINTS", urls(&etcd)).env("DROVER_ENDPOINTS", etcd.cluster.endpoints().join(","));
     bash.envs(etcd.cluster.certs_dir().map(|dir| ("DROVER_CERTS_DIR", dir)));

@@ -1,5 +1,6 @@
 //! Patroni, which uses the JSON gateway, with real PostgreSQL servers.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use drover_keys::GroupId;
@@ -8,9 +9,8 @@ use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use serde_json::json;
 
-use super::installed;
 use crate::etcd::{Etcd, range};
-use crate::programs::{Process, command, confined};
+use crate::programs::{Process, confined, program, wrapper};
 
 /// Patroni's default.
 const TTL: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ impl Member {
             "postgresql": {
                 "listen": postgres.address(),
                 "connect_address": postgres.address(),
-                "bin_dir": installed("postgresql/bin"),
+                "bin_dir": Path::new(program("postgresql").get_program()).parent(),
                 "data_dir": dir.join("data"),
                 "pgpass": dir.join("pgpass"),
                 "authentication": { "superuser": { "username": "postgres" }, "replication": { "username": "replicator" } },
@@ -50,15 +50,15 @@ impl Member {
             },
         });
         std::fs::write(dir.join("patroni.yml"), config.to_string()).unwrap();
-        let mut patroni = command("unshare");
+        let mut patroni = wrapper("unshare", "patroni");
         patroni.args(["--pid", "--ipc", "--kill-child", "--mount-proc"]).args(AS_NOBODY.split_whitespace());
-        patroni.arg(installed("python/bin/patroni")).arg("patroni.yml");
+        patroni.args(["patroni", "patroni.yml"]);
         Self { process: Process::start(patroni, dir.join("patroni.log")), postgres, _api: api }
     }
 
     async fn query(&mut self, sql: &str) -> Result<String, String> {
         self.process.assert_running();
-        let mut psql = tokio::process::Command::from(command(installed("postgresql/bin/psql")));
+        let mut psql = tokio::process::Command::from(program("postgresql"));
         psql.args(["-XAtqc", sql, &format!("postgresql://postgres@{}", self.postgres.address())]);
         let output = psql.kill_on_drop(true).output().await.unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

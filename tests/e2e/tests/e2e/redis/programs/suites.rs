@@ -8,8 +8,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
 
-use super::installed;
-use crate::programs::{Process, balancer, command, confined, script};
+use crate::programs::{Process, balancer, confined, program, script};
 use crate::redis::{Redis, head_key, text};
 
 /// `splits` lie among the keys that the suite uses in `database`.
@@ -34,14 +33,14 @@ async fn run(mut suite: Command, database: u8, splits: &[&str]) {
 }
 
 fn library(name: &str, database: u8, splits: &[&str]) {
-    let mut suite = command(installed("python/bin/python"));
+    let mut suite = program(name);
     suite.args([script("suite.py"), script("redis/suites.toml")]).arg(name);
     confined(run(suite, database, splits));
 }
 
 fn tcl(unit: &str, splits: &[&str]) {
-    let mut suite = command(installed("python/bin/python"));
-    suite.arg(script("tcl.py")).arg(unit).env("REDIS_CLIENTS", installed(""));
+    let mut suite = program("redis-tcl");
+    suite.arg(script("tcl.py")).arg(unit);
     confined(run(suite, 0, splits));
 }
 
@@ -59,8 +58,12 @@ suites! {
     kombu_passes_its_tests_as_root: library("kombu", 0, &["_", "unacked"]);
     redis_py_passes_its_tests_as_root: library("redis-py", 0, &["A", "a"]);
     rq_passes_its_tests_as_root: library("rq", 4, &["rq:", "rq:job:8"]);
+    tcl_bitfield_passes_as_root: tcl("bitfield", &["a", "bits"]);
+    tcl_bitops_passes_as_root: tcl("bitops", &["a{t}", "str"]);
+    tcl_consumer_groups_pass_as_root: tcl("type/stream-cgroups", &["mystream", "x"]);
     tcl_expire_passes_as_root: tcl("expire", &["a", "key2"]);
     tcl_hash_passes_as_root: tcl("type/hash", &["bighash", "myhash"]);
+    tcl_hyperloglog_passes_as_root: tcl("hyperloglog", &["a", "hll1{t}"]);
     tcl_incr_passes_as_root: tcl("type/incr", &["a", "n"]);
     tcl_keyspace_passes_as_root: tcl("keyspace", &["foo2", "mykey2"]);
     tcl_list_passes_as_root: tcl("type/list", &["blist1{t}", "mylist"]);
@@ -72,6 +75,8 @@ suites! {
     tcl_scan_passes_as_root: tcl("scan", &["hash", "key:5"]);
     tcl_scripting_passes_as_root: tcl("scripting", &["a", "mykey"]);
     tcl_set_passes_as_root: tcl("type/set", &["myset", "set2{t}"]);
+    tcl_sharded_pubsub_passes_as_root: tcl("pubsubshard", &["a"]);
+    tcl_sort_passes_as_root: tcl("sort", &["tosort", "weight_5"]);
     tcl_stream_passes_as_root: tcl("type/stream", &["mystream", "s2{t}"]);
     tcl_string_passes_as_root: tcl("type/string", &["bar{t}", "x{t}"]);
     tcl_zset_passes_as_root: tcl("type/zset", &["myzset", "zseta{t}"]);

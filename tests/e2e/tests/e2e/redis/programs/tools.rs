@@ -5,13 +5,13 @@ use std::fs::File;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
-use crate::programs::command;
+use crate::programs::program;
 use crate::redis::{Redis, head_key};
 
 /// Returns the output of a command line, which must succeed without a warning.
 async fn run(redis: &Redis, line: &str, input: &str) -> String {
-    let (program, arguments) = line.split_once(' ').unwrap();
-    let (mut tool, path) = (tokio::process::Command::from(command(program)), redis.cluster.dir().join("input"));
+    let (id, arguments) = line.split_once(' ').unwrap();
+    let (mut tool, path) = (tokio::process::Command::from(program(id)), redis.cluster.dir().join("input"));
     std::fs::write(&path, input).unwrap();
     tool.args(["-u", &format!("redis://{}", redis.address(1))]).stdin(File::open(path).unwrap()).kill_on_drop(true);
     if let Some(dir) = redis.cluster.certs_dir() {

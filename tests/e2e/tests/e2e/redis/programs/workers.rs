@@ -6,9 +6,8 @@ use std::time::Duration;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
-use super::installed;
 use crate::programs::jobs::{self, JOBS, VICTIM};
-use crate::programs::{command, confined, python_path, script};
+use crate::programs::{confined, program, python_path, script};
 use crate::redis::{Redis, head_key};
 
 /// The first of `splits` precedes the queue's keys, and the second divides them.
@@ -19,9 +18,9 @@ async fn run_jobs(producer: Command, worker: impl Fn(u16) -> Command, nodes: &[u
 }
 
 /// These libraries do not run a job whose delivery a broken connection interrupts, so they use the nodes that survive.
-fn run_python(producer: &str, worker: &str, splits: [&str; 2]) {
+fn run_python(id: &str, producer: &str, worker: &str, splits: [&str; 2]) {
     let python = |module: &str| {
-        let mut python = command(installed("python/bin/python"));
+        let mut python = program(id);
         python.arg("-m").args(module.split(' ')).env("PYTHONPATH", python_path("redis"));
         python
     };
@@ -37,8 +36,8 @@ fn run_python(producer: &str, worker: &str, splits: [&str; 2]) {
 
 async fn run_bullmq(nodes: &[u64], lock: Duration) -> Vec<usize> {
     let node = |role: &str| {
-        let mut node = command("node");
-        node.arg(script("redis/with_bullmq.cjs")).arg(role).env("NODE_PATH", installed("bullmq/node_modules"));
+        let mut node = program("bullmq");
+        node.arg(script("redis/with_bullmq.cjs")).arg(role);
         node.env("LOCK_MS", lock.as_millis().to_string());
         node
     };
@@ -62,11 +61,11 @@ async fn bullmq_loses_no_job_when_its_own_node_dies() {
 #[test]
 #[ignore = "deep tier"]
 fn rq_runs_every_job_once_as_root() {
-    run_python("with_rq", "rq.cli worker", ["rq:", "rq:job:8"]);
+    run_python("rq", "with_rq", "rq.cli worker", ["rq:", "rq:job:8"]);
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn celery_runs_every_job_once_as_root() {
-    run_python("with_celery", "celery --app with_celery worker --concurrency 2", ["_", "celery-task-meta-8"]);
+    run_python("celery", "with_celery", "celery --app with_celery worker --concurrency 2", ["_", "celery-task-meta-8"]);
 }

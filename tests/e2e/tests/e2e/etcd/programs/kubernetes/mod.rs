@@ -22,7 +22,7 @@ use self::server::ApiServer;
 use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
 use crate::cli::Cli;
 use crate::etcd::{Etcd, range};
-use crate::programs::{Process, command, script};
+use crate::programs::{Process, script, wrapper};
 
 /// Returns only after ranges have moved and whole rounds have run before, during and after the loss of a leader.
 async fn inject_faults(cluster: &Cluster, server: &ApiServer, churn: &Churning, rounds: &Cell<usize>) {
@@ -126,7 +126,8 @@ async fn an_import_keeps_the_objects_and_their_resource_versions() {
     workload.round(&server).await;
     wait_field(&server, "/api/v1/namespaces/default/services/kubernetes", "kind", json!("Service")).await;
 
-    let mut import = command(drover_binary().unwrap());
+    let mut import = std::process::Command::new(drover_binary().unwrap());
+    import.env_clear();
     import.args(["etcd", "import", &url, "--cut-over-when", "stopped", "--quiet-for", "1s", "--timeout", "60s"]);
     import.args(["--endpoints", &etcd.cluster.endpoints().join(",")]);
     let mut import = Process::start(import, dir.join("import.log"));
@@ -179,7 +180,7 @@ async fn three_api_servers_start_together_on_100_secrets_of_900_kb() {
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn a_control_plane_follows_the_manual_and_outlasts_a_move_and_a_kill_as_root() {
-    let (dir, mut confine) = (tempfile::tempdir().unwrap(), command(script("confine.sh")));
+    let (dir, mut confine) = (tempfile::tempdir().unwrap(), wrapper(script("confine.sh"), "kubeadm"));
     confine.arg(script("kubeadm.sh")).arg(drover_binary().unwrap());
     Process::start(confine, dir.path().join("output")).succeeds(Duration::from_mins(18)).await;
 }

@@ -13,7 +13,7 @@ use tonic::codegen::http::Request;
 
 use crate::etcd::Etcd;
 use crate::etcd::programs::urls;
-use crate::programs::{Process, command};
+use crate::programs::{Process, program};
 
 const FLAGS: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none \
     --service-cluster-ip-range=10.0.0.0/24 --tls-cert-file=node.crt --tls-private-key-file=node.key \
@@ -53,7 +53,7 @@ impl ApiServer {
     pub async fn start(dir: &Path, etcd_urls: &str, flags: &[&str]) -> Self {
         let port = Port::take().unwrap();
         let certs = Certs::create(tempfile::TempDir::with_prefix_in("kube-", dir).unwrap().keep());
-        let mut server = command("kube-apiserver");
+        let mut server = program("kube-apiserver");
         server.args(FLAGS.split_whitespace()).args(flags);
         server.args([format!("--etcd-servers={etcd_urls}"), format!("--secure-port={}", port.number())]);
         let (mut process, dialer) = (Process::start(server, certs.dir().join("log")), certs.dialer(Some("root")));
@@ -107,7 +107,7 @@ impl ApiServer {
 
     /// kubectl for this server, with its standard output piped.
     pub fn kubectl(&self, arguments: &[&str]) -> tokio::process::Child {
-        let mut kubectl = tokio::process::Command::from(command("kubectl"));
+        let mut kubectl = tokio::process::Command::from(program("kubectl"));
         kubectl.current_dir(self.certs.dir()).env("HOME", self.certs.dir());
         kubectl.args([
             "--certificate-authority=ca.crt",

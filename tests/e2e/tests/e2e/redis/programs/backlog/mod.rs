@@ -10,9 +10,8 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
 use self::run::{Backlog, Library};
-use super::installed;
 use crate::programs::jobs::VICTIM;
-use crate::programs::{command, confined, script};
+use crate::programs::{confined, program, script};
 use crate::redis::{Redis, head_key};
 use crate::watch_service::metric;
 
@@ -23,27 +22,25 @@ const BULLMQ: Library = Library { script: bullmq, workers: &[("work", 1)], delay
 const RQ: Library = Library { script: rq, workers: &[("work", 16), ("schedule", 1)], delay_every: 49 };
 
 fn sidekiq() -> Command {
-    let mut ruby = command("ruby");
+    let mut ruby = program("sidekiq");
     ruby.arg(script("redis/backlog/with_sidekiq.rb"));
-    ruby.env("GEM_PATH", installed("sidekiq/usr/share/rubygems-integration/all"));
     ruby
 }
 
 fn laravel() -> Command {
-    let mut php = command("php");
-    php.arg("-d").arg(format!("include_path={}", installed("laravel/usr/share/php").display()));
+    let mut php = program("laravel");
     php.arg(script("redis/backlog/with_laravel.php"));
     php
 }
 
 fn bullmq() -> Command {
-    let mut node = command("node");
-    node.arg(script("redis/backlog/with_bullmq.cjs")).env("NODE_PATH", installed("bullmq/node_modules"));
+    let mut node = program("bullmq");
+    node.arg(script("redis/backlog/with_bullmq.cjs"));
     node
 }
 
 fn rq() -> Command {
-    let mut python = command(installed("python/bin/python"));
+    let mut python = program("rq");
     python.arg(script("redis/backlog/with_rq.py"));
     python
 }
