@@ -28,12 +28,27 @@ pub fn msgpack_values() -> Vec<Vec<u8>> {
     vec![b"\x82\xa1a\x94\x01\xd1\xfe\x00\xca\x3f\x00\x00\x00\xc3\xd9\x01b\xdc\x00\x01\xc0".to_vec()]
 }
 
+/// The input is a format, which ends at its first zero, and also the data. What it unpacks is packed again.
+pub fn structure(input: &[u8]) -> bool {
+    let script = "local text = ARGV[1]
+        pcall(struct.size, text)
+        return pcall(function() struct.pack(text, struct.unpack(text, text)) end) and 1 or 0";
+    accepts(script, input)
+}
+
+pub fn structures() -> Vec<Vec<u8>> {
+    vec![[&b"s>!4bHi3 x<c2fdL\0"[..], &[0xf1; 48]].concat()]
+}
+
 pub fn source(input: &[u8]) -> bool {
     crate::source::compile(input).is_ok()
 }
 
 pub fn sources() -> Vec<Vec<u8>> {
-    vec![b"#!lua flags=no-writes\n--[=[ ' ]=] return '\\x', [[\"]] -- \"".to_vec()]
+    vec![
+        b"#!lua flags=no-writes\n--[=[ ' ]=] return '\\x', [[\"]] -- \"".to_vec(),
+        b"return function(a, ...) do return arg end end".to_vec(),
+    ]
 }
 
 /// Checks that a decoded value encodes to something that decodes. Only a key that is nested too deeply is lost.
@@ -46,6 +61,10 @@ fn round_trip(functions: &str, input: &[u8]) -> bool {
          local ok, err = pcall(decode, encode(value))
          return (ok or err:find('index is nil')) and 1 or err"
     );
+    accepts(&script, input)
+}
+
+fn accepts(script: &str, input: &[u8]) -> bool {
     let args = [Bytes::copy_from_slice(input)];
     match SANDBOX.with_borrow_mut(|sandbox| sandbox.run(script.as_bytes(), &[], &args, &mut |_, _| None)) {
         Ok(Reply::Integer(accepted)) => accepted == 1,

@@ -9,10 +9,10 @@
 //! | file | job |
 //! |---|---|
 //! | `prelude.lua` | lists the globals that a script sees |
-//! | `number`, `source` | make Luau print numbers and read string literals as Lua 5.1 does |
+//! | `number`, `dialect` | make Luau print numbers and read a script as Lua 5.1 does |
 //! | `limits` | CPU time, memory and depth |
 //! | `convert` | between replies and Lua values |
-//! | `json`, `msgpack`, `bit`, `random` | the libraries that Redis adds or replaces |
+//! | `json`, `msgpack`, `structs`, `bit`, `random` | the libraries that Redis adds or replaces |
 //!
 //! # Invariants
 //!
@@ -22,6 +22,7 @@
 
 mod bit;
 mod convert;
+mod dialect;
 #[doc(hidden)]
 pub mod fuzzing;
 mod json;
@@ -32,6 +33,7 @@ mod number;
 mod random;
 mod sandbox;
 mod source;
+mod structs;
 #[cfg(test)]
 mod tests;
 

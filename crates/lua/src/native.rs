@@ -10,6 +10,8 @@ use crate::{Abort, json};
 
 /// The name of every script's chunk.
 pub const CHUNK: &str = "@user_script";
+/// Lua 5.1's limit on the results of a function.
+pub const MAX_RESULTS: usize = 8000;
 
 /// All that a script can change outside its own values. Each run resets it.
 pub struct State {

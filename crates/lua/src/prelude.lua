@@ -1,5 +1,5 @@
 -- Builds the globals of scripts. Nothing of Luau's own environment is reachable unless it is listed here.
-local native, bit, cjson, cmsgpack, random = ...
+local native, bit, cjson, cmsgpack, struct, random = ...
 
 assert(tonumber("0.1") + 0.2 .. "" == "0.3", "the linker did not replace Luau's formatting of numbers")
 
@@ -11,7 +11,7 @@ local function pick(from, names, into)
 end
 
 local globals = pick(_G, "assert error getmetatable ipairs next pairs rawequal rawget rawset select setmetatable \z
-    tonumber tostring type unpack", { _VERSION = "Lua 5.1", bit = bit, cjson = cjson, cmsgpack = cmsgpack })
+    tonumber tostring type unpack", { _VERSION = "Lua 5.1", bit = bit, cjson = cjson, cmsgpack = cmsgpack, struct = struct })
 
 -- Errors. Each one passes through native.caught, which stops the run if it is a limit.
 

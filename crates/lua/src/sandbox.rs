@@ -16,7 +16,7 @@ use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Valu
 use crate::convert::{Exporter, one_line, to_lua};
 use crate::limits::{Limits, Meter};
 use crate::native::{self, CHUNK, Library, State};
-use crate::{Abort, bit, json, msgpack, random, sha1_hex, source};
+use crate::{Abort, bit, json, msgpack, random, sha1_hex, source, structs};
 
 const DEFAULT_HEAP_BYTES: usize = 64 << 20;
 /// A machine that keeps more than this between runs is replaced, together with its compiled scripts.
@@ -90,7 +90,8 @@ impl Machine {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
         let meter = Meter::new(limits.clone());
         let state = Rc::new(State { meter, resp3: Cell::default(), random: Cell::default(), json: Cell::default() });
-        let libraries = [define_internals, bit::define, json::define, msgpack::define, random::define].map(|define| {
+        let libraries = [define_internals, bit::define, json::define, msgpack::define, structs::define, random::define];
+        let libraries = libraries.map(|define| {
             let library = Library { lua: &lua, state: &state, table: lua.create_table()? };
             define(&library).map(|()| Value::Table(library.table))
         });

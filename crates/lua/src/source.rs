@@ -3,6 +3,8 @@
 use mlua::chunk::Compiler;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
+use crate::dialect;
+
 /// The compiler cannot be interrupted, and allocates outside the heap. This bounds both.
 const MAX_BYTES: usize = 256 << 10;
 
@@ -66,45 +68,11 @@ fn split_shebang(source: &[u8]) -> Result<(Writes, &[u8]), String> {
 pub(crate) fn compile(source: &[u8]) -> Result<Vec<u8>, String> {
     // The optimizer would bypass the prelude's functions, and can fold a short text into gigabytes of constants. A
     // comment before the first statement could turn it on.
-    let text = [b"do end ", &remove_new_escapes(split_shebang(source)?.1)[..]].concat();
+    let text = [b"do end ", &dialect::to_luau(split_shebang(source)?.1)[..]].concat();
     Compiler::new().set_optimization_level(0).compile(text).map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } => {
             format!("Error compiling script (new function): user_script:{message}")
         }
         other => other.to_string(),
     })
-}
-
-/// In a quoted string, Lua 5.1 reads `\x`, `\u` and `\z` as plain letters. For Luau they start escape sequences.
-fn remove_new_escapes(mut rest: &[u8]) -> Vec<u8> {
-    let (mut text, mut quote) = (Vec::with_capacity(rest.len()), None);
-    loop {
-        let (skip, end) = match (quote, rest) {
-            (_, []) => return text,
-            (Some(_), [b'\\', b'x' | b'u' | b'z', ..]) => (1, 2),
-            (Some(_), [b'\\', _, ..]) => (0, 2),
-            (_, [mark @ (b'"' | b'\''), ..]) if quote.is_none_or(|open| open == *mark) => {
-                quote = quote.xor(Some(*mark));
-                (0, 1)
-            }
-            (None, [b'-', b'-', comment @ ..]) => {
-                let line = || comment.iter().take_while(|byte| !b"\r\n".contains(byte)).count();
-                (0, 2 + long_bracket_len(comment).unwrap_or_else(line))
-            }
-            (None, _) => (0, long_bracket_len(rest).unwrap_or(1)),
-            (Some(_), _) => (0, 1),
-        };
-        text.extend_from_slice(&rest[skip..end]);
-        rest = &rest[end..];
-    }
-}
-
-/// The length of a leading `[==[ … ]==]`.
-fn long_bracket_len(text: &[u8]) -> Option<usize> {
-    let level_at = |at: usize, bracket: u8| {
-        let level = text[at..].strip_prefix(&[bracket])?.iter().position(|byte| *byte != b'=')?;
-        (text[at + 1 + level] == bracket).then_some(level)
-    };
-    let level = level_at(0, b'[')?;
-    Some((0..text.len()).find(|at| level_at(*at, b']') == Some(level)).map_or(text.len(), |at| at + level + 2))
 }

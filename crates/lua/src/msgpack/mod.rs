@@ -7,10 +7,7 @@ use decode::Decoder;
 use encode::Encoder;
 use mlua::{Error, Lua, LuaString, MultiValue, Result};
 
-use crate::native::{Library, State};
-
-/// Lua 5.1's limit on the results of a function.
-const MAX_RESULTS: usize = 8000;
+use crate::native::{Library, MAX_RESULTS, State};
 
 pub fn define(library: &Library<'_>) -> Result<()> {
     library.add("pack", |lua, state, values: MultiValue| {
