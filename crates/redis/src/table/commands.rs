@@ -1,11 +1,11 @@
 //! Every command: its kind, function, arity, keys and flags.
 
 use super::Flag::{Blocking, Immediate, Local, NoAuth, NoMulti, NoScript, Scans, Script, Subscriber, Writes};
-use super::keys::Place::{self, At, BeforeTimeout, Counted, From, Pairs, Streams};
-use super::keys::{Access, Keys, set_has_get, zadd_has_incr};
+use super::keys::Place::{self, At, BeforeTimeout, Counted, From, Pairs, Stored, Streams};
+use super::keys::{Access, Keys, bitfield_writes, set_has_get, zadd_has_incr};
 use super::{Function, Spec, describe};
-use crate::commands::{hash, key, list, set, stream, string, zset};
-use crate::{multi, pubsub, script, server};
+use crate::commands::{bitmap, hash, hyperloglog, key, list, set, sort, stream, string, zset};
+use crate::{multi, pubsub, script, sentinel, server};
 
 /// A command has the name of its function.
 macro_rules! spec {
@@ -51,6 +51,14 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Connection, server::config, -2, []),
     spec!(Data, server::time, 1, []),
     spec!(Connection, server::wait, 3, []),
+    spec!(Connection, server::acl, -2, []),
+    spec!(Connection, server::latency, -2, []),
+    spec!(Connection, server::module, -2, []),
+    spec!(Connection, server::slowlog, -2, []),
+    spec!(Connection, server::readonly, 1, []),
+    spec!(Connection, server::readwrite, 1, []),
+    spec!(Connection, sentinel::role, 1, []),
+    spec!(Connection, sentinel::sentinel, -2, []),
     // Keys
     spec!(Data, key::dbsize, 1, [], Scans),
     spec!(Connection, key::flushdb, -1, [], NoMulti, Writes),
@@ -77,6 +85,8 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, key::randomkey, 1, [], Scans),
     spec!(Data, key::object, -2, [read(At(2))]),
     spec!(Data, key::memory, -2, [read(At(2))]),
+    spec!(Data, sort::sort, -2, [READ, write(Stored)]),
+    spec!(Data, sort::sort_ro, -2, [READ]),
     // Strings
     spec!(Data, string::get, 2, [READ]),
     spec!(Data, string::set, -3, [Keys { reveals: set_has_get, ..WRITE }]),
@@ -99,6 +109,18 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, string::getrange, 4, [READ]),
     Spec { name: "substr", ..spec!(Data, string::getrange, 4, [READ]) },
     spec!(Data, string::setrange, 4, [WRITE]),
+    // Bitmaps
+    spec!(Data, bitmap::getbit, 3, [READ]),
+    spec!(Data, bitmap::setbit, 4, [BOTH]),
+    spec!(Data, bitmap::bitcount, -2, [READ]),
+    spec!(Data, bitmap::bitpos, -3, [READ]),
+    spec!(Data, bitmap::bitop, -4, [write(At(2)), read(From(3))]),
+    spec!(Data, bitmap::bitfield, -2, [Keys { reveals: bitfield_writes, ..READ }], Writes),
+    spec!(Data, bitmap::bitfield_ro, -2, [READ]),
+    // HyperLogLogs
+    spec!(Data, hyperloglog::pfadd, -2, [WRITE]),
+    spec!(Data, hyperloglog::pfcount, -2, [read(From(1))]),
+    spec!(Data, hyperloglog::pfmerge, -2, [BOTH, read(From(2))]),
     // Hashes
     spec!(Data, hash::hset, -4, [WRITE]),
     spec!(Data, hash::hsetnx, 4, [WRITE]),
@@ -201,6 +223,12 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, stream::xdel, -3, [WRITE]),
     spec!(Data, stream::xtrim, -4, [WRITE]),
     spec!(Data, stream::xread, -4, [read(Streams)], Blocking),
+    spec!(Data, stream::xgroup, -2, [write(At(2))]),
+    spec!(Data, stream::xreadgroup, -7, [both(Streams)], Blocking),
+    spec!(Data, stream::xack, -4, [WRITE]),
+    spec!(Data, stream::xpending, -3, [READ]),
+    spec!(Data, stream::xclaim, -6, [BOTH]),
+    spec!(Data, stream::xautoclaim, -6, [BOTH]),
     spec!(Data, stream::xsetid, -3, [WRITE]),
     spec!(Data, stream::xinfo, -2, [read(At(2))]),
     // Transactions
@@ -220,6 +248,9 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, pubsub::publish, 3, [], Writes),
     spec!(Connection, pubsub::subscribe, -2, [], Subscriber, NoMulti),
     spec!(Connection, pubsub::unsubscribe, -1, [], Subscriber, NoMulti),
+    spec!(Data, pubsub::spublish, 3, [], Writes),
+    spec!(Connection, pubsub::ssubscribe, -2, [], Subscriber, NoMulti),
+    spec!(Connection, pubsub::sunsubscribe, -1, [], Subscriber, NoMulti),
     spec!(Connection, pubsub::psubscribe, -2, [], Subscriber, NoMulti),
     spec!(Connection, pubsub::punsubscribe, -1, [], Subscriber, NoMulti),
     spec!(Data, pubsub::pubsub, -2, []),

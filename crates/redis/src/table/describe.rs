@@ -79,7 +79,7 @@ fn positions(place: Place) -> Option<[i64; 3]> {
         Place::From(at) => (at, -1),
         Place::BeforeTimeout => (1, -2),
         Place::Pairs => (1, -1),
-        Place::Counted(_) | Place::Streams => return None,
+        Place::Counted(_) | Place::Streams | Place::Stored => return None,
     };
     Some([first as i64, last, place.step() as i64])
 }

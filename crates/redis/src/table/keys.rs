@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::Args;
 use crate::args::parse_integer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,13 +40,15 @@ pub(super) enum Place {
     Counted(usize),
     /// The first half of the words after `STREAMS`.
     Streams,
+    /// After the last `STORE` among the options of `SORT`.
+    Stored,
 }
 
 /// Keys that need the same grants.
 pub(super) struct Keys {
     pub place: Place,
     pub access: Access,
-    /// Whether an option makes a write return stored data.
+    /// Whether an option makes a write return stored data, or a read write.
     pub reveals: fn(&[Bytes]) -> bool,
 }
 
@@ -74,8 +77,24 @@ impl Place {
             Self::BeforeTimeout => 1..command.len() - 1,
             Self::Pairs => 1..command.len(),
             Self::Counted(at) => at + 1..usize::try_from(parse_integer(command.get(at)?)?).ok()?.checked_add(at + 1)?,
+            Self::Stored => {
+                let (mut options, mut target) = (Args(command.get(2..)?), None);
+                while let Some(option) = options.word() {
+                    if option == "store" {
+                        target = Some(command.len() - options.len());
+                    }
+                    if matches!(option.as_str(), "by" | "get" | "store") {
+                        options.next().ok()?;
+                    }
+                }
+                target?..target? + 1
+            }
             Self::Streams => {
-                let start = command.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))? + 1;
+                let mut start = 2;
+                while !command.get(start - 1)?.eq_ignore_ascii_case(b"streams") {
+                    // A group or a consumer may have any name.
+                    start += if command[start - 1].eq_ignore_ascii_case(b"group") { 3 } else { 1 };
+                }
                 start..start + (command.len() - start) / 2
             }
         })
@@ -84,6 +103,10 @@ impl Place {
 
 pub(super) fn set_has_get(command: &[Bytes]) -> bool {
     command.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get"))
+}
+
+pub(super) fn bitfield_writes(command: &[Bytes]) -> bool {
+    command.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"set") || word.eq_ignore_ascii_case(b"incrby"))
 }
 
 pub(super) fn zadd_has_incr(command: &[Bytes]) -> bool {
@@ -108,7 +131,10 @@ mod tests {
             ("ZUNIONSTORE a 2 b c WEIGHTS 1 2", "a:Write b:Read c:Read"),
             ("XREAD COUNT 1 STREAMS a streams 0 0", "a:Read streams:Read"),
             ("ZUNION 9223372036854775807 a", ""),
+            ("XREADGROUP GROUP streams streams NOACK STREAMS a >", "a:Both"),
             ("ZUNION -1 a", ""),
+            ("SORT store BY store STORE a STORE store GET store ALPHA", "store:Read store:Write"),
+            ("BITFIELD set GET u8 0", "set:Read"),
             ("OBJECT HELP", ""),
         ] {
             let command = words(line);

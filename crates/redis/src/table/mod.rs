@@ -59,7 +59,7 @@ pub(crate) enum Flag {
     Blocking,
     /// Runs a script.
     Script,
-    /// Writes, although it names no key.
+    /// May write, although it names no key that it always writes.
     Writes,
     /// Reads a range of keys. It stays out of pipelines, whose commit any write in that range would fail.
     Scans,

@@ -10,25 +10,18 @@ const SHOWN_BYTES: usize = 128;
 
 /// The commands of Redis 7.0 that Drover omits, by feature.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("bitmaps", "bitcount bitfield bitfield_ro bitop bitpos getbit setbit"),
-    ("HyperLogLog", "pfadd pfcount pfdebug pfmerge pfselftest"),
     (
         "geospatial indexes",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch \
          geosearchstore",
     ),
-    ("consumer groups", "xack xautoclaim xclaim xgroup xpending xreadgroup"),
     ("functions; use EVAL", "fcall fcall_ro"),
     ("moving keys between databases", "move swapdb"),
-    ("Redis's ACLs; use `drover user` and `drover role`", "acl"),
     ("Redis's files; writes are durable, and `drover backup` copies them", "bgrewriteaof bgsave lastsave save"),
     ("Redis's dump format; use `drover redis import`", "dump migrate restore restore-asking"),
-    ("Redis's replication; every node accepts writes", "failover psync replconf replicaof role slaveof sync"),
-    (
-        "Redis Cluster; connect as to a standalone server",
-        "asking cluster readonly readwrite spublish ssubscribe sunsubscribe",
-    ),
-    ("this command", "debug latency lcs lolwut module monitor shutdown slowlog sort sort_ro"),
+    ("Redis's replication; every node accepts writes", "failover psync replconf replicaof slaveof sync"),
+    ("Redis Cluster; connect as to a standalone server", "asking cluster"),
+    ("this command", "debug lcs lolwut monitor pfdebug pfselftest shutdown"),
 ];
 
 /// What Drover lacks, if only Redis has the command.
@@ -58,8 +51,8 @@ mod tests {
     #[test]
     fn an_omitted_command_is_told_from_a_misspelled_one() {
         let args = ["a".into(), "b".repeat(999).into(), "c".into()];
-        let omitted = "unknown command 'SetBit', because Drover does not support bitmaps";
-        assert_eq!(error(b"SetBit", &args), Error::new(omitted));
+        let omitted = "unknown command 'GeoAdd', because Drover does not support geospatial indexes";
+        assert_eq!(error(b"GeoAdd", &args), Error::new(omitted));
         let misspelled = format!("unknown command 'gte', with args beginning with: 'a' '{}' ", "b".repeat(124));
         assert_eq!(error(b"gte", &args), Error::new(misspelled));
     }

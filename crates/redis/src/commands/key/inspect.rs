@@ -20,7 +20,7 @@ pub(crate) async fn object(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         return Ok(Reply::Integer(1));
     }
     Ok(Reply::bulk(match head.kind() {
-        Kind::String if parse_integer(&head.string()?).is_some() => "int",
+        Kind::String if head.string()?.as_deref().and_then(parse_integer).is_some() => "int",
         Kind::String => "raw",
         Kind::List => "quicklist",
         Kind::Stream => "stream",

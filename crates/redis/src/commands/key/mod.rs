@@ -14,6 +14,7 @@ pub(crate) use inspect::{memory, object, type_};
 pub(crate) use listing::{dbsize, keys, randomkey, scan};
 pub(crate) use {del as unlink, exists as touch};
 
+use crate::commands::stream::copy_groups;
 use crate::rows::{Head, Kind, Map};
 use crate::{Args, Db, Error, Reply, Result, databases};
 
@@ -72,11 +73,16 @@ async fn copy_key(db: &mut Db<'_>, head: &Head, from: &Bytes, to: &Bytes, replac
     if !replace && db.head(to).await?.is_some() {
         return Ok(false);
     }
-    if head.kind() == Kind::String {
+    if head.kind() == Kind::String && !head.is_large() {
         db.remove(to).await?;
         db.store(to, head).await?;
     } else {
-        Map::open(db, from, head.kind()).await?.copy(db, to).await?;
+        let (mut map, mut copy) = (Map::open(db, from, head.kind()).await?, Map::replace(db, to, head.kind()).await?);
+        map.copy_to(db, &mut copy).await?;
+        if head.kind() == Kind::Stream {
+            Box::pin(copy_groups(db, &mut map, &mut copy)).await?;
+        }
+        copy.save(db).await?;
     }
     Ok(true)
 }

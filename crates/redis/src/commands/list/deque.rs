@@ -17,7 +17,7 @@ const FRONT: usize = 0;
 /// A search starts with this many values, because a queue's match is usually near the end.
 const FIRST_SEARCH_VALUES: u64 = 32;
 
-pub(super) struct List(Map);
+pub(in crate::commands) struct List(Map);
 
 /// Which occurrences of a value to find.
 #[derive(Clone, Copy)]
@@ -67,7 +67,7 @@ impl List {
     }
 
     /// The indexes of `value`, in the order of the search.
-    pub async fn find(&self, db: &mut Db<'_>, value: &Bytes, search: Search) -> Result<Vec<u64>> {
+    pub(super) async fn find(&self, db: &mut Db<'_>, value: &Bytes, search: Search) -> Result<Vec<u64>> {
         let Search { from, mut skip, count, depth } = search;
         let (len, count) = (self.len(), if count == 0 { usize::MAX } else { count });
         let depth = if depth == 0 { len } else { depth.min(len) };

@@ -3,7 +3,8 @@
 mod deque;
 mod ends;
 
-use deque::{List, Search};
+pub(super) use deque::List;
+use deque::Search;
 pub(crate) use ends::*;
 
 use super::collection::{End, indexes};

@@ -1,24 +1,42 @@
-//! Strings, which are stored whole in their head.
+//! Strings, which are stored whole in their head until a bitmap command moves them to pages.
 
 mod number;
 mod options;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use bytes::Bytes;
 pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
-use crate::rows::Head;
+use crate::rows::{Head, Kind, Paged};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Redis's own limit. Drover's is `limits.value_bytes`.
 const REDIS_MAX_BYTES: usize = 512 << 20;
 
 /// A key's string and its expiry.
-async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>, Option<u64>)> {
-    let Some(head) = db.head(name).await? else { return Ok((None, None)) };
-    Ok((Some(head.string()?), head.expire_at))
+pub(super) async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>, Option<u64>)> {
+    let string = Paged::open(db, name).await?;
+    Ok((string.value(db).await?, string.expire_at()))
+}
+
+/// A key of another type counts as absent.
+pub(super) async fn load_each(db: &mut Db<'_>, names: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+    let mut values = Vec::with_capacity(names.len());
+    for (head, name) in db.heads(names).await?.into_iter().zip(names) {
+        let head = head.filter(|head| head.kind() == Kind::String);
+        values.push(Paged::of(db, name, head.as_ref()).await?.value(db).await?);
+    }
+    Ok(values)
+}
+
+/// Resolves inclusive indexes. Unlike in `LRANGE`, an end before the first byte selects that byte.
+pub(super) fn offsets(first: i64, last: i64, len: usize) -> Range<usize> {
+    let offset = |index: i64| if index < 0 { (index + len as i64).max(0) as usize } else { index as usize };
+    offset(first)..(offset(last) + 1).min(len)
 }
 
 pub(crate) async fn get(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
@@ -26,7 +44,7 @@ pub(crate) async fn get(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn mget(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(Reply::array(db.heads(&args).await?.into_iter().map(|head| head?.string().ok())))
+    load_each(db, &args).await.map(Reply::array)
 }
 
 pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
@@ -37,13 +55,14 @@ pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, options) = (args.next()?, Options::of_getex(args)?);
-    let (Some(value), before) = load(db, name).await? else { return Ok(Reply::Null) };
-    let expire_at = match options.expiry {
+    let Some(mut head) = db.head(name).await? else { return Ok(Reply::Null) };
+    let (value, before) = (Paged::of(db, name, Some(&head)).await?.value(db).await?, head.expire_at);
+    head.expire_at = match options.expiry {
         None | Some(Expiry::Keep) => before,
         Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
     };
-    if expire_at != before {
-        db.store(name, &Head::of_string(&value, expire_at)).await?;
+    if head.expire_at != before {
+        db.store(name, &head).await?;
     }
     Ok(value.into())
 }
@@ -57,7 +76,7 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let old = if must_exist.is_some() || returns_old || keeps_expiry { db.head(name).await? } else { None };
     let applies = must_exist.is_none_or(|must_exist| must_exist == old.is_some());
     let reply = match returns_old {
-        true => old.as_ref().map(Head::string).transpose()?.into(),
+        true => Paged::of(db, name, old.as_ref()).await?.value(db).await?.into(),
         false => applies.then_some(Reply::OK).into(),
     };
     if applies {
@@ -110,42 +129,46 @@ pub(crate) async fn msetnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn strlen(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(load(db, &args[0]).await?.0.unwrap_or_default().len().into())
+    Ok(Paged::open(db, &args[0]).await?.len().into())
 }
 
 pub(crate) async fn getrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, start, end) = (args.next()?, args.integer()?, args.integer()?);
-    let value = load(db, name).await?.0.unwrap_or_default();
-    // Unlike in `LRANGE`, an end before the first byte selects that byte.
-    let offset = |index: i64| if index < 0 { (index + value.len() as i64).max(0) as usize } else { index as usize };
-    let range = offset(start)..(offset(end) + 1).min(value.len());
-    let part = if start < 0 && end < start { None } else { value.get(range) };
-    // A slice would keep the whole value in memory.
-    Ok(Bytes::copy_from_slice(part.unwrap_or_default()).into())
+    let string = Paged::open(db, name).await?;
+    let range = if start < 0 && end < start { 0..0 } else { offsets(start, end, string.len()) };
+    Ok(string.read(db, range).await?.into())
 }
 
 pub(crate) async fn append(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let (old, expire_at) = load(db, &args[0]).await?;
-    let value = [&old.unwrap_or_default()[..], &args[1]].concat();
-    db.store(&args[0], &Head::of_string(&value, expire_at)).await?;
-    Ok(value.len().into())
+    overwrite(db, &args[0], None, &args[1]).await
 }
 
 pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, offset, part) = (args.next()?, args.integer()?, args.next()?);
     let offset = usize::try_from(offset).map_err(|_| Error::new("offset is out of range"))?;
-    let (old, expire_at) = load(db, name).await?;
-    let (old, end) = (old.unwrap_or_default(), offset.saturating_add(part.len()));
     if part.is_empty() {
-        return Ok(old.len().into());
+        return Ok(Paged::open(db, name).await?.len().into());
     }
-    check_length(end, db.txn.limits().value_bytes)?;
-    db.txn.hold(end)?;
-    let mut value = old.to_vec();
-    value.resize(end.max(old.len()), 0);
-    value[offset..end].copy_from_slice(part);
-    db.store(name, &Head::of_string(&value, expire_at)).await?;
-    Ok(value.len().into())
+    overwrite(db, name, Some(offset), part).await
+}
+
+/// Writes at `offset` or at the end, and returns the new length. The string keeps its form.
+async fn overwrite(db: &mut Db<'_>, name: &[u8], offset: Option<usize>, part: &[u8]) -> Result<Reply> {
+    let string = Paged::open(db, name).await?;
+    let offset = offset.unwrap_or(string.len());
+    let len = offset.saturating_add(part.len()).max(string.len());
+    if string.has_rows() {
+        check_length(len, usize::MAX)?;
+        string.write_at(db, offset, part).await?;
+    } else {
+        check_length(len, db.txn.limits().value_bytes)?;
+        db.txn.hold(len)?;
+        let mut value = string.value(db).await?.unwrap_or_default().to_vec();
+        value.resize(len, 0);
+        value[offset..][..part.len()].copy_from_slice(part);
+        db.store(name, &Head::of_string(&value, string.expire_at())).await?;
+    }
+    Ok(len.into())
 }
 
 fn check_length(bytes: usize, limit: usize) -> Result<()> {

@@ -25,11 +25,16 @@ const DATA: &[(&str, &str)] = &[
     ("persist", "$w"),
     ("del unlink", "$w $w"),
     ("expire pexpire expireat pexpireat set setnx append hdel lpush rpush lpushx rpushx sadd srem zrem", "$w 1"),
-    ("xdel xsetid publish", "$w 1"),
+    ("xdel xsetid publish spublish", "$w 1"),
     ("setex psetex setrange hset hsetnx hmset lset lrem ltrim zadd zremrangebyrank zremrangebyscore", "$w 1 1"),
     ("mset msetnx", "$w 1 $w 1"),
     ("linsert", "$w BEFORE 1 1"),
     ("zremrangebylex", "$w - +"),
+    ("xgroup", "CREATE $w g 0 MKSTREAM"),
+    ("xreadgroup", "GROUP streams c STREAMS $b $b > >"),
+    ("xack", "$w g 1"),
+    ("xpending", "$r g"),
+    ("xclaim xautoclaim", "$b g c 0 1"),
     ("xadd", "$w * f v"),
     ("xtrim", "$w MAXLEN 1"),
     ("getdel getex incr decr lpop rpop spop zpopmin zpopmax", "$b"),
@@ -48,6 +53,16 @@ const DATA: &[(&str, &str)] = &[
     ("sinterstore sunionstore sdiffstore", "$w $r $r"),
     ("zunionstore zinterstore zdiffstore", "$w 2 $r $r"),
     ("zrangestore", "$w $r 0 1"),
+    ("bitcount sort sort_ro", "$r"),
+    ("getbit bitpos", "$r 0"),
+    ("bitfield bitfield_ro", "$r GET u8 0"),
+    ("bitfield", "$b GET u8 0 INCRBY u8 0 1"),
+    ("setbit", "$b 0 1"),
+    ("bitop", "OR $w $r $r"),
+    ("pfadd", "$w 1"),
+    ("pfcount", "$r $r"),
+    ("pfmerge", "$b $r $r"),
+    ("sort", "$r STORE $w"),
 ];
 
 /// Like [`DATA`], for the commands that scripts cannot call.
@@ -55,7 +70,7 @@ const DIRECT: &[(&str, &str)] = &[
     ("blpop brpop bzpopmin bzpopmax", "$b $b 0.01"),
     ("blmove", "$b $w LEFT LEFT 0.01"),
     ("brpoplpush", "$b $w 0.01"),
-    ("watch subscribe psubscribe", "$r"),
+    ("watch subscribe psubscribe ssubscribe", "$r"),
 ];
 
 /// These need a grant on the whole database, or the role for scripts.
@@ -70,6 +85,9 @@ const PRIVILEGED: &[(&str, &str)] = &[
 /// These need only valid credentials.
 const KEYLESS: &[(&str, &str)] = &[
     ("ping time info command exec discard unwatch unsubscribe punsubscribe", ""),
+    ("role readonly readwrite sunsubscribe", ""),
+    ("acl latency module slowlog", "HELP"),
+    ("sentinel", "MYID"),
     ("echo select", "0"),
     ("client", "ID"),
     // It hides the channels that the user may not read.
@@ -153,6 +171,20 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn info_counts_the_keys_of_the_databases_that_the_user_may_read() {
+    let (redis, _) = start().await;
+    let (mut root, pairs) = (redis.client(1).await, Vec::from_iter((0..1500).map(|n| format!("k{n} v"))).join(" "));
+    pipeline(&mut root, &format!("MSET {pairs}; HSET h {pairs}; EXPIRE h 99999; SELECT 2; SET a 1")).await;
+    let poll = async || {
+        let info = text(&mut root, "INFO keyspace").await;
+        let lines = ["db0:keys=1501,expires=1,avg_ttl=99", "db2:keys=1,expires=0,avg_ttl=0"];
+        lines.iter().all(|line| info.contains(line)).then_some(()).ok_or(info)
+    };
+    drover_testkit::wait::wait_until("the counts", drover_testkit::cluster::TIMEOUT, poll).await.unwrap();
+    assert_eq!(text(&mut open(&redis, Some("plain")).await, "INFO keyspace").await, "# Keyspace\r\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_command_refuses_a_stranger() {
     let (redis, root) = start().await;
     let all = [DATA, DIRECT, PRIVILEGED, KEYLESS].map(lines).concat();
@@ -211,4 +243,24 @@ async fn a_forwarded_script_has_only_the_grants_of_its_user() {
         assert!(reply.starts_with(expected), "{command}: {reply}");
     }
     assert_eq!(forwarding::forwarded(&redis.cluster, 1, "ran").await, before + 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_patterns_of_sort_need_the_read_grant_also_when_it_is_forwarded() {
+    let redis = forwarding::start(Cluster::builder().with_tls()).await;
+    let grants = [Grant::ReadIn("redis".into(), "r".into()), Grant::WriteIn("redis".into(), "w".into())];
+    create(&as_user(&redis.cluster, 1, "root").await, "plain", &grants).await;
+    pipeline(&mut redis.client(1).await, "RPUSH r 1; MSET r1 5 w1 6; HSET wh1 f 7").await;
+    let mut client = open(&redis, Some("plain")).await;
+    assert_eq!(text(&mut client, "SORT r BY nosort GET # GET r*").await, "[1, 5]");
+    for options in ["GET r*", "BY w*", "GET w*", "GET wh*->f", "GET absent*"] {
+        forwarding::make_busy(&redis, "w").await;
+        let before = forwarding::forwarded(&redis.cluster, 1, "ran").await;
+        for line in [format!("SORT r {options} STORE w"), format!("SORT_RO r {options}")] {
+            let reply = text(&mut client, &line).await;
+            assert_eq!(reply.starts_with("NOPERM"), options != "GET r*", "{line}: {reply}");
+        }
+        assert_eq!(forwarding::forwarded(&redis.cluster, 1, "ran").await, before + 1);
+    }
+    assert_eq!(text(&mut redis.client(1).await, "LRANGE w 0 -1").await, "[5]");
 }

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod batches;
+mod bitmaps;
 mod blocking;
 mod cluster_wide;
 mod collections;
@@ -9,13 +10,17 @@ mod connection;
 mod databases;
 mod differential;
 pub mod forwarding;
+mod groups;
+mod hyperloglog;
 mod import;
 mod large;
 mod names;
 mod programs;
 mod pubsub;
 mod scripts;
+mod sentinel;
 mod sizes;
+mod sort;
 mod transactions;
 
 use std::error::Error;

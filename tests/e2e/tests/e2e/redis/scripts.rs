@@ -56,7 +56,7 @@ async fn a_script_keeps_its_writes_after_its_own_error_but_not_after_a_limit() {
         ("while true do end", "do less in one call"),
         ("string.rep('a', 5e8)", "memory"),
         ("redis.pcall('set', string.rep('a', 1e5), 1)", "key"),
-        ("redis.pcall('setbit', 'b', 1, 1)", "bitmaps"),
+        ("redis.pcall('geopos', 'b')", "geospatial"),
         ("redis.pcall('select', 1)", "not allowed"),
     ] {
         let script = format!("redis.call('set', 'k', 2) pcall(function() {body} end)");

@@ -22,7 +22,7 @@ async fn a_failed_command_keeps_the_others_but_a_refused_one_discards_them() {
     let mut client = redis.client(1).await;
     let replies = pipeline(&mut client, "MULTI; INCR n; LPOP n; CLIENT SETNAME me; BLPOP none 0; INCR n; EXEC").await;
     assert!(replies.contains("[1, WRONGTYPE") && replies.ends_with(", OK, nil, 2]"), "{replies}");
-    for refused in ["GET", "SETBIT n 0 1", "SELECT 1", "FLUSHDB", "SUBSCRIBE news"] {
+    for refused in ["GET", "GEOPOS n", "SELECT 1", "FLUSHDB", "SUBSCRIBE news"] {
         let replies = pipeline(&mut client, &format!("MULTI; INCR n; {refused}; INCR n; EXEC; GET n")).await;
         assert!(
             replies.ends_with("QUEUED; EXECABORT Transaction discarded because of previous errors.; 2"),

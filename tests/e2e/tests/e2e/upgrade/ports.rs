@@ -31,6 +31,9 @@ pub async fn change_set(node: &Node) -> bool {
     let [kept, long] = [3_000, 5_000].map(|bytes| "m".repeat(bytes));
     let replies = redis::pipeline(client, &format!("SADD set {kept} short; SREM set short; SCARD set")).await;
     assert!(replies.ends_with("; 1; 1"), "{replies}");
+    // Release 0.4 refuses SETBIT, but must read what the new release wrote.
+    let replies = redis::pipeline(client, "SETRANGE bits 9000 a; SETBIT bits 40001 1; GETRANGE bits 9000 -1").await;
+    assert!(replies.ends_with("; a"), "{replies}");
     redis::text(client, &format!("SADD long {long}")).await == "1"
 }
 

@@ -1,0 +1,51 @@
+//! HyperLogLogs, which are ordinary strings. `sketch` has their format, and `estimate` their arithmetic.
+
+mod estimate;
+mod sketch;
+
+use bytes::Bytes;
+pub(crate) use sketch::Sketch;
+
+use super::string::load;
+use crate::rows::Head;
+use crate::{Args, Db, Reply, Result};
+
+pub(crate) async fn pfadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+    let name = args.next()?;
+    let (old, expire_at) = load(db, name).await?;
+    let (mut sketch, mut is_changed) = (decode(old.as_deref())?, old.is_none());
+    for element in args.rest() {
+        is_changed |= sketch.add(element);
+    }
+    if is_changed {
+        db.store(name, &Head::of_string(sketch.encode(), expire_at)).await?;
+    }
+    Ok(is_changed.into())
+}
+
+/// Redis caches the count in the string. Here that would make a read wait for a commit.
+pub(crate) async fn pfcount(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    Ok(union(db, &args).await?.0.count().into())
+}
+
+pub(crate) async fn pfmerge(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let (sketch, expire_at) = union(db, &args).await?;
+    db.store(&args[0], &Head::of_string(sketch.encode(), expire_at)).await?;
+    Ok(Reply::OK)
+}
+
+/// Also returns the first key's expiry.
+async fn union(db: &mut Db<'_>, names: &[Bytes]) -> Result<(Sketch, Option<u64>)> {
+    let (first, expire_at) = load(db, &names[0]).await?;
+    let mut sketch = decode(first.as_deref())?;
+    for name in &names[1..] {
+        let memory = db.txn.savepoint();
+        sketch.merge(&decode(load(db, name).await?.0.as_deref())?);
+        db.txn.release(memory);
+    }
+    Ok((sketch, expire_at))
+}
+
+fn decode(string: Option<&[u8]>) -> Result<Sketch> {
+    string.map_or_else(|| Ok(Sketch::empty()), Sketch::decode)
+}
