@@ -276,9 +276,9 @@ impl CatalogCommandKind {
             },
             CatalogCommandKind::RegisterNode(node) => {
                 check_addresses(&node.address, &node.admin_address)?;
-                check_capabilities(&node.capabilities)
+                check_capabilities(&node.capabilities, false)
             }
-            CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities),
+            CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities, true),
             CatalogCommandKind::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             CatalogCommandKind::Hold(command) => command.check(),
             CatalogCommandKind::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),

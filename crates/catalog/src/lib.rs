@@ -46,6 +46,7 @@ mod membership;
 mod node;
 mod placement;
 mod policy;
+mod ports;
 mod refusal;
 mod released;
 mod reply;
@@ -69,6 +70,7 @@ pub use placement::{
     GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, Planned,
 };
 pub use policy::{BalanceMode, Policy, PolicySetting, PolicyUnit};
+pub use ports::{AdvertisedPort, PORTS_SINCE};
 pub use refusal::CatalogRefusal;
 pub use reply::{CatalogReply, CompatNode, CompatOutcome, CompatState, Freeze, Split};
 pub use routes::{DeltaError, Route, RouteDelta, RouteMap, RouteMapError, RouteState};

@@ -181,7 +181,7 @@ impl Contents {
             }
             check_addresses(&entry.address, &entry.admin_address).map_err(|e| invalid(e.to_string()))?;
             if let Some(presence) = &entry.presence {
-                check_capabilities(&presence.capabilities).map_err(|e| invalid(e.to_string()))?;
+                check_capabilities(&presence.capabilities, true).map_err(|e| invalid(e.to_string()))?;
                 if presence.renewed > self.meta.clock || presence.serving_since > Some(presence.renewed) {
                     return Err(invalid("its heartbeat or serving time is in the future".to_owned()));
                 }

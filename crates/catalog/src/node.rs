@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use drover_hlc::PhysicalMs;
 use drover_keys::{NodeId, StoreId};
 
-use crate::{CatalogRefusal, CatalogSettings, Version};
+use crate::ports::MAX_PORT_BYTES;
+use crate::{AdvertisedPort, CatalogRefusal, CatalogSettings, Version};
 
 /// Maximum number of capabilities per node.
 pub const MAX_CAPABILITIES: usize = 64;
@@ -36,7 +37,7 @@ pub struct Presence {
     pub store: StoreId,
     /// The version of the node's build.
     pub version: Version,
-    /// The capabilities of the node's build.
+    /// The capabilities of the node's build, and its [ports](Presence::ports).
     pub capabilities: BTreeSet<String>,
     /// The time of the last registration or heartbeat.
     pub renewed: PhysicalMs,
@@ -73,14 +74,16 @@ impl NodeEntry {
 }
 
 /// Validates the number, length and characters of capability names.
-pub(crate) fn check_capabilities(capabilities: &BTreeSet<String>) -> Result<(), CatalogRefusal> {
+pub(crate) fn check_capabilities(capabilities: &BTreeSet<String>, allows_ports: bool) -> Result<(), CatalogRefusal> {
     let refuse = |why| Err(CatalogRefusal::Capabilities { why });
     if capabilities.len() > MAX_CAPABILITIES {
         return refuse(format!("there are {}; at most {MAX_CAPABILITIES} are allowed", capabilities.len()));
     }
     for name in capabilities {
-        if name.is_empty() || name.len() > MAX_CAPABILITY_BYTES {
-            return refuse(format!("a name has {} bytes; 1 to {MAX_CAPABILITY_BYTES} are allowed", name.len()));
+        let is_port = allows_ports && AdvertisedPort::parse(name).is_some();
+        let most = if is_port { MAX_PORT_BYTES } else { MAX_CAPABILITY_BYTES };
+        if name.is_empty() || name.len() > most {
+            return refuse(format!("a name has {} bytes; 1 to {most} are allowed", name.len()));
         }
         if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return refuse(format!("{name:?} must contain only printable ASCII without spaces"));

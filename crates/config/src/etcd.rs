@@ -48,10 +48,6 @@ impl Config {
 
     /// The address at which etcd clients reach this node, if it has that port.
     pub fn advertised_etcd(&self) -> Option<Address> {
-        let listen = self.etcd.listen?;
-        Some(self.etcd.advertise.clone().unwrap_or_else(|| match listen.ip().is_unspecified() {
-            true => self.advertised_grpc().with_port(listen.port()),
-            false => listen.into(),
-        }))
+        Some(self.advertised(self.etcd.listen?, self.etcd.advertise.as_ref()))
     }
 }

@@ -47,7 +47,7 @@ pub use error::{ConfigError, Origin, Problem};
 pub use etcd::EtcdVersion;
 use file::read_file;
 pub use hosts::HostNames;
-pub use ports::{KeyspaceName, KeyspaceSpec, PORTS, PortSpec};
+pub use ports::{KeyspaceName, KeyspaceSpec, MasterName, PORTS, PortSpec};
 use read::Reader;
 pub use read::Sources;
 pub use sections::Config;

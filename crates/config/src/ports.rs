@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use drover_protocols::Protocol;
 
 use super::Config;
-use super::value::{Kind, SettingValue};
+use super::value::{Address, Kind, SettingValue};
 
 macro_rules! port {
     ($port:ident: $clients:literal, $usual:literal, $schemes:expr, serves $($section:ident: $protocol:ident),+) => {
@@ -18,6 +18,8 @@ macro_rules! port {
             schemes: $schemes,
             listen: |config| config.$port.listen,
             listen_mut: |config| &mut config.$port.listen,
+            advertise: |config| config.$port.advertise.as_ref(),
+            advertise_mut: |config| &mut config.$port.advertise,
             serves: &[$(KeyspaceSpec {
                 protocol: &drover_protocols::$protocol,
                 setting: concat!(stringify!($section), ".keyspace"),
@@ -53,6 +55,10 @@ pub struct PortSpec {
     pub listen: fn(&Config) -> Option<SocketAddr>,
     /// Changes `setting`.
     pub listen_mut: fn(&mut Config) -> &mut Option<SocketAddr>,
+    /// Reads its setting `advertise`.
+    pub advertise: fn(&Config) -> Option<&Address>,
+    /// Changes that setting.
+    pub advertise_mut: fn(&mut Config) -> &mut Option<Address>,
     /// Its protocols.
     pub serves: &'static [KeyspaceSpec],
 }
@@ -90,6 +96,14 @@ impl Config {
         PORTS.iter().filter_map(|port| Some((port, (port.listen)(self)?)))
     }
 
+    /// The address at which clients reach a port that listens on `listen`, and has `given` as its setting `advertise`.
+    pub fn advertised(&self, listen: SocketAddr, given: Option<&Address>) -> Address {
+        given.cloned().unwrap_or_else(|| match listen.ip().is_unspecified() {
+            true => self.advertised_grpc().with_port(listen.port()),
+            false => listen.into(),
+        })
+    }
+
     /// Every address that the node listens on, with its setting.
     pub(super) fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
         let own = [("node.grpc_listen", self.node.grpc_listen), ("node.admin_listen", self.node.admin_listen)];
@@ -122,6 +136,28 @@ impl SettingValue for KeyspaceName {
 
     fn from_text(text: &str) -> Result<Self, String> {
         text.to_owned().try_into()
+    }
+}
+
+/// The name by which Redis clients ask a sentinel for their server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MasterName(String);
+
+impl MasterName {
+    /// The name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl SettingValue for MasterName {
+    const KIND: Kind = Kind::Text("name");
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            true => Ok(Self(text.to_owned())),
+            false => Err(format!("{text:?} is not a master's name: write printable ASCII without spaces")),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use drover_keys::{ClusterId, NodeId};
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::etcd::EtcdVersion;
 use super::hosts::HostNames;
-use super::ports::KeyspaceName;
+use super::ports::{KeyspaceName, MasterName};
 use super::preset::PRESET;
 use super::read::Reader;
 use super::sections::sections;
@@ -490,6 +490,10 @@ group = 3
     redis: Redis in Extensions {
         /// Listen address for Redis's protocol, such as `127.0.0.1:6379`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
+        /// Address that Sentinel mode names. Defaults to `redis.listen`, with the advertised gRPC host for a wildcard.
+        "advertise" => advertise: Option<Address>;
+        /// The master's name in Sentinel mode. Use the same one on all nodes.
+        "sentinel_name" => sentinel_name: MasterName, default "mymaster";
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
     }
@@ -504,6 +508,8 @@ group = 3
     aws: Aws in Extensions {
         /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
+        /// Address in the catalog. Defaults to `aws.listen`, with the advertised gRPC host for a wildcard.
+        "advertise" => advertise: Option<Address>;
         /// Accepts and reports AWS's backup, encryption and policy settings, for tools such as Terraform. They protect
         /// nothing. Without it, requests that enable them are refused.
         "echo_protections" => echo_protections: bool, default "false";

@@ -276,7 +276,7 @@ impl FromStr for Address {
             };
         }
         let Some((host, port)) = text.rsplit_once(':') else { return bad("no port") };
-        let host_is_a_name = !host.is_empty()
+        let host_is_a_name = (1..=255).contains(&host.len())
             && host.split('.').all(|label| {
                 !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
             });

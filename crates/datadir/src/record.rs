@@ -39,7 +39,6 @@ pub struct StartRecord {
     zone: Option<Zone>,
     #[serde(flatten)]
     ports: RecordedPorts,
-    etcd_advertise: Option<Address>,
     etcd_timestamp_step: Option<u64>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
@@ -65,7 +64,6 @@ impl StartRecord {
             admin_advertise,
             zone,
             ports: RecordedPorts::of(config),
-            etcd_advertise: config.etcd.advertise.clone(),
             etcd_timestamp_step: config.etcd.timestamp_step,
             certs_dir,
             tls_stage,
@@ -84,9 +82,6 @@ impl StartRecord {
         }
         let has_any_address = has_addresses || config.ports().next().is_some();
         let etcd = &mut config.etcd;
-        if !has_addresses && etcd.listen.is_none() {
-            etcd.advertise = etcd.advertise.take().or(self.etcd_advertise);
-        }
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
         self.ports.restore(config, has_addresses);
         // Only `--insecure` turns TLS off, and new addresses need it again.

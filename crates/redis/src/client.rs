@@ -28,6 +28,8 @@ pub(crate) struct Client {
     pub reply_mode: ReplyMode,
     pub multi: Multi,
     pub subscriptions: Subscriptions,
+    /// Whether its first command after logging in was `SENTINEL`. StackExchange.Redis then checks the mode in `INFO`.
+    pub is_sentinel: Option<bool>,
     /// Closes the connection after the running command. A stopping node cancels it too.
     pub killed: CancellationToken,
     /// Cancelled with `killed`, or when the peer has closed its side.
@@ -73,7 +75,20 @@ impl Client {
         let (entry, left) = (node.clients.add(slot, info.remote, local, killed.clone()), killed.child_token());
         let (db, protocol, reply_mode, multi, subscriptions, session) = Default::default();
         node.statistics.count_connection();
-        Self { node, db, protocol, reply_mode, multi, subscriptions, killed, left, entry, session, info }
+        Self {
+            node,
+            db,
+            protocol,
+            reply_mode,
+            multi,
+            subscriptions,
+            is_sentinel: None,
+            killed,
+            left,
+            entry,
+            session,
+            info,
+        }
     }
 
     /// The session, which is not bound to a database.
@@ -111,7 +126,7 @@ impl Client {
     pub fn publish(&self) {
         let mut status = self.entry.status.lock();
         (status.db, status.protocol, status.queued) = (self.db, self.protocol, self.multi.queued());
-        (status.channels, status.patterns) = self.subscriptions.counts();
+        [status.channels, status.shard_channels, status.patterns] = self.subscriptions.counts();
         status.holding_since = self.multi.holds_memory().then(|| status.holding_since.unwrap_or_else(Instant::now));
     }
 

@@ -29,7 +29,11 @@ impl Contact {
             let failures = if is_reached { 0 } else { self.0.load(Ordering::Relaxed).saturating_add(1) };
             self.0.store(failures, Ordering::Relaxed);
             if failures >= MAX_FAILURES {
-                for entry in node.clients.open().iter().filter(|entry| entry.is_blocked() || entry.is_subscriber()) {
+                // A client of Sentinel mode asks for the master only when it connects.
+                let closes_all = failures == MAX_FAILURES && node.sentinel.is_used();
+                for entry in
+                    node.clients.open().iter().filter(|entry| closes_all || entry.is_blocked() || entry.is_subscriber())
+                {
                     entry.slot.record_close("cut_off");
                     entry.killed.cancel();
                 }

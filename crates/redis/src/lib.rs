@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
-//! other nodes about their connections.
+//! other nodes about their connections, and `sentinel` names one of them to clients.
 //!
 //! # Invariants
 //!
@@ -39,6 +39,7 @@ mod pubsub;
 mod registry;
 mod rows;
 mod script;
+mod sentinel;
 mod server;
 mod statistics;
 mod table;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_config::Config;
 use drover_front::ServedKeyspace;
-use drover_keys::NodeId;
+use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::Error;
 use drover_metrics::Metrics;
 use futures::future::BoxFuture;
@@ -17,6 +17,8 @@ use crate::draws::SpareDraws;
 use crate::pubsub::{self, PubSub};
 use crate::registry::Registry;
 use crate::script::Scripts;
+use crate::sentinel::{self, Sentinel};
+use crate::server::Census;
 use crate::statistics::Statistics;
 
 /// What the port reports of its surroundings.
@@ -37,6 +39,21 @@ pub trait Host: Send + Sync {
     fn ask(&self, _node: NodeId, _question: Bytes, _deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
         Box::pin(async { Ok(None) })
     }
+
+    /// The nodes that advertise this port for the same keyspace, with their `host:port`. By default there are none.
+    fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Whether this node is ready, and is not being drained.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    /// The load per second of the busiest range of these keyspaces that this node leads. `None` if it leads none.
+    fn busiest_range(&self, _keyspaces: &[KeyspaceId]) -> Option<u64> {
+        None
+    }
 }
 
 /// What all connections share once the node has joined its cluster.
@@ -48,6 +65,8 @@ pub(crate) struct Node {
     pub contact: Contact,
     pub draws: SpareDraws,
     pub pubsub: PubSub,
+    pub sentinel: Sentinel,
+    pub census: Census,
     pub clients: Registry,
     pub statistics: Statistics,
     pub config: Config,
@@ -64,6 +83,8 @@ impl Node {
             contact: Contact::default(),
             draws: SpareDraws::default(),
             pubsub: PubSub::default(),
+            sentinel: Sentinel::default(),
+            census: Census::default(),
             clients: Registry::new(config.node.id),
             statistics: Statistics::new(metrics),
             config: config.clone(),
@@ -79,6 +100,13 @@ impl Node {
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>) {
         let closing = self.clients.close_abandoned_transactions(self.config.server.slow_client_timeout);
-        tokio::join!(closing, self.contact.run(&self), self.databases.run(&self), pubsub::run(Arc::clone(&self)));
+        tokio::join!(
+            closing,
+            sentinel::run(&self),
+            self.census.run(&self),
+            self.contact.run(&self),
+            self.databases.run(&self),
+            pubsub::run(Arc::clone(&self))
+        );
     }
 }

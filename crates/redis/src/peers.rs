@@ -10,7 +10,7 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use prost::{Message, Oneof};
 
-use crate::{Node, pubsub, script};
+use crate::{Node, pubsub, script, sentinel};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -31,6 +31,9 @@ pub(crate) enum Question {
     /// The answer is a [`Killed`](script::kill::Killed).
     #[prost(message, tag = "5")]
     KillScript(()),
+    /// The answer is the other node's report.
+    #[prost(message, tag = "6")]
+    Sentinel(sentinel::Report),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -49,7 +52,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6")]
     question: Option<Question>,
 }
 
@@ -71,6 +74,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Kill(Ids { ids }) => node.clients.kill(&ids).encode_to_vec(),
         Question::Unblock(Unblock { id, with_error }) => node.clients.unblock(id, with_error).encode_to_vec(),
         Question::KillScript(()) => script::kill::here().encode_to_vec(),
+        Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
     }))
 }
 
@@ -94,6 +98,7 @@ mod tests {
             (Question::Kill(Ids { ids: vec![1, 2] }), b"\x1a\x04\x0a\x02\x01\x02"),
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
             (Question::KillScript(()), b"\x2a\0"),
+            (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
         ] {
             assert_eq!(Request { question: Some(question) }.encode_to_vec(), bytes);
         }

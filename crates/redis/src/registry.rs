@@ -50,6 +50,7 @@ pub(crate) struct Status {
     pub db: u8,
     pub protocol: Protocol,
     pub channels: usize,
+    pub shard_channels: usize,
     pub patterns: usize,
     /// The number of commands since `MULTI`.
     pub queued: Option<usize>,
@@ -171,7 +172,7 @@ impl Entry {
 
     pub fn is_subscriber(&self) -> bool {
         let status = self.status.lock();
-        status.channels + status.patterns > 0
+        status.channels + status.shard_channels + status.patterns > 0
     }
 }
 
@@ -186,19 +187,21 @@ impl fmt::Display for Entry {
             db,
             protocol,
             channels,
+            shard_channels,
             patterns,
             queued,
             command,
             unblock,
             ..
         } = &*self.status.lock();
-        let flags = [('P', channels + patterns > 0), ('x', queued.is_some()), ('b', unblock.is_some())];
+        let flags =
+            [('P', channels + shard_channels + patterns > 0), ('x', queued.is_some()), ('b', unblock.is_some())];
         let flags: String = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
         let (command, active) = command.unwrap_or(("NULL", *opened));
         writeln!(
             f,
             "id={id} addr={remote} laddr={local} name={name} age={} idle={} flags={} db={db} sub={channels} \
-             psub={patterns} ssub=0 multi={} cmd={command} user={} redir=-1 resp={} lib-name={library} \
+             psub={patterns} ssub={shard_channels} multi={} cmd={command} user={} redir=-1 resp={} lib-name={library} \
              lib-ver={library_version}",
             opened.elapsed().as_secs(),
             active.elapsed().as_secs(),

@@ -3,26 +3,49 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use drover_adapter::Version;
 use drover_front::Permissions;
 
 use super::counts::{Counts, Key};
 use super::message::Message;
 use super::mirrors;
-use super::topic::{Mode, Topic};
+use super::topic::{Mode, SWITCH_CHANNEL, Topic};
 use crate::args::quoted;
 use crate::error::denied;
 use crate::{Args, Db, Error, Reply, Result, glob};
 
-const HELP: [&str; 4] =
-    ["PUBSUB CHANNELS [<pattern>]", "PUBSUB NUMPAT", "PUBSUB NUMSUB [<channel> ...]", "PUBSUB HELP"];
+const SHARDS_SINCE: Version = Version::new(0, 5);
+const HELP: [&str; 6] = [
+    "PUBSUB CHANNELS [<pattern>]",
+    "PUBSUB NUMPAT",
+    "PUBSUB NUMSUB [<channel> ...]",
+    "PUBSUB SHARDCHANNELS [<pattern>]",
+    "PUBSUB SHARDNUMSUB [<channel> ...]",
+    "PUBSUB HELP",
+];
 
-pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
+pub(crate) async fn publish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    // Such a message would send other users, with their tokens, to any address.
+    if args[0] == SWITCH_CHANNEL {
+        return Err(Error::fatal("only nodes publish on +switch-master; nothing was changed; use SENTINEL FAILOVER"));
+    }
+    send(db, args, Mode::Channel).await
+}
+
+pub(crate) async fn spublish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    if !db.txn.has_version(SHARDS_SINCE).await? {
+        return Err(Error::fatal("SPUBLISH needs cluster version 0.5; nothing was changed; finish the upgrade first"));
+    }
+    send(db, args, Mode::Shard).await
+}
+
+async fn send(db: &mut Db<'_>, mut args: Args<'_>, mode: Mode) -> Result<Reply> {
     let name = args.next()?;
-    let channel = Topic::new(Mode::Channel, name)?;
+    let channel = Topic::new(mode, name)?;
     db.txn.check(&[], &[channel.rows()]).await.map_err(denied("write", "the channel", name))?;
-    Message { channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
+    Message { mode, channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
     let mut count = 0;
-    inspect(db, |counts, _| count += counts.receivers(&channel.name)).await?;
+    inspect(db, |counts, _| count += counts.receivers(mode, &channel.name)).await?;
     // Matching the patterns takes time, and a transaction may publish many messages.
     tokio::task::consume_budget().await;
     Ok(count.into())
@@ -30,13 +53,17 @@ pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
 
 pub(crate) async fn pubsub(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let given = quoted(args.next()?);
-    match (given.to_ascii_lowercase().as_str(), args.rest()) {
-        ("channels", []) => channels(db, b"*").await,
-        ("channels", [pattern]) => channels(db, &Topic::new(Mode::Pattern, pattern)?.name).await,
-        ("channels", _) => Err(Error::new(format_args!(
+    let subcommand = given.to_ascii_lowercase();
+    let mode = if subcommand.starts_with("shard") { Mode::Shard } else { Mode::Channel };
+    match (subcommand.as_str(), args.rest()) {
+        ("channels" | "shardchannels", []) => channels(db, mode, b"*").await,
+        ("channels" | "shardchannels", [pattern]) => {
+            channels(db, mode, &Topic::new(Mode::Pattern, pattern)?.name).await
+        }
+        ("channels" | "shardchannels", _) => Err(Error::new(format_args!(
             "unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP."
         ))),
-        ("numsub", names) => subscribers(db, names).await,
+        ("numsub" | "shardnumsub", names) => subscribers(db, mode, names).await,
         ("numpat", []) => Ok(topics(db, Mode::Pattern).await?.len().into()),
         ("help", []) => Ok(Reply::array(HELP.map(Reply::simple))),
         (known @ ("numpat" | "help"), _) => Err(Error::arity(&format!("pubsub|{known}"))),
@@ -44,9 +71,9 @@ pub(crate) async fn pubsub(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     }
 }
 
-async fn channels(db: &Db<'_>, pattern: &[u8]) -> Result<Reply> {
+async fn channels(db: &Db<'_>, mode: Mode, pattern: &[u8]) -> Result<Reply> {
     let mut matches = Vec::new();
-    for name in topics(db, Mode::Channel).await? {
+    for name in topics(db, mode).await? {
         matches.extend(glob::matches(pattern, &name).then_some(name));
         tokio::task::consume_budget().await;
     }
@@ -63,11 +90,11 @@ async fn topics(db: &Db<'_>, mode: Mode) -> Result<BTreeSet<Bytes>> {
     Ok(names)
 }
 
-async fn subscribers(db: &Db<'_>, names: &[Bytes]) -> Result<Reply> {
+async fn subscribers(db: &Db<'_>, mode: Mode, names: &[Bytes]) -> Result<Reply> {
     let mut totals = vec![0; names.len()];
     let add = |counts: &Counts, rights: &Permissions| {
         for (name, total) in names.iter().zip(&mut totals) {
-            let shown = counts.of_channel(name).filter(|(key, _)| is_visible(key, rights));
+            let shown = counts.of_channel(mode, name).filter(|(key, _)| is_visible(key, rights));
             *total += shown.map(|(_, count)| i64::from(*count)).sum::<i64>();
         }
     };

@@ -35,15 +35,17 @@ impl Counts {
         self.starting_at(Topic { mode, name: Bytes::new() }).take_while(move |((topic, _), _)| topic.mode == mode)
     }
 
-    pub fn of_channel(&self, name: &Bytes) -> impl Iterator<Item = (&Key, &u32)> {
-        let channel = Topic { mode: Mode::Channel, name: name.clone() };
+    pub fn of_channel(&self, mode: Mode, name: &Bytes) -> impl Iterator<Item = (&Key, &u32)> {
+        let channel = Topic { mode, name: name.clone() };
         self.starting_at(channel.clone()).take_while(move |((topic, _), _)| *topic == channel)
     }
 
     /// The subscriptions that a message matches.
-    pub fn receivers(&self, channel: &Bytes) -> usize {
-        let patterns = self.of_mode(Mode::Pattern).filter(|((pattern, _), _)| glob::matches(&pattern.name, channel));
-        self.of_channel(channel).chain(patterns).map(|(_, count)| *count as usize).sum()
+    pub fn receivers(&self, mode: Mode, channel: &Bytes) -> usize {
+        let patterns = self
+            .of_mode(Mode::Pattern)
+            .filter(|((pattern, _), _)| mode == Mode::Channel && glob::matches(&pattern.name, channel));
+        self.of_channel(mode, channel).chain(patterns).map(|(_, count)| *count as usize).sum()
     }
 
     fn starting_at(&self, topic: Topic) -> impl Iterator<Item = (&Key, &u32)> {

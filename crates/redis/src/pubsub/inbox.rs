@@ -32,9 +32,10 @@ impl Delivery {
 }
 
 impl From<Delivery> for Reply {
-    fn from(Delivery { topic, message: Message { channel, payload }, .. }: Delivery) -> Self {
+    fn from(Delivery { topic, message: Message { channel, payload, .. }, .. }: Delivery) -> Self {
         Reply::Push(match topic.mode {
             Mode::Channel => vec![Reply::bulk("message"), channel.into(), payload.into()],
+            Mode::Shard => vec![Reply::bulk("smessage"), channel.into(), payload.into()],
             Mode::Pattern => vec![Reply::bulk("pmessage"), topic.name.into(), channel.into(), payload.into()],
         })
     }

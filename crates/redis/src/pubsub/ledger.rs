@@ -47,6 +47,8 @@ struct Change {
     keyspace: u32,
     #[prost(uint32, tag = "4")]
     count: u32,
+    #[prost(bool, tag = "5")]
+    is_shard: bool,
 }
 
 impl Default for Ledger {
@@ -75,6 +77,7 @@ impl Ledger {
         let (keys, later) = rest.split_at(rest.len().min(PAGE_ENTRIES));
         let changes = keys.iter().map(|key @ (topic, keyspace)| Change {
             is_pattern: topic.mode == Mode::Pattern,
+            is_shard: topic.mode == Mode::Shard,
             name: topic.name.to_vec(),
             keyspace: keyspace.0,
             count: self.counts.get(key),
@@ -89,8 +92,14 @@ impl Page {
         if self.restarts {
             *counts = Counts::default();
         }
-        for Change { is_pattern, name, keyspace, count } in self.changes {
-            let mode = if is_pattern { Mode::Pattern } else { Mode::Channel };
+        for Change { is_pattern, is_shard, name, keyspace, count } in self.changes {
+            let mode = if is_pattern {
+                Mode::Pattern
+            } else if is_shard {
+                Mode::Shard
+            } else {
+                Mode::Channel
+            };
             counts.set((Topic { mode, name: Bytes::from(name) }, KeyspaceId(keyspace)), count);
         }
     }

@@ -1,19 +1,23 @@
 //! The row of a published message.
 //!
 //! The key is `00 00 m` and an id that ascends within a transaction. The value is the channel's length in 2 big-endian
-//! bytes, the channel and the payload.
+//! bytes, the channel and the payload. The length's top bit marks a shard channel, from cluster version 0.5 on.
 
 use bytes::{Buf, Bytes};
 use drover_adapter::Txn;
 
+use super::topic::Mode;
 use crate::Result;
 
 pub(super) const PREFIX: &[u8] = b"\0\0m";
 /// A watch also reports expired rows, for as long as the history is kept, so this does not limit a feed's delay.
 const TTL_MS: u64 = 1000;
+const SHARD_BIT: u16 = 1 << 15;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Message {
+    /// Never a pattern.
+    pub mode: Mode,
     pub channel: Bytes,
     pub payload: Bytes,
 }
@@ -26,14 +30,17 @@ impl Message {
 
     fn encode(&self) -> Bytes {
         let length = u16::try_from(self.channel.len()).expect("a channel's name is short");
+        let length = if self.mode == Mode::Shard { length | SHARD_BIT } else { length };
         [&length.to_be_bytes()[..], &self.channel, &self.payload].concat().into()
     }
 
     /// Copies the value, which would otherwise keep a whole page of events in memory.
     pub fn decode(mut value: &[u8]) -> Option<Self> {
-        let length = usize::from(value.try_get_u16().ok()?);
+        let header = value.try_get_u16().ok()?;
+        let (length, mode) =
+            (usize::from(header & !SHARD_BIT), if header < SHARD_BIT { Mode::Channel } else { Mode::Shard });
         let mut payload = Bytes::copy_from_slice(value);
-        (length <= payload.len()).then(|| Self { channel: payload.split_to(length), payload })
+        (length <= payload.len()).then(|| Self { mode, channel: payload.split_to(length), payload })
     }
 
     pub fn bytes(&self) -> usize {
@@ -47,7 +54,10 @@ mod tests {
 
     #[test]
     fn a_message_has_these_bytes() {
-        let message = Message { channel: "news".into(), payload: "hi".into() };
+        let message = Message { mode: Mode::Channel, channel: "news".into(), payload: "hi".into() };
+        let sharded = Message { mode: Mode::Shard, ..message.clone() };
+        assert_eq!(sharded.encode(), b"\x80\x04newshi"[..]);
+        assert_eq!(Message::decode(&sharded.encode()), Some(sharded));
         assert_eq!(message.encode(), b"\0\x04newshi"[..]);
         assert_eq!(Message::decode(b"\0\x04newshi"), Some(message));
         assert_eq!([Message::decode(b"\0"), Message::decode(b"\0\x04new")], [None, None]);

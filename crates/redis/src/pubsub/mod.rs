@@ -14,7 +14,7 @@
 //!   disconnected. Both commands take a timestamp, which is compared with the messages' commit timestamps.
 //! - The messages of one database arrive in commit order.
 //! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
-//!   database arrives only with a read grant there too.
+//!   database arrives only with a read grant there too. Sentinel mode's announcements need none.
 //! - A feed never waits for a subscriber.
 //! - Counts never decide a delivery.
 
@@ -32,11 +32,13 @@ mod topic;
 
 use std::sync::Arc;
 
-pub(crate) use commands::{publish, pubsub};
+pub(crate) use commands::{publish, pubsub, spublish};
 pub(crate) use mirrors::changes;
 use parking_lot::RwLock;
 use registry::Registry;
-pub(crate) use subscriptions::{Subscriptions, psubscribe, punsubscribe, subscribe, unsubscribe};
+pub(crate) use subscriptions::{
+    Subscriptions, psubscribe, punsubscribe, ssubscribe, subscribe, sunsubscribe, unsubscribe,
+};
 
 use crate::Node;
 
@@ -46,6 +48,12 @@ pub(crate) struct PubSub {
     registry: RwLock<Registry>,
     requests: relay::Requests,
     mirrors: mirrors::Mirrors,
+}
+
+/// Tells this node's subscribers that Sentinel mode names another node.
+pub(crate) fn announce_switch(node: &Node, text: String) {
+    let (mode, channel) = (topic::Mode::Channel, topic::SWITCH_CHANNEL.into());
+    node.pubsub.registry.read().broadcast(&message::Message { mode, channel, payload: text.into() });
 }
 
 /// Never returns. Dropping the future stops the feeds and the polls.

@@ -32,9 +32,11 @@ pub(super) struct Listener {
 
 impl Listener {
     /// Whether it may read `rows` of `keyspace`. Disconnects it if it has lost the right to its subscription.
-    fn authorize(&self, keyspace: KeyspaceId, rows: &Interval) -> bool {
+    fn authorize(&self, topic: &Topic, keyspace: KeyspaceId, rows: &Interval) -> bool {
         match self.caller.permissions() {
-            Ok(rights) if rights.keys.of(self.keyspace).read.covers(rows) => rights.keys.of(keyspace).read.covers(rows),
+            Ok(rights) if rights.keys.of(self.keyspace).read.covers(rows) || topic.is_public() => {
+                rights.keys.of(keyspace).read.covers(rows)
+            }
             _ => {
                 self.inbox.fail(REVOKED);
                 false
@@ -91,9 +93,11 @@ impl Registry {
     }
 
     /// The channel itself, then the patterns that match it.
-    fn matching(&self, channel: &Bytes) -> impl Iterator<Item = (&Topic, &Listeners)> {
-        let exact = self.topics.get_key_value(&Topic { mode: Mode::Channel, name: channel.clone() });
-        exact.into_iter().chain(self.patterns().filter(move |(pattern, _)| glob::matches(&pattern.name, channel)))
+    fn matching(&self, Message { mode, channel, .. }: &Message) -> impl Iterator<Item = (&Topic, &Listeners)> {
+        let exact = self.topics.get_key_value(&Topic { mode: *mode, name: channel.clone() });
+        exact.into_iter().chain(
+            self.patterns().filter(move |(pattern, _)| *mode == Mode::Channel && glob::matches(&pattern.name, channel)),
+        )
     }
 
     /// Queues a message of `keyspace`. All inboxes together hold at most `capacity` bytes and one more message, and each
@@ -106,8 +110,10 @@ impl Registry {
         }
         let (rows, shared) =
             (Interval::point(head_key(&message.channel)), Arc::new(self.unsent.force(message.bytes())));
-        for (topic, listeners) in self.matching(&message.channel) {
-            for Listener { inbox, .. } in listeners.values().filter(|listener| listener.authorize(keyspace, &rows)) {
+        for (topic, listeners) in self.matching(message) {
+            for Listener { inbox, .. } in
+                listeners.values().filter(|listener| listener.authorize(topic, keyspace, &rows))
+            {
                 if inbox.bytes() > capacity / 2 {
                     inbox.fail(TOO_SLOW);
                 }
@@ -117,11 +123,27 @@ impl Registry {
         }
     }
 
+    /// Queues a rare, small message of the node itself, which needs no grant.
+    pub fn broadcast(&self, message: &Message) {
+        let shared = Arc::new(self.unsent.force(message.bytes()));
+        for (topic, listeners) in self.matching(message) {
+            for Listener { inbox, .. } in listeners.values() {
+                let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
+                inbox.push(Delivery {
+                    topic: topic.clone(),
+                    message: message.clone(),
+                    commit_ts: Timestamp::MAX,
+                    _charges,
+                });
+            }
+        }
+    }
+
     /// Disconnects the subscribers that have lost a grant.
     pub fn enforce_grants(&self) {
         for (topic, listeners) in &self.topics {
             for listener in listeners.values().filter(|listener| listener.caller.is_revocable()) {
-                listener.authorize(listener.keyspace, &topic.rows());
+                listener.authorize(topic, listener.keyspace, &topic.rows());
             }
         }
     }

@@ -27,7 +27,8 @@ pub(crate) struct Subscriptions {
     link: Option<(Arc<Node>, Arc<Inbox>)>,
     /// With the timestamp at which each began.
     topics: BTreeMap<Topic, Timestamp>,
-    patterns: usize,
+    /// By mode.
+    counts: [usize; 3],
     weight: usize,
 }
 
@@ -36,9 +37,15 @@ impl Subscriptions {
         self.topics.len()
     }
 
-    /// The numbers of channels and of patterns.
-    pub fn counts(&self) -> (usize, usize) {
-        (self.count() - self.patterns, self.patterns)
+    /// The numbers of channels, shard channels and patterns.
+    pub fn counts(&self) -> [usize; 3] {
+        self.counts
+    }
+
+    /// The number in a confirmation, where shard channels count separately.
+    fn confirmed(&self, mode: Mode) -> usize {
+        let [channels, shard_channels, patterns] = self.counts;
+        if mode == Mode::Shard { shard_channels } else { channels + patterns }
     }
 
     /// Waits for one or more messages. It is cancel-safe, and an error must close the connection.
@@ -79,7 +86,7 @@ impl Subscriptions {
         self.weight += weight;
         for topic in topics {
             self.topics.insert(topic.clone(), Timestamp::MAX);
-            self.patterns += usize::from(topic.mode == Mode::Pattern);
+            self.counts[topic.mode as usize] += 1;
             registry.add(topic.clone(), listener.clone());
         }
         Ok(())
@@ -87,7 +94,7 @@ impl Subscriptions {
 
     fn remove(&mut self, topic: &Topic) {
         if let (Some(_), Some((node, inbox))) = (self.topics.remove(topic), &self.link) {
-            self.patterns -= usize::from(topic.mode == Mode::Pattern);
+            self.counts[topic.mode as usize] -= 1;
             self.weight -= topic.weight();
             node.pubsub.registry.write().remove(topic, inbox.id);
         }
@@ -131,6 +138,14 @@ pub(crate) async fn punsubscribe(client: &mut Client, args: Args<'_>) -> Result<
     end(&mut client.subscriptions, args, Mode::Pattern, "punsubscribe").await
 }
 
+pub(crate) async fn ssubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    begin(client, args, Mode::Shard, "ssubscribe").await
+}
+
+pub(crate) async fn sunsubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    end(&mut client.subscriptions, args, Mode::Shard, "sunsubscribe").await
+}
+
 async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static str) -> Result<Reply> {
     let (node, session) = (Arc::clone(&client.node), client.session()?.clone());
     let (mut added, mut replies, mut weight) = (BTreeSet::new(), Vec::new(), 0);
@@ -141,10 +156,13 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
             return Err(too_many());
         }
         added.extend(Some(topic).filter(|topic| !client.subscriptions.topics.contains_key(topic)));
-        replies.push(confirmation(verb, Some(name.clone()), client.subscriptions.count() + added.len()));
+        replies.push(confirmation(verb, Some(name.clone()), client.subscriptions.confirmed(mode) + added.len()));
     }
     let keyspace = node.databases.existing(client.db).await?.map_or(NEW_KEYSPACE, |store| store.attachment().id());
     for topic in &added {
+        if topic.is_public() {
+            continue;
+        }
         session.check(keyspace, &[topic.rows()], &[], None).await.map_err(denied(
             "read",
             "the channel",
@@ -169,13 +187,13 @@ async fn end(this: &mut Subscriptions, names: Args<'_>, mode: Mode, verb: &'stat
         names => names.iter().map(|name| Topic { mode, name: name.clone() }).collect(),
     };
     if topics.is_empty() {
-        return Ok(Reply::Many(vec![confirmation(verb, None, this.count())]));
+        return Ok(Reply::Many(vec![confirmation(verb, None, this.confirmed(mode))]));
     }
     let ends_any = topics.iter().any(|topic| this.topics.contains_key(topic));
     let mut replies = if ends_any { this.flush(&topics).await? } else { Vec::new() };
     for topic in topics {
         this.remove(&topic);
-        replies.push(confirmation(verb, Some(topic.name), this.count()));
+        replies.push(confirmation(verb, Some(topic.name), this.confirmed(mode)));
     }
     Ok(Reply::Many(replies))
 }

@@ -15,9 +15,15 @@ const PATTERN_WEIGHT: usize = 64;
 /// The bytes after a `*` may be matched at every position of a channel.
 const BACKTRACKING_WEIGHT: usize = 4096;
 
+pub(super) const SWITCH_CHANNEL: &str = "+switch-master";
+/// What libraries subscribe to on a sentinel.
+const SENTINEL_CHANNELS: [&str; 4] = [SWITCH_CHANNEL, "+sentinel", "+slave-reconf-done", "+replica-reconf-done"];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mode {
     Channel,
+    /// A channel of `SPUBLISH`, which has its own names and matches no pattern.
+    Shard,
     Pattern,
 }
 
@@ -41,14 +47,19 @@ impl Topic {
     /// The rows whose grants apply: those of the keys with the same names as the channels.
     pub fn rows(&self) -> Interval {
         match self.mode {
-            Mode::Channel => Interval::point(head_key(&self.name)),
+            Mode::Channel | Mode::Shard => Interval::point(head_key(&self.name)),
             Mode::Pattern => with_prefix(&glob::literal_prefix(&self.name)),
         }
     }
 
+    /// Whether any user may subscribe. The messages of other clients still need a grant.
+    pub fn is_public(&self) -> bool {
+        self.mode == Mode::Channel && SENTINEL_CHANNELS.iter().any(|name| self.name == *name)
+    }
+
     /// What a subscription counts against the limits.
     pub fn weight(&self) -> usize {
-        if self.mode == Mode::Channel {
+        if self.mode != Mode::Pattern {
             return SUBSCRIPTION_BYTES + self.name.len();
         }
         let after_star = self.name.iter().skip_while(|byte| **byte != b'*').skip(1).count();

@@ -72,8 +72,11 @@ pub(crate) async fn script(client: &mut Client, mut args: Args<'_>) -> Result<Re
     }
 }
 
-/// There are never any functions, so `FUNCTION FLUSH` succeeds.
+/// There are never any functions, so `FUNCTION LIST` and `FUNCTION FLUSH` succeed.
 pub(crate) async fn function(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    if args.flag("list") {
+        return Ok(Reply::Array(Vec::new()));
+    }
     match args.flag("flush") && is_flush_mode(args) {
         true => Ok(Reply::OK),
         false => Err(Error::new("Drover does not support functions; use EVAL or SCRIPT LOAD")),

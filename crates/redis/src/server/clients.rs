@@ -57,9 +57,12 @@ pub(crate) async fn client(client: &mut Client, mut args: Args<'_>) -> Result<Re
         ("getname" | "getredir" | "help" | "id" | "info" | "kill" | "reply" | "setinfo" | "setname" | "unblock", _) => {
             Err(Error::arity(&format!("client|{subcommand}")))
         }
-        ("caching" | "no-evict" | "pause" | "tracking" | "trackinginfo" | "unpause", _) => {
-            Err(unsupported("CLIENT", &subcommand))
-        }
+        // Drover has no `maxmemory-clients`, no access times, no tracking and no pause.
+        ("no-evict" | "no-touch", 1) if args.flag("on") || args.flag("off") => Ok(Reply::OK),
+        ("no-evict" | "no-touch", _) => Err(Error::SYNTAX),
+        ("tracking", 1) if args.flag("off") => Ok(Reply::OK),
+        ("unpause", 0) => Ok(Reply::OK),
+        ("caching" | "pause" | "tracking" | "trackinginfo", _) => Err(unsupported("CLIENT", &subcommand)),
         _ => Err(unknown_subcommand("CLIENT", &given[0])),
     }
 }

@@ -3,16 +3,20 @@
 //! Libraries probe a server before they use it, so these accept what has no visible effect in Redis either. They never
 //! report or accept a behaviour that Drover lacks.
 
+mod census;
 mod clients;
 mod parameters;
+mod probes;
 mod report;
 mod session;
 
 use drover_front::Operation;
 
 use crate::{Args, Client, Db, Error, Reply, Result};
+pub(crate) use census::Census;
 pub(crate) use clients::client;
 pub(crate) use parameters::config;
+pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite, slowlog};
 pub(crate) use report::info;
 pub(crate) use session::{auth, hello, quit, reset, select};
 
@@ -46,11 +50,11 @@ pub(crate) async fn wait(client: &mut Client, mut args: Args<'_>) -> Result<Repl
     }
 }
 
-async fn require(client: &Client, operation: Operation) -> Result<()> {
+pub(crate) async fn require(client: &Client, operation: Operation) -> Result<()> {
     Ok(client.session()?.caller().require(operation).await?)
 }
 
-fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {
+pub(crate) fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {
     Error::new(format_args!("unknown subcommand '{}'. Try {command} HELP.", crate::args::quoted(subcommand)))
 }
 

@@ -42,15 +42,18 @@ struct Fact {
     why: &'static str,
 }
 
-fn facts(node: &Node) -> [Fact; 12] {
+fn facts(node: &Node) -> [Fact; 16] {
     const DURABLE: &str = "Drover syncs every write to a majority's logs; use `drover backup` for snapshots";
     const NO_EVICTION: &str = "Drover keeps data on disk and never evicts a key";
+    const METRICS: &str = "use Drover's metrics";
     let fact = |name, value: &dyn ToString, why| Fact { name, value: value.to_string(), why };
     [
         fact("appendfsync", &"always", DURABLE),
         fact("appendonly", &"yes", DURABLE),
         fact("cluster-enabled", &"no", "every node serves all keys"),
         fact("databases", &databases::COUNT, "the number is fixed"),
+        fact("latency-monitor-threshold", &0, METRICS),
+        fact("latency-tracking", &"no", METRICS),
         fact("maxclients", &node.host.max_clients(), "use the setting server.max_connections"),
         fact("maxmemory", &0, NO_EVICTION),
         fact("maxmemory-policy", &"noeviction", NO_EVICTION),
@@ -58,6 +61,8 @@ fn facts(node: &Node) -> [Fact; 12] {
         fact("port", &node.port(), "use the setting redis.listen"),
         fact("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
         fact("save", &"", DURABLE),
+        fact("slowlog-log-slower-than", &-1, METRICS),
+        fact("slowlog-max-len", &0, METRICS),
         fact("timeout", &0, "Drover does not close idle connections"),
     ]
 }

@@ -1,12 +1,12 @@
-//! `INFO`, for this node. It has no `Keyspace` section, because counting keys takes a scan.
+//! `INFO`, for this node. The `census` supplies the section `Keyspace`.
 
 use std::sync::atomic::Ordering;
 
-use super::REDIS_VERSION;
-use crate::{Args, Client, Node, Reply, Result};
+use super::{REDIS_VERSION, census};
+use crate::{Args, Client, Reply, Result};
 
 /// Returns the lines of a section.
-type Section = fn(&Node) -> String;
+type Section = fn(&Client) -> String;
 
 const SECTIONS: [(&str, Section); 7] = [
     ("Server", server),
@@ -23,28 +23,32 @@ pub(crate) async fn info(client: &mut Client, args: Args<'_>) -> Result<Reply> {
     let is_named = |name: &str| args.iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = args.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
-    let sections: Vec<_> = wanted.map(|(name, lines)| format!("# {name}\n{}", lines(&client.node))).collect();
+    let mut sections: Vec<_> = wanted.map(|(name, lines)| format!("# {name}\n{}", lines(client))).collect();
+    if wants_all || is_named("keyspace") {
+        sections.push(format!("# Keyspace\n{}", census::section(client, is_named("keyspace")).await?));
+    }
     Ok(Reply::Verbatim(sections.join("\n").replace('\n', "\r\n").into()))
 }
 
-fn server(node: &Node) -> String {
+fn server(Client { node, is_sentinel, .. }: &Client) -> String {
+    let mode = if *is_sentinel == Some(true) { "sentinel" } else { "standalone" };
     let (version, cluster, uptime) =
         (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
     let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
     format!(
-        "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:drover\ndrover_version:{version}\n\
+        "redis_version:{REDIS_VERSION}\nredis_mode:{mode}\nserver_name:drover\ndrover_version:{version}\n\
          drover_cluster:{cluster}\ndrover_node:{id}\narch_bits:{bits}\ntcp_port:{port}\n\
          uptime_in_seconds:{uptime}\nuptime_in_days:{days}\n"
     )
 }
 
-fn clients(node: &Node) -> String {
+fn clients(Client { node, .. }: &Client) -> String {
     let (entries, limit) = (node.clients.open(), node.host.max_clients());
     let blocked = entries.iter().filter(|entry| entry.is_blocked()).count();
     format!("connected_clients:{}\nmaxclients:{limit}\nblocked_clients:{blocked}\n", entries.len())
 }
 
-fn memory(_: &Node) -> String {
+fn memory(_: &Client) -> String {
     let used = drover_metrics::resident_bytes().map(|bytes| {
         let mebibytes = bytes as f64 / f64::from(1 << 20);
         format!("used_memory:{bytes}\nused_memory_human:{mebibytes:.2}M\nused_memory_rss:{bytes}\n")
@@ -52,7 +56,7 @@ fn memory(_: &Node) -> String {
     used.unwrap_or_default() + "maxmemory:0\nmaxmemory_policy:noeviction\n"
 }
 
-fn stats(node: &Node) -> String {
+fn stats(Client { node, .. }: &Client) -> String {
     let totals = node.statistics.totals().map(|(name, total)| format!("{name}:{}\n", total.load(Ordering::Relaxed)));
     totals.concat() + "evicted_keys:0\n"
 }

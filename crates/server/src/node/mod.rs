@@ -258,6 +258,7 @@ pub(crate) async fn run_node(
             seeds: seeds(&config, &data),
             dialer: tls.dialer().clone(),
             recovered: data.was_recovered(),
+            ports: ports::capabilities(&config, tls.dialer().is_tls()),
         },
         Arc::clone(front.coordinator()),
         view.clone(),

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::{CHANGES_REPLICAS, CatalogCommandKind, Heartbeat, MOVES_RANGES, RegisterNode, RequestId, Version};
+use drover_catalog::{
+    CHANGES_REPLICAS, CatalogCommandKind, CatalogReply, Heartbeat, MOVES_RANGES, PORTS_SINCE, RegisterNode, RequestId,
+    Version,
+};
 use drover_coordinator::Coordinator;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
@@ -54,6 +57,8 @@ pub struct Announcement {
     pub dialer: Dialer,
     /// Whether the node went through a recovery, so that its seeds may still belong to the old cluster.
     pub recovered: bool,
+    /// The capabilities that advertise its protocol ports.
+    pub ports: Vec<String>,
 }
 
 impl Announcement {
@@ -122,12 +127,13 @@ impl Announcement {
         }
     }
 
-    fn heartbeat(&self, serving: bool) -> CatalogCommandKind {
+    fn heartbeat(&self, serving: bool, with_ports: bool) -> CatalogCommandKind {
+        let ports = self.ports.iter().filter(|_| with_ports).cloned();
         CatalogCommandKind::Heartbeat(Heartbeat {
             node: self.node,
             store: self.store,
             version: self.version,
-            capabilities: Self::capabilities(),
+            capabilities: ports.chain(Self::capabilities()).collect(),
             serving,
         })
     }
@@ -188,19 +194,26 @@ pub async fn announce(
     known: watch::Sender<bool>,
     stop: CancellationToken,
 ) -> Option<Error> {
-    let mut registered = false;
+    let (mut registered, mut with_ports) = (false, false);
     let actor = format!("node {}", me.node);
     loop {
         let kind = match registered {
-            true => me.heartbeat(readiness.checks().iter().all(|check| check.ok)),
+            true => me.heartbeat(readiness.checks().iter().all(|check| check.ok), with_ports),
             false => me.register(),
         };
         let id = RequestId(rand::rng().random());
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let result = tokio::select! {
             () = stop.cancelled() => return None,
-            result = coordinator.catalog(id, actor.clone(), kind, deadline) => result.map(drop),
+            result = coordinator.catalog(id, actor.clone(), kind, deadline) => result,
         };
+        let had_ports = with_ports;
+        if let Ok(CatalogReply::Registered { cluster_version, .. } | CatalogReply::Heard { cluster_version, .. }) =
+            &result
+        {
+            with_ports = !me.ports.is_empty() && *cluster_version >= Some(PORTS_SINCE);
+        }
+        let result = result.map(drop);
         let result = match next_action(registered, result.as_ref().err()) {
             Next::Retry if !registered => tokio::select! {
                 () = stop.cancelled() => return None,
@@ -212,7 +225,7 @@ pub async fn announce(
             Next::Renew => {
                 registered = true;
                 known.send_if_modified(|known| !std::mem::replace(known, true));
-                INTERVAL
+                if with_ports == had_ports { INTERVAL } else { Duration::ZERO }
             }
             Next::Retry => RETRY_DELAY,
             Next::Register => {

@@ -64,7 +64,7 @@ fn build_response(
         .map_err(error_after_apply)?
         .into_iter()
         .filter_map(|row| match row {
-            CatalogRow::Node(node) => Some((node.id, node.presence?.capabilities.into_iter().collect())),
+            CatalogRow::Node(node) => Some((node.id, node.presence?.build_capabilities())),
             _ => None,
         })
         .collect();

@@ -23,5 +23,6 @@ mod view;
 use clock::NodeClock;
 pub use nodes::Nodes;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
+pub(crate) use statistics::busiest_range;
 pub(crate) use view::leads_majority;
 pub use view::{NodeView, sample};

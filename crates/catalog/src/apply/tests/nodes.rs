@@ -156,3 +156,20 @@ fn draining_survives_a_restart_of_the_node() {
     assert!(world.catalog.node(NodeId(4)).unwrap().draining);
     assert_eq!(world.run(drain(false)), reply(false, true));
 }
+
+#[test]
+fn heartbeats_advertise_ports_until_the_node_registers_again() {
+    let (mut world, address) = (World::stable(), format!("{}:6379", "h".repeat(253)));
+    let port = crate::AdvertisedPort::capability("redis", "jobs", "rediss", &address);
+    assert_eq!(port, format!("port:redis:jobs:rediss://{address}"));
+    let capabilities = BTreeSet::from([port, "split".to_owned()]);
+    let presence = |world: &World| world.catalog.nodes().next().unwrap().presence.clone().unwrap();
+    // A client can send a registration below the cluster version.
+    world.run(Kind::RegisterNode(RegisterNode { capabilities: capabilities.clone(), ..node(1, V1) })).unwrap_err();
+    world.run(Kind::RegisterNode(node(1, V1))).unwrap();
+    world.run(Kind::Heartbeat(Heartbeat { capabilities, ..heartbeat_of(1, V1) })).unwrap();
+    assert!(presence(&world).ports().map(|port| (port.keyspace, port.address)).eq([("jobs", address.as_str())]));
+    assert_eq!(presence(&world).build_capabilities(), ["split"]);
+    world.run(Kind::RegisterNode(node(1, V1))).unwrap();
+    assert_eq!(presence(&world).ports().count(), 0);
+}

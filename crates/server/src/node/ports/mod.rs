@@ -1,11 +1,13 @@
 //! The node's ports, which stay open from before it has an id until it exits.
 
 mod counterparts;
+mod directory;
 mod etcd;
 mod redis;
 
 use std::sync::Arc;
 
+use drover_catalog::AdvertisedPort;
 use drover_config::{Config, PORTS};
 use drover_front::{Authority, Ingress};
 use drover_metrics::Metrics;
@@ -97,6 +99,18 @@ impl Ports {
         });
         Ok(Self { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop })
     }
+}
+
+/// Describes the node's ports for the catalog.
+pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
+    let ports = config.ports().flat_map(|(port, listen)| {
+        let (scheme, address) =
+            (port.schemes[usize::from(has_tls)], config.advertised(listen, (port.advertise)(config)));
+        port.serves.iter().map(move |served| {
+            AdvertisedPort::capability(served.protocol.name, served.name(config), scheme, address.as_str())
+        })
+    });
+    ports.collect()
 }
 
 fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {

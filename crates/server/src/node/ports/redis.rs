@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_config::Config;
-use drover_keys::NodeId;
+use drover_config::{Config, KeyspaceName};
+use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::Error;
 use drover_redis::{Host, PROTOCOL, Server};
 use drover_socket::Bound;
@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 
 use super::Started;
 use super::counterparts::Counterparts;
+use super::directory::Directory;
 use crate::connections::ConnectionLimits;
-use crate::status::topology::TopologyCache;
+use crate::status::{NodeView, Readiness, busiest_range};
 
 pub(super) fn start(
     config: &Config,
@@ -26,7 +27,9 @@ pub(super) fn start(
         on_join: Box::new(move |config, nodes, peers| {
             let host = ThisNode {
                 limits: ConnectionLimits::per_port(config),
-                topology: Arc::clone(&nodes.view().topology),
+                view: nodes.view().clone(),
+                keyspace: config.redis.keyspace.as_ref().map_or(PROTOCOL, KeyspaceName::as_str).to_owned(),
+                directory: Directory::default(),
                 counterparts: Counterparts::new(PROTOCOL, peers, &nodes.view().front),
             };
             server.open(config, keyspaces.remove(0), Box::new(host));
@@ -42,7 +45,9 @@ pub(super) fn start(
 
 struct ThisNode {
     limits: ConnectionLimits,
-    topology: Arc<TopologyCache>,
+    view: NodeView,
+    keyspace: String,
+    directory: Directory,
     counterparts: Counterparts,
 }
 
@@ -53,7 +58,7 @@ impl Host for ThisNode {
 
     /// A key may be in any group, so the smallest majority counts.
     fn acknowledging_followers(&self) -> usize {
-        let topology = self.topology.current();
+        let topology = self.view.topology.current();
         topology.groups.values().map(|group| group.active().len()).filter(|voters| *voters > 0).min().unwrap_or(0) / 2
     }
 
@@ -63,5 +68,17 @@ impl Host for ThisNode {
 
     fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
         Box::pin(self.counterparts.ask(node, question, deadline))
+    }
+
+    fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>> {
+        Box::pin(self.directory.addresses(&self.view, PROTOCOL, &self.keyspace))
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.directory.is_leaving(self.view.node) && self.view.checks().iter().all(|check| check.ok)
+    }
+
+    fn busiest_range(&self, keyspaces: &[KeyspaceId]) -> Option<u64> {
+        busiest_range(&self.view, keyspaces)
     }
 }

@@ -51,9 +51,7 @@ impl ClusterService {
                 node_id: node.id.0,
                 live,
                 version: presence.map(|presence| software_version(presence.version)),
-                capabilities: presence
-                    .map(|presence| presence.capabilities.iter().cloned().collect())
-                    .unwrap_or_default(),
+                capabilities: presence.map(|presence| presence.build_capabilities()).unwrap_or_default(),
                 renewed_unix_ms: presence.map_or(0, |presence| presence.renewed.unix_ms()),
                 draining: node.draining,
                 decommissioning: leaving.contains(&CatalogRow::Decommission(node.id)),

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use drover_catalog::{Route, RouteMap};
 use drover_coordinator::Replica;
-use drover_keys::GroupId;
+use drover_keys::{GroupId, KeyspaceId};
 use drover_raftgroup::Group;
 use drover_seams::blocking;
 use drover_wire::proto::v1;
@@ -77,6 +77,30 @@ impl StatisticsReporter {
             }
         }
     }
+}
+
+/// The load per second of the busiest range of `keyspaces` that this node leads. `None` if it leads none.
+pub(crate) fn busiest_range(view: &NodeView, keyspaces: &[KeyspaceId]) -> Option<u64> {
+    let map = view.front.coordinator().routes().current();
+    let (mut histories, mut busiest) = (BTreeMap::new(), None);
+    for stored in keyspaces.iter().filter_map(|id| map.keyspaces().primary(id.0)) {
+        for route in map.intersecting(&stored) {
+            let group = match view.directory.replica(route.group) {
+                Some(Replica::Running(group)) if group.is_leader() => group,
+                _ => continue,
+            };
+            let history = histories.entry(route.group).or_insert_with(|| {
+                let mut history = group.load_history()?;
+                history.samples.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+                Some(history)
+            });
+            let rate = history
+                .as_ref()
+                .and_then(|history| load::Load::of(history, &route.interval.intersection(&stored)?).rate());
+            busiest = busiest.max(Some(rate.unwrap_or(0)));
+        }
+    }
+    busiest
 }
 
 /// Blocks on the store.

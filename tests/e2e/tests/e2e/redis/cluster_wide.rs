@@ -43,6 +43,12 @@ async fn counts_and_client_commands_cover_the_cluster() {
     let questions =
         "PUBSUB CHANNELS; PUBSUB NUMSUB a b c; PUBSUB NUMPAT; PUBLISH a m; EVAL return(redis.call('publish','b',1)) 0";
     assert_eq!(pipeline(asker, questions).await, "[a, b]; [a, 2, b, 1, c, 0]; 1; 4; 1");
+    let sharded = &mut redis.client(2).await;
+    assert_eq!(last(sharded, "PSUBSCRIBE s*; SSUBSCRIBE s").await, "[ssubscribe, s, 1]");
+    let questions = "PUBSUB SHARDCHANNELS; PUBSUB SHARDNUMSUB a s; SPUBLISH a m; SPUBLISH s 1; PUBLISH s 2";
+    assert_eq!(pipeline(asker, questions).await, "[s]; [a, 0, s, 1]; 0; 1; 1");
+    assert_eq!([next(sharded).await, next(sharded).await], ["[smessage, s, 1]", "[pmessage, s*, s, 2]"]);
+    assert_eq!(pipeline(sharded, "SUNSUBSCRIBE; PUNSUBSCRIBE").await, "[sunsubscribe, s, 0]; [punsubscribe, s*, 0]");
     let listed = text(asker, "CLIENT LIST TYPE pubsub").await;
     assert!(listed.lines().count() == 2 && listed.contains(" name=second "), "{listed}");
 
@@ -121,6 +127,9 @@ async fn no_node_asks_another_below_cluster_version_0_5() {
     assert_eq!(text(subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
     assert_eq!(pipeline(asker, "PUBLISH c m; CLIENT KILL TYPE pubsub").await, "0; 0");
     assert_eq!(next(subscriber).await, "[message, c, m]");
+    assert!(text(asker, "XGROUP CREATE s g $ MKSTREAM").await.contains("need cluster version 0.5"));
+    assert_eq!(pipeline(asker, "SPUBLISH c m; SENTINEL MASTERS").await.matches("needs cluster version 0.5").count(), 2);
     native.compat(CompatAction::Unfreeze, "").await.unwrap();
     wait_receivers(asker, "c", "1").await;
+    super::sentinel::agreed(&redis, &[1, 2]).await;
 }

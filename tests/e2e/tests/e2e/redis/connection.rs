@@ -48,6 +48,15 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
         CLIENT GETNAME => worker
         RESET => RESET
         CLIENT GETNAME => nil
+        CLIENT NO-EVICT ON => OK
+        CLIENT TRACKING OFF => OK
+        ACL WHOAMI => default
+        ACL SETUSER app => use `drover user`
+        SLOWLOG GET 1 => []
+        CONFIG SET slowlog-log-slower-than 0 => metrics
+        LATENCY LATEST => []
+        MODULE LIST => []
+        MODULE LOAD x => does not support
         CONFIG GET MAXMEMORY* => [maxmemory, 0, maxmemory-policy, noeviction]
         CONFIG SET maxmemory-policy noeviction list-max-ziplist-size 4 => OK
         CONFIG SET maxmemory-policy allkeys-lru => never evicts
@@ -73,7 +82,7 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
     other.receive().await.unwrap_err();
     assert_eq!(text(&mut client, "GET late").await, "nil");
     let series = r#"drover_protocol_errors_total{code="ERR",method="config",protocol="redis"}"#;
-    wait_metric(&redis.cluster.node(NodeId(1)).admin_address(), series, |errors| errors == 5).await;
+    wait_metric(&redis.cluster.node(NodeId(1)).admin_address(), series, |errors| errors == 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,59 @@
+//! What tools ask about features that Drover lacks. The replies are those of a Redis that has them turned off, as
+//! `CONFIG GET` reports.
+
+use super::unsupported;
+use crate::client::DEFAULT_USER;
+use crate::{Args, Client, Error, Reply, Result};
+
+const NONE: Reply = Reply::Array(Vec::new());
+
+pub(crate) async fn slowlog(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
+        ("get", 0) => Ok(NONE),
+        ("get", 1) => args.integer().map(|_| NONE),
+        ("len", 0) => Ok(Reply::Integer(0)),
+        ("reset", 0) => Ok(Reply::OK),
+        (name, _) => other("SLOWLOG", name, &["GET", "LEN", "RESET"]),
+    }
+}
+
+pub(crate) async fn latency(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
+        ("latest", 0) | ("history", 1) => Ok(NONE),
+        ("histogram", _) => Ok(Reply::Map(Vec::new())),
+        ("reset", _) => Ok(Reply::Integer(0)),
+        (name, _) => other("LATENCY", name, &["HISTOGRAM", "HISTORY", "LATEST", "RESET"]),
+    }
+}
+
+pub(crate) async fn module(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
+        ("list", 0) => Ok(NONE),
+        (name, _) => other("MODULE", name, &["LIST"]),
+    }
+}
+
+pub(crate) async fn acl(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
+    match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
+        ("whoami", 0) => Ok(Reply::bulk(client.session()?.caller().name().unwrap_or(DEFAULT_USER).to_owned())),
+        (name @ ("whoami" | "help"), _) => other("ACL", name, &["WHOAMI"]),
+        (name, _) => Err(Error::new(format_args!(
+            "unknown subcommand '{name}'; Drover does not support Redis's ACLs; use `drover user` and `drover role`"
+        ))),
+    }
+}
+
+/// Permits stale reads, which the node does not need. As on a master, writes remain allowed.
+pub(crate) async fn readonly(_: &mut Client, _: Args<'_>) -> Result<Reply> {
+    Ok(Reply::OK)
+}
+
+fn other(command: &str, name: &str, known: &[&'static str]) -> Result<Reply> {
+    match name {
+        "help" => Ok(Reply::array(known.iter().copied().map(Reply::simple))),
+        _ if known.iter().any(|known| known.eq_ignore_ascii_case(name)) => {
+            Err(Error::arity(&format!("{}|{name}", command.to_ascii_lowercase())))
+        }
+        _ => Err(unsupported(command, name)),
+    }
+}

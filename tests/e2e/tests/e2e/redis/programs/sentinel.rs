@@ -1,0 +1,64 @@
+//! Sidekiq without a load balancer.
+
+use std::time::Duration;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+
+use crate::programs::{Process, confined, program, script};
+use crate::redis::sentinel::{agreed, port};
+use crate::redis::{Redis, head_key, text};
+
+const THREADS: usize = 10;
+/// The jobs that run before the kill. As many are queued during it, and as many are added afterwards.
+const STAGE_JOBS: usize = 100;
+
+/// Sidekiq loses a job whose delivery is interrupted, so each of its threads is inside a job at the kill.
+#[test]
+#[ignore = "deep tier"]
+fn sidekiq_runs_every_job_once_when_its_own_node_dies_as_root() {
+    confined(async {
+        let redis = Redis::start(Cluster::builder().data_groups(2)).await;
+        let (cluster, victim) = (&redis.cluster, agreed(&redis, &[1, 2, 3]).await);
+        let survivors = Vec::from_iter((1..=3).filter(|node| *node != victim));
+        let ports = [victim, survivors[0], survivors[1]].map(|node| port(&redis, node)).join(" ");
+        let start = |arguments: &str| {
+            let mut ruby = program("sidekiq");
+            ruby.arg(script("redis/sentinel_sidekiq.rb")).args(arguments.split(' ')).env("PORTS", &ports);
+            ruby.env("HELD", STAGE_JOBS.to_string()).env("THREADS", THREADS.to_string());
+            Process::start(ruby, cluster.dir().join(format!("sidekiq {arguments}.log")))
+        };
+        let mut worker = start("work");
+        let mut wait_for = async |file: &str, count: usize| {
+            let poll = async || {
+                worker.assert_running();
+                let lines = std::fs::read_to_string(cluster.dir().join(file)).unwrap_or_default();
+                let numbers = Vec::from_iter(lines.lines().map(|line| line.parse::<usize>().unwrap()));
+                if numbers.len() < count { Err(numbers.len()) } else { Ok(numbers) }
+            };
+            wait_until(file, 5 * TIMEOUT, poll).await.unwrap()
+        };
+
+        let churning = redis.churn().await.start_paced(&["queue:", "queues"].map(head_key), Duration::from_millis(300));
+        start(&format!("0 {}", 2 * STAGE_JOBS)).succeeds(5 * TIMEOUT).await;
+        wait_for("started", STAGE_JOBS + THREADS).await;
+        churning.wait_moves(1).await;
+        let (clients, local) =
+            (text(&mut redis.client(1).await, "CLIENT LIST").await, format!("laddr={} ", redis.address(victim)));
+        assert!(clients.lines().any(|line| line.contains(&local) && line.contains("cmd=brpop")), "{clients}");
+        for group in cluster.groups() {
+            cluster.lead(group, NodeId(victim), TIMEOUT).await.unwrap();
+        }
+        cluster.node(NodeId(victim)).kill().unwrap();
+        std::fs::write(cluster.dir().join("open"), "").unwrap();
+        agreed(&redis, &survivors).await;
+        start(&format!("{} {}", 2 * STAGE_JOBS, 3 * STAGE_JOBS)).succeeds(5 * TIMEOUT).await;
+        churning.wait_moves(1).await;
+        let mut done = wait_for("done", 3 * STAGE_JOBS).await;
+        done.sort_unstable();
+        assert_eq!(done, Vec::from_iter(0..3 * STAGE_JOBS));
+        churning.finish().await;
+    });
+}
