@@ -66,7 +66,7 @@ async fn consume(client: &Client, queue: &str, dead: &str) -> Vec<usize> {
 }
 
 async fn task(client: &Client, dead: &str) -> Value {
-    sqs(client, "ListMessageMoveTasks", json!({"SourceArn": arn(dead)})).await["Results"][0].take()
+    sqs(client, "ListMessageMoveTasks", json!({"SourceArn": arn(dead)})).await["Results"][0].clone()
 }
 
 /// Moves messages of 4 KB between groups, and kills the node that has begun. A single node restarts.
