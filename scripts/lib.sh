@@ -71,6 +71,9 @@ VALKEY_RELEASE=9.1.0
 export PATH="$CACHE/redis-$REDIS_RELEASE/bin:$CACHE/valkey-$VALKEY_RELEASE/bin:$PATH"
 export REDIS_CLIENTS="$CACHE/redis-clients"
 export AWS_CLIENTS="$CACHE/aws-clients"
+OPENTOFU_RELEASE=1.11.5
+AWS_PROVIDER_RELEASE=6.46.0
+export OPENTOFU="$CACHE/opentofu-$OPENTOFU_RELEASE-aws-$AWS_PROVIDER_RELEASE"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]

@@ -15,6 +15,8 @@ pub(crate) const MAX_SORT_KEY_BYTES: usize = 1024;
 pub(crate) const TASKS: &[u8] = b"\0\0t";
 
 const HASH_BYTES: usize = 16;
+/// The position and the hash, which identify a partition in its section.
+pub(crate) const PARTITION_BYTES: usize = size_of::<u32>() + HASH_BYTES;
 const ITEMS: u32 = 0;
 const TOKENS: u32 = u32::MAX;
 /// A generation and a section.

@@ -37,6 +37,11 @@ const OPERATIONS: &[(&str, Operation)] = &[
     ("TagResource", |db, call| Box::pin(tables::tag_resource(db, call))),
     ("UntagResource", |db, call| Box::pin(tables::untag_resource(db, call))),
     ("ListTagsOfResource", |db, call| Box::pin(tables::list_tags_of_resource(db, call))),
+    ("DescribeContinuousBackups", |db, call| Box::pin(tables::describe_continuous_backups(db, call))),
+    ("UpdateContinuousBackups", |db, call| Box::pin(tables::update_continuous_backups(db, call))),
+    ("GetResourcePolicy", |db, call| Box::pin(tables::get_resource_policy(db, call))),
+    ("PutResourcePolicy", |db, call| Box::pin(tables::put_resource_policy(db, call))),
+    ("DeleteResourcePolicy", |db, call| Box::pin(tables::delete_resource_policy(db, call))),
     ("DescribeEndpoints", |_, call| Box::pin(async { Ok(tables::describe_endpoints(call)) })),
     ("DescribeLimits", |_, _| Box::pin(async { Ok(tables::describe_limits()) })),
 ];

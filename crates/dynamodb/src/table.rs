@@ -28,6 +28,10 @@ pub(crate) struct Table {
     /// `None` for on-demand billing.
     pub capacity: Option<Capacity>,
     pub tags: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pricing: Pricing,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub protections: Protections,
 }
 
 /// Only a global index can have several attributes in either part.
@@ -55,6 +59,8 @@ pub(crate) struct Index {
     /// Writers maintain the index, but it may lack older items.
     pub is_backfilling: bool,
     pub capacity: Option<Capacity>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pricing: Pricing,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -66,6 +72,28 @@ pub(crate) struct Ttl {
 
 /// Read and write units. They are reported, and have no effect.
 pub(crate) type Capacity = (i64, i64);
+
+/// Further settings that are only reported. Below cluster version 0.5, they keep their defaults.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Pricing {
+    pub class: Option<String>,
+    /// Read and write units.
+    pub on_demand: [Option<i64>; 2],
+    pub warm: [Option<i64>; 2],
+}
+
+/// What `aws.echo_protections` reports. They protect nothing, and need cluster version 0.5.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Protections {
+    pub recovery_days: Option<i64>,
+    /// Empty for the default key.
+    pub kms_key: Option<String>,
+    pub policy: Option<String>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 impl KeySchema {
     pub fn attributes(&self) -> impl Iterator<Item = &KeyAttribute> {
@@ -147,5 +175,15 @@ pub(crate) mod tests {
         assert_eq!(example().encode(), GOLDEN);
         assert!(Table::decode(GOLDEN.replace('\x02', "\x01").as_bytes()).is_err());
         assert!(Table::decode(&GOLDEN.as_bytes()[..40]).is_err());
+    }
+
+    #[test]
+    fn the_stored_form_of_reported_settings_is_stable() {
+        let end = concat!(
+            r#""v"},"pricing":{"class":"STANDARD","on_demand":[1,null],"warm":[2,3]},"#,
+            r#""protections":{"recovery_days":7,"kms_key":"","policy":"{}"}"#
+        );
+        let golden = GOLDEN.replace(r#""v"}"#, end);
+        assert_eq!(Table::decode(golden.as_bytes()).unwrap().encode(), golden);
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use drover_adapter::Job;
-use drover_aws::{Call, Error, Params, Reply, Result};
+use drover_aws::{Call, Echo, Error, Params, Reply, Result};
 use serde_json::json;
 
-use super::describe::{description, set_count};
-use super::{keys, settings, tags, writable};
+use super::describe::description;
+use super::{echo, keys, settings, tags, writable};
 use crate::database::Database;
 use crate::errors::invalid;
 use crate::rows;
@@ -15,7 +15,8 @@ use crate::table::Table;
 
 pub(crate) async fn create_table(db: &Database, call: &Call) -> Result<Reply> {
     let name = writable(db, call, "TableName").await?;
-    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params())? };
+    let echo = echo(db, call).await?;
+    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), echo)? };
     let job = Job::from_fn(Vec::new(), vec![rows::head(name)], move |txn| {
         let table = Table { created_ms: txn.now().physical().unix_ms(), ..table.clone() };
         Box::pin(async move {
@@ -28,12 +29,10 @@ pub(crate) async fn create_table(db: &Database, call: &Call) -> Result<Reply> {
     });
     let created = db.store.run_one(&call.session, job).await?.output;
     let table = created.ok_or_else(|| Error::new("ResourceInUseException", format!("Table already exists: {name}")))?;
-    let mut description = description(&table, &call.region);
-    set_count(&mut description, 0);
-    Ok(json!({"TableDescription": description}).into())
+    Ok(json!({"TableDescription": description(&table, &[], call)}).into())
 }
 
-pub(super) fn define(params: Params<'_>) -> Result<Table> {
+pub(super) fn define(params: Params<'_>, echo: Echo) -> Result<Table> {
     let types = keys::types(params)?;
     let mut table = Table { key: keys::table_key(params, &types)?, ..Table::default() };
     for (parameter, path, is_global) in [
@@ -45,11 +44,11 @@ pub(super) fn define(params: Params<'_>) -> Result<Table> {
             return Err(invalid(format_args!("List of {parameter} is empty")));
         }
         for (index, number) in indexes.into_iter().zip(1..) {
-            keys::add_index(&mut table, index, &format!("{path}.{number}.member"), is_global, &types)?;
+            keys::add_index(&mut table, index, &format!("{path}.{number}.member"), is_global, &types, echo)?;
         }
     }
     check_all_used(&table, &types)?;
-    settings::apply(&mut table, params, true)?;
+    settings::apply(&mut table, params, true, echo)?;
     tags::add(&mut table, &tags::parse(&params.objects("Tags")?.unwrap_or_default())?)?;
     Ok(table)
 }

@@ -1,53 +1,31 @@
 //! `DescribeTable`, and the description that the other operations return.
 
-use std::time::Duration;
-
 use drover_aws::{Call, Reply, Result};
-use drover_keys::Interval;
-use drover_kv::ScanLimits;
-use drover_wire::ScanPageRequest;
 use serde_json::{Value, json};
 
+use super::size::{Size, measure};
 use super::visible;
 use crate::database::Database;
-use crate::lease::Lease;
 use crate::names::arn;
 use crate::table::{Capacity, Index, KeySchema, Table};
 
-/// No row holds a table's size, because every write would conflict on it. A larger table has no `ItemCount`.
-const MAX_COUNTED_ITEMS: u64 = 50_000;
-const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
-
 pub(crate) async fn describe_table(db: &Database, call: &Call) -> Result<Reply> {
     let table = visible(db, call, "TableName").await?;
-    let mut description = description(&table, &call.region);
-    if let Some(count) = count(db, call, &table).await {
-        set_count(&mut description, count);
-    }
-    Ok(json!({"Table": description}).into())
+    let sizes = measure(db, call, &table, Some(table.snapshot)).await;
+    Ok(json!({"Table": description(&table, &sizes, call)}).into())
 }
 
-/// The exact number of items, if the caller may read them and one request can count them.
-async fn count(db: &Database, call: &Call, table: &Lease) -> Option<u64> {
-    let interval = Interval::prefix(table.prefix(None));
-    if !call.session.caller().permissions().ok()?.keys.of(db.store.attachment().id()).read.covers(&interval) {
-        return None;
+/// `sizes` are those of [`measure`], or none for a table without items.
+pub(super) fn description(table: &Table, sizes: &[Size], call: &Call) -> Value {
+    let mut description = without_protections(table, sizes, &call.region);
+    if call.echoes_protections {
+        table.protections.describe(&mut description);
     }
-    let reader = call.session.reader(db.store.attachment().id(), Some(COUNT_TIMEOUT)).at(table.snapshot);
-    let limits = ScanLimits { rows: MAX_COUNTED_ITEMS, bytes: 0 };
-    let mut scan = ScanPageRequest { count_only: true, limits, ..reader.scan(interval) };
-    let page = reader.page(&mut scan).await.ok()?;
-    scan.cursor.is_none().then_some(page.count)
+    description
 }
 
-pub(super) fn set_count(description: &mut Value, count: u64) {
-    description["ItemCount"] = count.into();
-    if count == 0 {
-        description["TableSizeBytes"] = 0.into();
-    }
-}
-
-pub(super) fn description(table: &Table, region: &str) -> Value {
+pub(super) fn without_protections(table: &Table, sizes: &[Size], region: &str) -> Value {
+    let size = |place: usize| sizes.get(place).copied().unwrap_or_default();
     let (arn, attributes) = (arn(region, &table.name), table.key_attributes());
     let types = attributes.iter().map(|key| json!({"AttributeName": key.name, "AttributeType": key.type_name}));
     let id = format!("{:016x}", table.generation);
@@ -61,12 +39,15 @@ pub(super) fn description(table: &Table, region: &str) -> Value {
         "KeySchema": key_schema(&table.key),
         "BillingModeSummary": {"BillingMode": if table.capacity.is_some() { "PROVISIONED" } else { "PAY_PER_REQUEST" }},
         "ProvisionedThroughput": throughput(table.capacity),
-        "WarmThroughput": {"Status": "ACTIVE"},
+        "ItemCount": size(0).items,
+        "TableSizeBytes": size(0).bytes,
         "DeletionProtectionEnabled": table.is_protected,
     });
+    table.pricing.describe(&mut description);
     for (member, is_global) in [("GlobalSecondaryIndexes", true), ("LocalSecondaryIndexes", false)] {
-        let indexes = table.indexes.iter().filter(|index| index.is_global == is_global);
-        let indexes: Vec<_> = indexes.map(|index| index_description(table, index, &arn)).collect();
+        let indexes = table.indexes.iter().zip(1..).filter(|(index, _)| index.is_global == is_global);
+        let indexes: Vec<_> =
+            indexes.map(|(index, place)| index_description(table, index, size(place), &arn)).collect();
         if !indexes.is_empty() {
             description[member] = indexes.into();
         }
@@ -74,7 +55,7 @@ pub(super) fn description(table: &Table, region: &str) -> Value {
     description
 }
 
-fn index_description(table: &Table, index: &Index, table_arn: &str) -> Value {
+fn index_description(table: &Table, index: &Index, size: Size, table_arn: &str) -> Value {
     let projection = match index.included.as_deref() {
         None => json!({"ProjectionType": "ALL"}),
         Some([]) => json!({"ProjectionType": "KEYS_ONLY"}),
@@ -85,11 +66,13 @@ fn index_description(table: &Table, index: &Index, table_arn: &str) -> Value {
         "IndexArn": format!("{table_arn}/index/{}", index.name),
         "KeySchema": key_schema(&index.key),
         "Projection": projection,
+        "ItemCount": size.items,
+        "IndexSizeBytes": size.bytes,
     });
     if index.is_global {
         description["IndexStatus"] = if index.is_backfilling { "CREATING" } else { "ACTIVE" }.into();
         description["ProvisionedThroughput"] = throughput(table.capacity.and(index.capacity));
-        description["WarmThroughput"] = json!({"Status": "ACTIVE"});
+        index.pricing.describe(&mut description);
     }
     if index.is_backfilling {
         description["Backfilling"] = true.into();

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_aws::{Error, Params, Result};
+use drover_aws::{Echo, Error, Params, Result};
 
 use super::settings::{capacity, one_of};
 use crate::errors::invalid;
 use crate::names::{check_length, check_name};
-use crate::table::{Index, KeyAttribute, KeySchema, Table};
+use crate::table::{Index, KeyAttribute, KeySchema, Pricing, Table};
 
 const MAX_GLOBAL_INDEXES: usize = 20;
 const MAX_LOCAL_INDEXES: usize = 5;
@@ -93,10 +93,11 @@ pub(super) fn add_index<'a>(
     path: &str,
     is_global: bool,
     types: &Types<'_>,
+    echo: Echo,
 ) -> Result<&'a mut Index> {
     let max_per_part = if is_global { MAX_GLOBAL_KEY_ATTRIBUTES } else { 1 };
     table.last_section += 1;
-    let index = Index {
+    let mut index = Index {
         name: check_name(params.required_string("IndexName")?, &format!("{path}.indexName"))?.into(),
         section: table.last_section,
         is_global,
@@ -104,7 +105,9 @@ pub(super) fn add_index<'a>(
         included: included(params.required_object("Projection")?, &format!("{path}.projection"))?,
         is_backfilling: false,
         capacity: capacity(params)?,
+        pricing: Pricing::default(),
     };
+    index.pricing.update(params, echo);
     check_fit(table, &index).map_err(invalid)?;
     table.indexes.push(index);
     Ok(table.indexes.last_mut().expect("an index was added"))

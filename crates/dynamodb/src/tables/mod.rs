@@ -5,7 +5,10 @@ mod create;
 mod describe;
 mod keys;
 mod list;
+mod pricing;
+mod protections;
 mod settings;
+mod size;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -15,8 +18,12 @@ mod update;
 pub(crate) use account::{describe_endpoints, describe_limits};
 pub(crate) use create::create_table;
 pub(crate) use describe::describe_table;
-use drover_aws::{Call, Result};
+use drover_aws::{Call, Echo, Result};
 pub(crate) use list::list_tables;
+pub(crate) use protections::{
+    delete_resource_policy, describe_continuous_backups, get_resource_policy, put_resource_policy,
+    update_continuous_backups,
+};
 pub(crate) use tags::{list_tags_of_resource, tag_resource, untag_resource};
 pub(crate) use ttl::{describe_time_to_live, update_time_to_live};
 pub(crate) use update::{delete_table, update_table};
@@ -24,6 +31,10 @@ pub(crate) use update::{delete_table, update_table};
 use crate::database::{Access, Database};
 use crate::lease::Lease;
 use crate::{errors, names, rows};
+
+async fn echo(db: &Database, call: &Call) -> Result<Echo> {
+    Ok(Echo::new(call.echoes_protections, db.store.attachment().has_version(Echo::SINCE).await?))
+}
 
 /// The name of the table in `parameter`, which the caller may change.
 async fn writable<'a>(db: &Database, call: &'a Call, parameter: &str) -> Result<&'a str> {

@@ -1,14 +1,11 @@
 //! The parameters that `CreateTable` and `UpdateTable` share.
 
-use drover_aws::{Error, Params, Result};
+use drover_aws::{Echo, Error, Params, Result};
 
 use crate::errors::{constraint, invalid};
 use crate::table::{Capacity, Table};
 
-/// Accepted without effect.
-pub(super) const IGNORED: [&str; 3] = ["OnDemandThroughput", "WarmThroughput", "TableClass"];
-const UNSUPPORTED: [&str; 7] = [
-    "ResourcePolicy",
+const UNSUPPORTED: [&str; 6] = [
     "ReplicaUpdates",
     "MultiRegionConsistency",
     "GlobalTableWitnessUpdates",
@@ -18,17 +15,15 @@ const UNSUPPORTED: [&str; 7] = [
 ];
 
 /// `is_provisioned` is the billing mode that applies if the request names none.
-pub(super) fn apply(table: &mut Table, params: Params<'_>, is_provisioned: bool) -> Result<()> {
+pub(super) fn apply(table: &mut Table, params: Params<'_>, is_provisioned: bool, echo: Echo) -> Result<()> {
     params.refuse(&UNSUPPORTED)?;
-    for (parameter, switch, feature) in
-        [("StreamSpecification", "StreamEnabled", "streams"), ("SSESpecification", "Enabled", "encryption with KMS")]
+    if let Some(specification) = params.object("StreamSpecification")?
+        && specification.boolean("StreamEnabled")? == Some(true)
     {
-        if let Some(specification) = params.object(parameter)?
-            && specification.boolean(switch)? == Some(true)
-        {
-            return Err(Error::unsupported(feature));
-        }
+        return Err(Error::unsupported("streams"));
     }
+    table.protections.update(params, echo)?;
+    let was_on_demand = table.capacity.is_none();
     table.is_protected = params.boolean("DeletionProtectionEnabled")?.unwrap_or(table.is_protected);
     let is_provisioned = match params.string("BillingMode")? {
         Some(mode) => one_of(mode, "billingMode", &["PROVISIONED", "PAY_PER_REQUEST"])? == "PROVISIONED",
@@ -44,6 +39,12 @@ pub(super) fn apply(table: &mut Table, params: Params<'_>, is_provisioned: bool)
             ));
         }
     };
+    // These limits end with on-demand billing, and clients send no request to remove them.
+    if was_on_demand && is_provisioned {
+        table.pricing.on_demand = [None; 2];
+        table.indexes.iter_mut().for_each(|index| index.pricing.on_demand = [None; 2]);
+    }
+    table.pricing.update(params, echo);
     Ok(())
 }
 

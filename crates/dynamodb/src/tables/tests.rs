@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::table::Table;
 
+const DEFAULT: Echo = Echo::new(false, true);
+
 fn key(partition: &str, sort: &str) -> Value {
     json!([{"AttributeName": partition, "KeyType": "HASH"}, {"AttributeName": sort, "KeyType": "RANGE"}])
 }
@@ -31,13 +33,13 @@ fn request() -> Value {
 }
 
 fn define(request: &Value) -> Result<Table> {
-    create::define(Params::of(request, "request")?)
+    create::define(Params::of(request, "request")?, DEFAULT)
 }
 
 #[test]
 fn a_description_defines_the_same_table() {
     let table = define(&request()).unwrap();
-    assert_eq!(define(&describe::description(&table, "us-east-1")), Ok(table));
+    assert_eq!(define(&describe::without_protections(&table, &[], "us-east-1")), Ok(table));
 }
 
 #[test]
@@ -75,9 +77,28 @@ fn a_replaced_index_gets_a_new_section_and_cannot_change_the_type_of_a_key() {
         let updates = json!([{"Delete": {"IndexName": name}}, {"Create": index(name, key("b", "c"))}]);
         let update = json!({"AttributeDefinitions": types(type_name), "GlobalSecondaryIndexUpdates": updates});
         let mut table = define(&request())?;
-        update::update(&mut table, Params::of(&update, "request")?).map(|_| table.indexes.remove(1))
+        update::update(&mut table, Params::of(&update, "request")?, DEFAULT).map(|_| table.indexes.remove(1))
     };
     assert_eq!(replace("global", "S").map(|index| (index.section, index.is_backfilling)), Ok((3, true)));
     assert!(replace("global", "N").unwrap_err().message().contains("cannot be redefined"));
     assert!(replace("local", "S").unwrap_err().message().contains("not found"));
+}
+
+#[test]
+fn reported_settings_change_member_by_member_and_are_never_refused() {
+    let mut table = define(&request()).unwrap();
+    let mut update = |request: Value| {
+        update::update(&mut table, Params::of(&request, "request").unwrap(), DEFAULT).unwrap();
+        describe::without_protections(&table, &[], "us-east-1")
+    };
+    update(json!({"BillingMode": "PAY_PER_REQUEST", "OnDemandThroughput": {"MaxReadRequestUnits": 1}}));
+    let index = json!({"IndexName": "global", "WarmThroughput": {"ReadUnitsPerSecond": 3}});
+    update(json!({"TableClass": "STANDARD", "GlobalSecondaryIndexUpdates": [{"Update": index}]}));
+    let shown = update(json!({"OnDemandThroughput": {"MaxWriteRequestUnits": -1}}));
+    assert_eq!(shown["OnDemandThroughput"], json!({"MaxReadRequestUnits": 1, "MaxWriteRequestUnits": -1}));
+    assert_eq!(shown["TableClassSummary"]["TableClass"], "STANDARD");
+    assert_eq!(shown["GlobalSecondaryIndexes"][0]["WarmThroughput"]["ReadUnitsPerSecond"], 3);
+    assert_eq!(update(json!({"TableClass": "", "OnDemandThroughput": 1, "WarmThroughput": []})), shown);
+    let billing = json!({"BillingMode": "PROVISIONED", "ProvisionedThroughput": request()["ProvisionedThroughput"]});
+    assert!(update(billing)["OnDemandThroughput"].is_null());
 }

@@ -1,16 +1,16 @@
 //! `UpdateTable` and `DeleteTable`.
 
-use drover_aws::{Call, Error, Params, Reply, Result};
+use drover_aws::{Call, Echo, Error, Params, Reply, Result};
 use serde_json::json;
 
 use super::describe::description;
-use super::{keys, settings, writable};
+use super::{echo, keys, pricing, settings, size, writable};
 use crate::database::Database;
 use crate::errors::invalid;
 use crate::schema::{Effect, alter};
 use crate::table::Table;
 
-/// An update needs one of these, or an ignored setting.
+/// An update needs one of these, or of [`pricing::PARAMETERS`].
 const CHANGES: [&str; 6] = [
     "ProvisionedThroughput",
     "BillingMode",
@@ -29,9 +29,10 @@ pub(crate) async fn update_table(db: &Database, call: &Call) -> Result<Reply> {
     if serde_json::to_writer(vec![0u8; MAX_REQUEST_BYTES].as_mut_slice(), &call.body).is_err() {
         return Err(Error::validation(format!("An UpdateTable request can have at most {MAX_REQUEST_BYTES} bytes")));
     }
-    let body = call.body.clone();
-    let table = alter(db, call, name, move |table| update(table, Params::new(&body))).await?;
-    Ok(json!({"TableDescription": description(&table, &call.region)}).into())
+    let (body, echo) = (call.body.clone(), echo(db, call).await?);
+    let table = alter(db, call, name, move |table| update(table, Params::new(&body), echo)).await?;
+    let sizes = size::measure(db, call, &table, None).await;
+    Ok(json!({"TableDescription": description(&table, &sizes, call)}).into())
 }
 
 pub(crate) async fn delete_table(db: &Database, call: &Call) -> Result<Reply> {
@@ -42,14 +43,14 @@ pub(crate) async fn delete_table(db: &Database, call: &Call) -> Result<Reply> {
         false => Ok(Effect::Deletion),
     };
     let table = alter(db, call, writable(db, call, "TableName").await?, delete).await?;
-    let mut description = description(&table, &call.region);
+    let mut description = description(&table, &[], call);
     description["TableStatus"] = "DELETING".into();
     Ok(json!({"TableDescription": description}).into())
 }
 
-pub(super) fn update(table: &mut Table, params: Params<'_>) -> Result<Effect> {
-    settings::apply(table, params, table.capacity.is_some())?;
-    if CHANGES.iter().chain(&settings::IGNORED).all(|name| params.get(name).is_none()) {
+pub(super) fn update(table: &mut Table, params: Params<'_>, echo: Echo) -> Result<Effect> {
+    settings::apply(table, params, table.capacity.is_some(), echo)?;
+    if CHANGES.iter().chain(&pricing::PARAMETERS).all(|name| params.get(name).is_none()) {
         return Err(Error::validation(format!("At least one of {} is required", CHANGES.join(", "))));
     }
     let updates = params.objects("GlobalSecondaryIndexUpdates")?.unwrap_or_default();
@@ -64,12 +65,13 @@ pub(super) fn update(table: &mut Table, params: Params<'_>) -> Result<Effect> {
                     return Err(Error::validation("Attempting to create an index which already exists"));
                 }
                 let path = format!("globalSecondaryIndexUpdates.{number}.member.create");
-                keys::add_index(table, create, &path, true, &keys::types(params)?)?.is_backfilling = true;
+                keys::add_index(table, create, &path, true, &keys::types(params)?, echo)?.is_backfilling = true;
                 effect = Effect::Schema;
             }
             (None, Some(update), None) => {
                 let place = global_index(table, update)?;
                 table.indexes[place].capacity = settings::capacity(update)?.or(table.indexes[place].capacity);
+                table.indexes[place].pricing.update(update, echo);
             }
             (None, None, Some(delete)) => {
                 table.indexes.remove(global_index(table, delete)?);

@@ -216,3 +216,29 @@ async fn tables_are_listed_in_pages_while_a_deleted_one_is_swept() {
     wait_rows(&aws, "gone", 0).await;
     assert_eq!(dynamodb(&client, "DescribeTable", json!({"TableName": "car"})).await["Table"]["ItemCount"], 300);
 }
+
+/// The items and bytes of a table, and of its index.
+async fn sizes(client: &Client, name: &str) -> [u64; 4] {
+    let table = &dynamodb(client, "DescribeTable", json!({"TableName": name})).await["Table"];
+    let index = &table["GlobalSecondaryIndexes"][0];
+    [&table["ItemCount"], &table["TableSizeBytes"], &index["ItemCount"], &index["IndexSizeBytes"]]
+        .map(|figure| figure.as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn a_table_and_its_sparse_index_have_counts_and_sizes() {
+    let aws = Aws::single().await;
+    let client = aws.client(1);
+    create(&client, "cars").await;
+    add_index(&client, "cars").await;
+    assert_eq!(sizes(&client, "cars").await, [0; 4]);
+    // Each item has 4,016 bytes. The second load exceeds the sample.
+    let car = |id: u64| {
+        let name = if id.is_multiple_of(4) { "color" } else { "other" };
+        json!({"id": {"N": id.to_string()}, name: {"S": "red"}, "text": {"S": "x".repeat(4000)}})
+    };
+    for count in [8, 96] {
+        load(&client, "cars", 1..count + 1, car).await;
+        assert_eq!(sizes(&client, "cars").await, [count, count * 4016, count / 4, count / 4 * 4016]);
+    }
+}
