@@ -16,14 +16,23 @@ from results import differences, require_isolation
 
 OPTIONS = ["--host", "127.0.0.1", "--singledb", "--durable", "--ignore-encoding", "--ignore-digest", "--timeout", "600"]
 # These also cover the tests that name other servers or signal processes.
-TAGS = "-needs:repl -needs:debug -needs:save -needs:config-maxmemory -slow"
+TAGS = "-needs:repl -needs:debug -needs:pfdebug -needs:save -needs:config-maxmemory -slow"
+# Choices for which the units have no option: a pattern, its replacement and the number of matches.
+EDITS = {
+    # It runs every test twice under one name, first through FUNCTION.
+    "scripting": (rb"is_eval \{0 1\}", b"is_eval {1}", 1),
+    # Its two largest data sets take 60,000 writes, one at a time and outside any test.
+    "sort": (rb" 10000 (lpush|sadd) .*", b"", 2),
+    # Its first part needs no server of its own.
+    "pubsubshard": (rb" external:skip", b"", 1),
+}
 
 
 def copy_tests(target: Path) -> None:
     shutil.copytree(Path(os.environ["REDIS_CLIENTS"]) / "redis-7.0.15/tests", target)
-    # The unit runs every test twice under one name, first through FUNCTION, and has no option to choose.
-    scripting = target / "unit/scripting.tcl"
-    scripting.write_bytes(scripting.read_bytes().replace(b"is_eval {0 1}", b"is_eval {1}"))
+    for unit, (pattern, replacement, count) in EDITS.items():
+        file = target / f"unit/{unit}.tcl"
+        file.write_bytes(re.sub(pattern, replacement, file.read_bytes(), count=count))
     with (target / "support/util.tcl").open("a") as support:
         support.write("\nexpr {srand(1)}\n")
 
