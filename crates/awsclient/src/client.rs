@@ -82,9 +82,16 @@ impl Client {
             let request = self.request(service, operation, body)?;
             let started = Instant::now();
             let late = || format!("{} did not respond within {:?}", self.address, self.timeout);
-            let connection = timeout(self.timeout, self.connect()).await.map_err(|_| Error::Unreachable(late()))??;
-            let left = self.timeout.saturating_sub(started.elapsed());
-            timeout(left, self.exchange(connection, request)).await.map_err(|_| Error::Unknown(late()))?
+            let left = || self.timeout.saturating_sub(started.elapsed());
+            loop {
+                let (connection, was_idle) =
+                    timeout(left(), self.connect()).await.map_err(|_| Error::Unreachable(late()))??;
+                match timeout(left(), self.exchange(connection, request.clone())).await {
+                    // An idle connection can close after it reported that it is ready. Nothing was sent.
+                    Ok(Err(Error::Unreachable(_))) if was_idle => {}
+                    result => return result.map_err(|_| Error::Unknown(late()))?,
+                }
+            }
         })
     }
 
@@ -104,18 +111,19 @@ impl Client {
         request.body(Full::new(body)).map_err(invalid)
     }
 
-    async fn connect(&self) -> Result<Connection, Error> {
+    /// Also returns whether the connection was idle.
+    async fn connect(&self) -> Result<(Connection, bool), Error> {
         let take_idle = || self.idle.lock().pop();
         while let Some(mut connection) = take_idle() {
             if connection.ready().await.is_ok() {
-                return Ok(connection);
+                return Ok((connection, true));
             }
         }
         let stream = self.dialer.open(&self.address, Protocol::Http).await.map_err(|error| match error {
             HandshakeError::Io(_) => Error::Unreachable(self.describe(&error)),
             _ => Error::Misconfigured(self.describe(&error)),
         })?;
-        handshake(stream).await.map_err(|error| Error::Unreachable(self.describe(&error)))
+        Ok((handshake(stream).await.map_err(|error| Error::Unreachable(self.describe(&error)))?, false))
     }
 
     async fn exchange(&self, mut connection: Connection, request: Request<Full<Bytes>>) -> Result<Value, Error> {
