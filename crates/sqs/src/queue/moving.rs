@@ -57,11 +57,12 @@ impl Queue {
         match task.stamp {
             Some(other) if stamp != Some(other) && now < task.next_ms + ABANDONED_MS => return Ok(None),
             Some(stamp) if now < task.next_ms => return Ok(Some(Turn { stamp, wait_ms: task.next_ms - now })),
-            _ => txn.admit_as(Purpose::Adds),
+            _ => {}
         }
         let before = task.cursor.clone();
         let step = Move { source: &mut queue, task, conditions, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
         let moved = step.run(txn).await?;
+        txn.admit_as(if moved > 0 { Purpose::Adds } else { Purpose::Frees });
         if task.is_running() && task.cursor == before {
             return Ok(None);
         }
