@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::pool::{self, LARGE_HEAP_BYTES};
+use crate::commands::stream::ReadOptions;
 use crate::{Args, Db, Error, Reply, Result, dispatch, table};
 
 /// Ends a script that mostly waits for reads, or is in a long step that the sandbox cannot interrupt.
@@ -108,7 +109,7 @@ async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool) -> Result<Rep
 }
 
 fn check(command: &[Bytes], read_only: bool) -> Result<()> {
-    let mut options = command.iter().take_while(|word| !word.eq_ignore_ascii_case(b"streams"));
+    let blocks = || ReadOptions::parse(Args(&command[1..]), true, 0).is_ok_and(|options| options.block.is_some());
     Err(Error::new(match table::find(&command[0]) {
         None => match table::unsupported_feature(&command[0]) {
             Some(feature) => return Err(unsupported(feature)),
@@ -122,7 +123,7 @@ fn check(command: &[Bytes], read_only: bool) -> Result<()> {
         Some(spec) if read_only && (spec.is_write() || spec.name == "publish") => {
             "Write commands are not allowed from read-only scripts."
         }
-        Some(spec) if spec.name == "xread" && options.any(|word| word.eq_ignore_ascii_case(b"block")) => {
+        Some(spec) if spec.name.starts_with("xread") && blocks() => {
             let name = command[0].escape_ascii();
             return Err(Error::new(format!("{name} command is not allowed with BLOCK option from scripts")));
         }
