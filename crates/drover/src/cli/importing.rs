@@ -73,6 +73,9 @@ pub fn announce(
     file: Option<&Path>,
     output: &mut Output,
 ) -> std::io::Result<()> {
+    if let Some(file) = file.filter(|file| file.exists()) {
+        notice(&format!("warning: {} already exists, so the cut-over starts at once", file.display()));
+    }
     let step = file.map_or("type yes".to_owned(), |file| format!("create {}", file.display()));
     let text = format!("{text}; to cut over, stop its clients and then {step}");
     if global.json && file.is_none() {

@@ -40,7 +40,7 @@ const UNFINISHED: &str = "the import is unfinished; repeat it with --overwrite";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Check a DynamoDB JSON export or the output of `aws dynamodb scan`, and load it into an existing table
+    /// Check a DynamoDB JSON export or scan, and load it into a table
     Import(ImportArgs),
 }
 

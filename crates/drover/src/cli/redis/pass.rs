@@ -11,7 +11,7 @@ use super::patch::{Patch, Stop};
 use super::reader::{Piece, Reader, TOO_LARGE, is_oversized};
 use super::reply::{self, Result, field, integer, words};
 use super::server::{Key, PAGE_KEYS, Server};
-use crate::cli::importing::retry;
+use crate::cli::importing::{retry, show_key};
 use crate::cli::notice;
 
 /// The error of an expiry that was read as a TTL.
@@ -156,6 +156,14 @@ impl Import {
             let large = readers.iter().filter(|reader| reader.row_bytes > self.value_bytes);
             findings.extend(large.map(|reader| (reader.key.name.clone(), TOO_LARGE.to_owned())));
         }
+        for key in keys.iter().filter(|key| key.kind == "string" && key.name.len() <= MAX_NAME_BYTES) {
+            // Pages need the same cluster version as groups.
+            if findings.contains_key(&key.name) && self.target.has_groups().await? {
+                findings.remove(&key.name);
+                let name = show_key(&key.name);
+                self.warn(&format!("key {name} is copied as a bitmap; SET cannot write more than limits.value_bytes"));
+            }
+        }
         Ok(findings)
     }
 
@@ -201,7 +209,8 @@ impl Import {
                 Err(Stop::Failed(error)) => return Err(error),
             }
         }
-        let mut readers = keys.iter().filter(|key| !to_patch.contains(&key.name)).filter_map(Reader::new).collect();
+        let readers = keys.iter().filter(|key| !to_patch.contains(&key.name)).filter_map(Reader::new);
+        let mut readers = readers.map(|reader| reader.with_value_limit(self.value_bytes)).collect();
         while let Some(pieces) = self.pieces(&mut readers, &refused).await? {
             let mut writes: Vec<_> = pieces.into_iter().flat_map(|(_, piece)| piece.writes).collect();
             for write in writes.extract_if(.., |write| is_oversized(write, self.value_bytes)) {

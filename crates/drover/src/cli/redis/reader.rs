@@ -89,6 +89,8 @@ pub struct Reader<'a> {
     /// The next offset, index, cursor or stream id. After the last one comes the summary.
     position: Option<u128>,
     count: usize,
+    /// A string that reaches this length is written as a bitmap, which Drover stores in pages.
+    paged_from: usize,
     /// An upper bound on the largest row that Drover needs for what was read.
     pub row_bytes: usize,
     pub is_done: bool,
@@ -107,7 +109,11 @@ impl<'a> Reader<'a> {
             _ => return None,
         };
         let count = if kind == Kind::String { PIECE_BYTES } else { FIRST_COUNT };
-        Some(Self { key, kind, position: Some(0), count, row_bytes: 0, is_done: false })
+        Some(Self { key, kind, position: Some(0), count, paged_from: usize::MAX, row_bytes: 0, is_done: false })
+    }
+
+    pub fn with_value_limit(self, value_bytes: usize) -> Self {
+        Self { paged_from: value_bytes, ..self }
     }
 
     pub fn has_elements(&self) -> bool {
@@ -194,7 +200,7 @@ impl<'a> Reader<'a> {
             args.collect::<Result<_>>().map(|args| self.key.command(verb, args))
         };
         let (write, probe, expected) = match self.kind {
-            Kind::String => (command("APPEND", &[0])?, self.request(), elements[0][0].clone()),
+            Kind::String => return self.substring(at as usize, &elements[0][0]),
             Kind::List => {
                 let range = words([at, at + elements.len() as u128 - 1]);
                 (command("RPUSH", &[0])?, self.key.command("LRANGE", range), column(0))
@@ -207,6 +213,20 @@ impl<'a> Reader<'a> {
             Kind::Stream => return self.entries(column(0)),
         };
         Ok(Piece { writes: vec![write], probe, expected })
+    }
+
+    fn substring(&self, at: usize, part: &Reply) -> Result<Piece> {
+        let (bytes, key) = (bulk(part)?, self.key);
+        let end = at + bytes.len();
+        let writes = if end < self.paged_from || bytes.is_empty() {
+            vec![key.command("APPEND", vec![bytes])]
+        } else {
+            vec![
+                key.command("SETBIT", words([8 * end - 1, 0])),
+                key.command("SETRANGE", vec![at.to_string().into(), bytes]),
+            ]
+        };
+        Ok(Piece { writes, probe: self.request(), expected: part.clone() })
     }
 
     fn entries(&self, entries: Reply) -> Result<Piece> {

@@ -191,7 +191,8 @@ async fn an_import_stops_for_a_key_that_outgrows_drover_and_asks_again_at_a_term
     let mut source = setup.source().await;
     let refused = async || {
         assert!(matches!(call(&mut source, "INCR busy").await, Reply::Integer(_)));
-        terminal.wait_for("cannot cut over: key busy", Duration::from_millis(50))
+        // The count of writes can rise before tracking names the key.
+        terminal.wait_for("cannot cut over: the source was written", Duration::from_millis(50))
     };
     wait_until("a refusal", TIMEOUT, refused).await.unwrap();
     terminal.press("yes\n").unwrap();

@@ -123,6 +123,12 @@ async fn an_import_lists_what_it_cannot_copy() {
     setup.assert_import("--replace --allow-partial", 0, &omitted).await;
     assert_eq!(text(&mut target, "KEYS *").await, "[h, s]");
 
+    setup.fill("c('flushall') c('setbit', 'bits', 7, 1) c('setbit', 'bits', 9 * 2 ^ 23 - 1, 1)").await;
+    setup.confirm();
+    let flags = format!("{follow} --replace --allow-partial --quiet-for 1ms");
+    setup.assert_import(&flags, 0, &["key bits is copied as a bitmap", "already exists"]).await;
+    assert_eq!(text(&mut target, "BITCOUNT bits").await, "2");
+
     setup.assert_import("--follow", 2, &["--cut-over-when"]).await;
     setup.assert_ends(&format!("dump.rdb --to {}", setup.drover.address(1)), 2, &["--dbfilename"]).await;
     let (source, drover) = (setup.reference.address(), setup.drover.address(1));
