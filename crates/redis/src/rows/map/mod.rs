@@ -55,7 +55,7 @@ impl Map {
         Self::new(db.locate(name).await?, kind, None)
     }
 
-    /// Opens a [nested](super::nested) map. Whoever saves the first one must also save this map.
+    /// Opens a [nested](super::nested) map. After saving the first one, the caller must also save this map.
     pub async fn nested(&mut self, db: &mut Db<'_>, number: u64, kind: Kind) -> Result<Self> {
         let is_first = self.meta[FAMILY] == 0;
         if is_first {
