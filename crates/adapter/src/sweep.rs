@@ -39,6 +39,8 @@ const TURN_PAGES: usize = 32;
 /// The mean time between a node's turns.
 const TURN_INTERVAL: Duration = Duration::from_secs(60);
 const REST_MS: u64 = 600_000;
+/// The time between turns while the keyspace is over its quota, against which dead rows count. There is no rest then.
+const URGENT_INTERVAL: Duration = Duration::from_secs(5);
 /// The hints, and the generations of a page, that are swept concurrently.
 const PARALLEL: usize = 8;
 const ATTEMPTS: u32 = 5;
@@ -52,6 +54,11 @@ pub trait Layout: Sync {
 
     /// Whether a head with this value names the generation. True if the value cannot be decoded.
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
+
+    /// A row that may name a generation in the head's place, and hands it to the head in one transaction.
+    fn draft(&self, _head_key: &Bytes) -> Option<Bytes> {
+        None
+    }
 
     /// Finishes the work that commands have left in a live generation. The head's value may be outdated by now.
     fn maintain(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
@@ -92,16 +99,27 @@ impl Sweeper<'_> {
             if let Err(error) = self.take_turn().await {
                 tracing::debug!(%error, "the sweeper's turn failed; the next one repeats it");
             }
-            sleep(TURN_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+            let due = Instant::now() + TURN_INTERVAL.mul_f64(rand::random_range(0.5..1.5));
+            loop {
+                sleep(URGENT_INTERVAL.min(due - Instant::now())).await;
+                if Instant::now() >= due || self.is_urgent() {
+                    break;
+                }
+            }
         }
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.store.background.check_quota(self.store.attachment().id()).is_err()
     }
 
     /// Two nodes may take the same turn, which only repeats work.
     async fn take_turn(&self) -> Result<()> {
         let start = self.get(POSITION_KEY, None).await?.map_or(FIRST_KEY, |position| position.value);
-        if start.is_empty() {
+        if start.is_empty() && !self.is_urgent() {
             return Ok(());
         }
+        let start = start.max(FIRST_KEY);
         let range = Interval::new(start.clone(), End::Unbounded).expect("the end is unbounded");
         let (value, ttl_ms) = match self.sweep(range, TURN_PAGES).await? {
             Some(rest) => (rest.start().clone(), None),
@@ -124,6 +142,7 @@ impl Sweeper<'_> {
             for (key, prefix) in generations {
                 match self.get(key.clone(), Some(at)).await? {
                     Some(head) if self.layout.is_live(&prefix, head.value.clone()) => live.push((key, head.value)),
+                    _ if self.is_drafted(&key, &prefix, at).await? => {}
                     _ => dead.push(prefix),
                 }
             }
@@ -142,6 +161,11 @@ impl Sweeper<'_> {
             }
         }
         Ok(Some(range))
+    }
+
+    async fn is_drafted(&self, head_key: &Bytes, prefix: &[u8], at: Timestamp) -> Result<bool> {
+        let Some(key) = self.layout.draft(head_key) else { return Ok(false) };
+        Ok(self.get(key, Some(at)).await?.is_some_and(|draft| self.layout.is_live(prefix, draft.value)))
     }
 
     /// The part of `range` after a row and its whole generation.

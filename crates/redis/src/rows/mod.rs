@@ -10,6 +10,7 @@
 //! | `N`, the [`Head`] | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection, or a page of a bitmap |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
+//! | `N 00 "draft"` | the next head of a key that a revert is writing; see `map::draft` |
 //! | `N 00 "nested" …` | the maps of a stream's consumer groups; see `nested` |
 //! | `N 00 "receipt" …` | the adapter's receipt of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
@@ -22,8 +23,8 @@
 //! # Invariants
 //!
 //! - A transaction that changes an element reads and rewrites its head.
-//! - A generation is random, and begins in the transaction whose head first names it. Once the head is deleted, expires
-//!   or names another, its rows are dead for good.
+//! - A generation is random, and begins in the transaction whose head or draft first names it. Once neither does,
+//!   its rows are dead for good.
 
 mod codec;
 mod extents;
@@ -47,9 +48,9 @@ use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use head::{Head, Kind, decode_string, encode_string};
 pub(crate) use heads::next_head;
-pub(crate) use map::{Map, PAGE_BYTES, Paged, Pages};
+pub(crate) use map::{Chunk, Map, PAGE_BYTES, Paged, Pages, Position};
 pub(crate) use name::{KEPT_BYTES, head_key, head_keys, is_long, plain_key};
-pub(crate) use span::Span;
+pub(crate) use span::{Span, successor};
 pub(crate) use sweep::sweep;
 
 use crate::Error;

@@ -68,6 +68,14 @@ pub(super) fn split(mut value: Bytes) -> Result<(Option<Bytes>, Bytes)> {
     Ok((Some(take_bytes(&mut value).ok_or_else(damaged)?), value))
 }
 
+/// The inverse of [`split`].
+pub(super) fn join(name: &[u8], head: &Head) -> Bytes {
+    let mut value = vec![NAMED];
+    put_bytes(&mut value, name);
+    value.extend_from_slice(head.encoded());
+    value.into()
+}
+
 impl Location {
     pub fn nested(&self, family: u64, number: u64) -> Self {
         Self { key: nested::key(&self.key, family, number), name: None }
@@ -82,10 +90,7 @@ impl Location {
                 "the key has {bytes} bytes, the limit is {MAX_BYTES}; nothing was changed"
             )));
         }
-        let mut value = vec![NAMED];
-        put_bytes(&mut value, name);
-        value.extend_from_slice(head.encoded());
-        Ok(value.into())
+        Ok(join(name, head))
     }
 }
 

@@ -72,6 +72,6 @@ impl Span {
 }
 
 /// The lowest string above `bytes`.
-pub(super) fn successor(bytes: &[u8]) -> Bytes {
+pub(crate) fn successor(bytes: &[u8]) -> Bytes {
     [bytes, &[0]].concat().into()
 }

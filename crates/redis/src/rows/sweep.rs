@@ -9,6 +9,7 @@ use drover_keys::Interval;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
+use super::map::draft_key;
 use super::{Head, Kind, nested};
 
 const PAGE_ROWS: usize = 1024;
@@ -27,6 +28,10 @@ impl Layout for Generations<'_> {
 
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
         is_live(prefix, head)
+    }
+
+    fn draft(&self, head_key: &Bytes) -> Option<Bytes> {
+        Some(draft_key(head_key))
     }
 
     fn maintain(&self, key: Bytes, head: Bytes) -> BoxFuture<'_, Result<()>> {

@@ -29,13 +29,15 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     args.end()?;
     let (session, mut stores) = (client.session()?.clone(), Vec::new());
     // A denial in any database comes before the first deletion.
-    for index in indexes {
+    for index in indexes.clone() {
         let Some(store) = client.node.databases.existing(index).await? else { continue };
         let attachment = store.attachment();
         let checked = attachment.bind(&session).check(attachment.id(), &[], &[rows::with_prefix(b"")], None).await;
         checked.map_err(denied("write", "the prefix", b""))?;
         stores.push(store);
     }
+    let Some(clock) = stores.first().map(|store| store.attachment().background()) else { return Ok(Reply::OK) };
+    let to = clock.timestamp(None).await?;
     for store in stores {
         empty(&store, &session).await.map_err(|mut error| {
             let cause = error.message.split("; ").next().unwrap_or_default();
@@ -43,6 +45,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
             Error::from(error)
         })?;
     }
+    tracing::info!(databases = ?indexes, %to, "a client flushed Redis databases; `drover revert --to` brings the keys back");
     Ok(Reply::OK)
 }
 

@@ -35,6 +35,12 @@ impl Search {
     pub const FIRST: Self = Self { from: End::Front, skip: 0, count: 1, depth: 0 };
 }
 
+/// The index of a list's element.
+pub(crate) fn index_of(list: &Map, element: &[u8]) -> Result<u64> {
+    let position = u64::from_be_bytes(element.try_into().map_err(|_| damaged())?) ^ (1 << 63);
+    Ok(position.wrapping_sub(list.meta[FRONT]))
+}
+
 impl List {
     pub async fn open(db: &mut Db<'_>, name: &[u8]) -> Result<Self> {
         Map::open(db, name, Kind::List).await.map(Self)

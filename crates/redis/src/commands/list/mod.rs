@@ -5,6 +5,7 @@ mod ends;
 
 pub(super) use deque::List;
 use deque::Search;
+pub(crate) use deque::index_of;
 pub(crate) use ends::*;
 
 use super::collection::{End, indexes};

@@ -21,6 +21,12 @@ pub(super) fn reply(db: &mut Db<'_>, id: Id, value: Bytes) -> Result<Reply> {
     Ok(Reply::Array(vec![id.into(), Reply::array(fields)]))
 }
 
+/// The id, and the fields and values.
+pub(crate) fn describe_entry(element: &[u8], value: Bytes) -> Result<(String, Vec<Bytes>)> {
+    let id = Id::decode(element)?;
+    Ok((format!("{}-{}", id.ms(), id.sequence()), decode(value)?))
+}
+
 fn decode(mut value: Bytes) -> Result<Vec<Bytes>> {
     let mut fields = Vec::new();
     while !value.is_empty() {

@@ -4,7 +4,7 @@ mod combine;
 mod pop;
 mod query;
 mod range;
-mod sorted;
+pub(crate) mod sorted;
 
 use std::collections::BTreeMap;
 

@@ -18,8 +18,8 @@ use crate::rows::{Kind, Map, Span, damaged};
 use crate::{Db, Result};
 
 pub(super) const BY_MEMBER: u8 = b'm';
-const BY_SCORE: u8 = b's';
-pub(super) const ROWS_PER_MEMBER: u64 = 2;
+pub(crate) const BY_SCORE: u8 = b's';
+pub(crate) const ROWS_PER_MEMBER: u64 = 2;
 const SIGN: u64 = 1 << 63;
 
 /// A member and its score, which is never NaN.
@@ -162,7 +162,7 @@ fn by_score(score: f64, member: &[u8]) -> Bytes {
     [&[BY_SCORE][..], &encode_score(score), member].concat().into()
 }
 
-fn decode((element, value): (Bytes, Bytes)) -> Result<Entry> {
+pub(crate) fn decode((element, value): (Bytes, Bytes)) -> Result<Entry> {
     match element.first() {
         Some(&BY_MEMBER) => Ok((element.slice(1..), decode_score(&value)?)),
         Some(&BY_SCORE) if element.len() >= 9 => Ok((element.slice(9..), decode_score(&element[1..9])?)),

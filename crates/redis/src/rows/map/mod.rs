@@ -4,11 +4,15 @@
 //! or compacted. A command opens a key at most once at a time, and must [save](Map::save) a map that it has changed.
 
 mod changes;
+mod chunk;
+mod draft;
 mod pages;
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+pub(crate) use chunk::{Chunk, Position};
+pub(super) use draft::draft_key;
 use drover_adapter::Row;
 pub(crate) use pages::{PAGE_BYTES, Paged, Pages};
 

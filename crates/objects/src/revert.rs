@@ -1,0 +1,97 @@
+//! What a revert asks for, and the rule that decides each object.
+
+use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
+use drover_keys::Interval;
+use drover_wire::proto::v1::RevertObjectsRequest;
+
+use crate::{RevertOutcome, Snapshot};
+
+/// A valid request. The caller may read `names` in `old`, and read and write their new names in `target`.
+///
+/// Its unit is a key, a table's item or a queue's message. [In place](Self::is_in_place), it covers the units that differ
+/// between `old` and `target`, and reports no others. Otherwise it covers all units of `old`, and without a new name also
+/// those that only the target has now.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Revert {
+    /// The state to return to.
+    pub old: Snapshot,
+    /// The keyspace to write, at the cutoff. That snapshot may have been collected unless the revert is in place.
+    pub target: Snapshot,
+    /// The objects, by their old names.
+    pub names: Interval,
+    /// The only item to revert.
+    pub item: Option<Bytes>,
+    /// Replaces the start of `names`, with which each of them begins.
+    pub rename: Option<Bytes>,
+    /// Neither overwrite nor delete. Always set with `rename`.
+    pub missing_only: bool,
+    /// Report the outcomes, and write nothing.
+    pub dry_run: bool,
+}
+
+/// How a unit's present state relates to its old one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Difference {
+    /// They are equal, or both absent.
+    None,
+    /// Only the old state has it.
+    Missing,
+    /// Both have it, with different content.
+    Changed,
+    /// Only the present state has it.
+    Added,
+}
+
+impl Difference {
+    /// Compares two states.
+    pub fn between<T: PartialEq>(old: Option<T>, present: Option<T>) -> Self {
+        match (old, present) {
+            (old, present) if old == present => Self::None,
+            (_, None) => Self::Missing,
+            (None, _) => Self::Added,
+            _ => Self::Changed,
+        }
+    }
+}
+
+impl Revert {
+    /// Takes the options from `request`.
+    pub fn new(old: Snapshot, target: Snapshot, names: Interval, request: &RevertObjectsRequest) -> Self {
+        let (item, rename) = (Some(request.item.clone()).filter(|item| !item.is_empty()), request.rename.clone());
+        let missing_only = request.missing_only || rename.is_some();
+        Self { old, target, names, item, rename, missing_only, dry_run: request.dry_run }
+    }
+
+    /// Whether objects return to their own history.
+    pub fn is_in_place(&self) -> bool {
+        self.rename.is_none() && self.old.attachment.id() == self.target.attachment.id()
+    }
+
+    /// The name under which an object of `names` is written.
+    pub fn new_name(&self, name: &Bytes) -> Bytes {
+        match &self.rename {
+            Some(prefix) => [prefix, name.get(self.names.start().len()..).unwrap_or_default()].concat().into(),
+            None => name.clone(),
+        }
+    }
+
+    /// Decides a unit. `is_newer` says that it was written or deleted after the cutoff.
+    pub fn decide(&self, difference: Difference, is_newer: bool) -> RevertOutcome {
+        match difference {
+            Difference::None => RevertOutcome::Unchanged,
+            _ if is_newer && guards::on(Guard::RevertKeepsNewerObject) => RevertOutcome::Newer,
+            Difference::Missing => RevertOutcome::Created,
+            _ if self.missing_only => RevertOutcome::Kept,
+            Difference::Changed => RevertOutcome::Replaced,
+            Difference::Added => RevertOutcome::Deleted,
+        }
+    }
+
+    /// Whether this outcome calls for a write.
+    pub fn writes(&self, outcome: RevertOutcome) -> bool {
+        !self.dry_run && matches!(outcome, RevertOutcome::Created | RevertOutcome::Replaced | RevertOutcome::Deleted)
+    }
+}

@@ -1,0 +1,78 @@
+//! Keys as tools list, read and revert them (`docs/internals/design/0034-objects.md`).
+
+mod read;
+mod revert;
+
+use bytes::Bytes;
+use drover_adapter::Txn;
+use drover_keys::{Interval, memcomparable};
+use drover_kv::Reason;
+use drover_objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View};
+use futures::TryFutureExt;
+use futures::future::BoxFuture;
+
+use crate::rows::{head_key, next_head};
+use crate::{Context, Db, Error, Result};
+
+const PAGE_ROWS: usize = 1024;
+static CONTEXT: std::sync::LazyLock<Context> = std::sync::LazyLock::new(Context::default);
+
+type Call<'a, T> = BoxFuture<'a, drover_objects::Result<T>>;
+
+/// The keys of a database.
+pub fn view() -> &'static dyn View {
+    &Keys
+}
+
+struct Keys;
+
+impl View for Keys {
+    fn list<'a>(&'a self, snapshot: &'a Snapshot, rows: Interval, limit: usize) -> Call<'a, Page<Object>> {
+        Box::pin(read::list(snapshot, rows, limit).map_err(native))
+    }
+
+    fn read<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
+        name: Bytes,
+        _: Option<Bytes>,
+        cursor: Option<Bytes>,
+        limit: usize,
+    ) -> Call<'a, Option<(Object, Page<ObjectEntry>)>> {
+        Box::pin(read::read(snapshot, name, cursor, limit).map_err(native))
+    }
+
+    fn history_row<'a>(&'a self, _: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
+        Box::pin(async move { Ok(head_key(&name)) })
+    }
+
+    fn revert<'a>(&'a self, revert: &'a Revert, cursor: Option<Bytes>) -> Call<'a, Page<RevertedObject>> {
+        Box::pin(revert::step(revert, cursor).map_err(native))
+    }
+}
+
+fn native(error: Error) -> drover_kv::Error {
+    match error {
+        Error::Cluster(error) => error,
+        Error::Redis(line) => drover_kv::Error::definite(Reason::FailedPrecondition, line),
+    }
+}
+
+fn open(snapshot: &Snapshot) -> Txn {
+    Txn::past(&snapshot.attachment, &snapshot.session, snapshot.at)
+}
+
+fn db(txn: &mut Txn) -> Db<'_> {
+    Db::new(txn, &CONTEXT)
+}
+
+/// The first heads of `range` with their names, and where the rest starts. Their elements stay in the cache.
+async fn heads(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
+    let ((rows, rest), mut heads) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
+    for (key, _) in rows {
+        if let Some((name, _)) = memcomparable::decode(&key).ok().filter(|(_, used)| *used == key.len()) {
+            heads.push((key, db(txn).whole_name(name.into()).await?));
+        }
+    }
+    Ok((heads, rest.and_then(|rest| next_head(rest.start())).filter(|next| range.contains(next))))
+}
