@@ -26,15 +26,17 @@
 //! - Every access, cached or not, is checked against the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
-//! This crate knows no wire protocol and no row layout.
+//! This crate knows no wire protocol and no row layout, except that `survey` expects rows to start with a name.
 
 mod batch;
 mod commit;
+mod cost;
 mod forward;
 mod job;
 mod large;
 mod queue;
 mod store;
+pub mod survey;
 mod sweep;
 mod txn;
 mod wait;

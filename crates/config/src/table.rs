@@ -12,6 +12,7 @@ use drover_keys::{ClusterId, NodeId};
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::etcd::EtcdVersion;
 use super::hosts::HostNames;
+use super::patterns::KeyPatterns;
 use super::ports::{KeyspaceName, MasterName};
 use super::preset::PRESET;
 use super::read::Reader;
@@ -115,6 +116,11 @@ macro_rules! settings {
                         $( $field: reader.take::<$ty>(concat!(stringify!($section), ".", $name)), )+
                         $( $extra: $Extra::read(reader), )?
                     }
+                }
+
+                pub(super) fn list(&self, out: &mut String) {
+                    $( super::render::value(out, concat!(stringify!($section), ".", $name), &self.$field); )+
+                    $( self.$extra.list(out); )?
                 }
             }
         )+
@@ -463,6 +469,10 @@ group = 3
         /// Whether a node that does not authenticate callers serves more than loopback. Anyone who reaches the admin
         /// port can then operate the cluster. Keys stay on loopback.
         "allow_remote" => allow_remote: bool, default "false";
+        /// With `admin.allow_remote`, serves keys to those callers too, if they address the node as `localhost`. Only
+        /// for a container whose port is published on loopback: anyone who reaches the port can read and write all
+        /// keys.
+        "allow_remote_keys" => allow_remote_keys: bool, default "false";
         /// Names to accept in the `Host` header, such as a load balancer's. IP addresses, `localhost`, the advertised
         /// names and those in the node's certificate are always accepted.
         "hosts" => hosts: HostNames, example "\"db.example.com\"";
@@ -496,6 +506,10 @@ group = 3
         "sentinel_name" => sentinel_name: MasterName, default "mymaster";
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
+        /// Lists, sorted sets and streams that get backlog metrics, such as `celery,queue:*`. Monitors see their names.
+        "queues" => queues: KeyPatterns;
+        /// The most keys of each database that get backlog metrics.
+        "max_sampled_queues" => max_sampled_queues: u64, default "100", range 0..=1000;
     }
 
     /// Scripts on the Redis port; see `docs/using/redis-scripts.md`.
@@ -525,6 +539,16 @@ group = 3
     sqs: Sqs in Extensions {
         /// Keyspace of all queues; created if the name is free. Defaults to `sqs`.
         "keyspace" => keyspace: Option<KeyspaceName>;
+        /// The most queues that get backlog metrics. Monitors see their names; 0 turns the metrics off.
+        "max_sampled_queues" => max_sampled_queues: u64, default "100", range 0..=1000;
+    }
+
+    /// The slow log of all ports; see `docs/operating/slow.md`.
+    slow: Slow in Extensions {
+        /// A command that takes at least this long is logged. Time that it blocks on purpose does not count.
+        "threshold_ms" => threshold: Duration, default "100ms", range 0..=60 * MINUTE;
+        /// Commands that each node keeps in memory. A new one replaces the oldest.
+        "entries" => entries: u64, default "1024", range 0..=10_000;
     }
 
     /// Logging to standard error.

@@ -35,6 +35,8 @@ mod schema;
 mod service;
 mod table;
 mod tables;
+mod view;
 mod write;
 
 pub use service::api;
+pub use view::view;

@@ -32,6 +32,9 @@ pub(crate) struct Table {
     pub pricing: Pricing,
     #[serde(default, skip_serializing_if = "is_default")]
     pub protections: Protections,
+    /// The generation from which a revert created this table, so that it can resume. Needs cluster version 0.5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restored_from: Option<u64>,
 }
 
 /// Only a global index can have several attributes in either part.
@@ -181,7 +184,7 @@ pub(crate) mod tests {
     fn the_stored_form_of_reported_settings_is_stable() {
         let end = concat!(
             r#""v"},"pricing":{"class":"STANDARD","on_demand":[1,null],"warm":[2,3]},"#,
-            r#""protections":{"recovery_days":7,"kms_key":"","policy":"{}"}"#
+            r#""protections":{"recovery_days":7,"kms_key":"","policy":"{}"},"restored_from":6"#
         );
         let golden = GOLDEN.replace(r#""v"}"#, end);
         assert_eq!(Table::decode(golden.as_bytes()).unwrap().encode(), golden);

@@ -28,8 +28,9 @@
 //! - Only authentication creates a [`Caller`], and the node decides whether it is enforced, not the port. The one
 //!   exception, [`Attachment::background`], reaches only its served keyspace.
 //! - Every use of a session is checked against the latest policy, so it may last as long as its connection.
-//! - The interface has no type of tonic, hyper or protobuf.
+//! - The interface has no type of tonic or hyper, and none of protobuf but the reports of `activity`.
 
+mod activity;
 mod auth;
 pub mod budget;
 mod describe;
@@ -46,6 +47,7 @@ mod session;
 mod slots;
 mod watch;
 
+pub use activity::{SlowLog, trace};
 pub use auth::{Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, source, token};
 pub use drover_coordinator::Answer;
 pub use drover_wire::Request;
@@ -53,6 +55,6 @@ pub use front::{DISPUTED, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
-pub use served::{Attachment, Large, PerAttachment, ServedKeyspace};
+pub use served::{Attachment, BacklogReporter, Backlogs, Large, PerAttachment, ServedKeyspace};
 pub use session::{Page, Reader, Reply, Session};
 pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};

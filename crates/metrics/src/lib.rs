@@ -7,16 +7,20 @@
 //! the Raft log, the peer links and the kernel. They use [`follow_total`] for counters and `set` for gauges.
 //!
 //! Names start with `drover_` and end in their base unit, except for the standard `process_` families. Labels have low
-//! cardinality (`group`, `peer`, `method`, `reason`) and never hold keys.
+//! cardinality (`group`, `peer`, `method`, `reason`) and hold no keys, apart from the names of queues.
 
 mod admission;
 mod auth;
 mod holds;
 mod jobs;
+mod leases;
 mod parking;
 mod planner;
+mod ports;
 mod process;
 mod protocol;
+mod queues;
+mod quotas;
 mod released;
 mod replica;
 mod requests;
@@ -38,6 +42,7 @@ use prometheus::{
 pub use admission::PortMetrics;
 pub use jobs::JobMetrics;
 pub use parking::ParkingMetrics;
+pub use ports::{PortSeries, RequestResult};
 pub use process::resident_bytes;
 pub use protocol::{MethodMetrics, OpenCall};
 pub use replica::{ReplicaMetrics, ReplicaSample};
@@ -53,6 +58,8 @@ pub struct Metrics {
     pub requests: RequestMetrics,
     /// Calls in other protocols. Each runs any number of `requests`.
     pub protocols: protocol::ProtocolMetrics,
+    /// The results and latency of client commands, by protocol.
+    pub ports: ports::PortRequestMetrics,
     /// The recent history of `requests`.
     pub traffic: traffic::TrafficRing,
     /// Writes parked during a cutover.
@@ -63,6 +70,14 @@ pub struct Metrics {
     pub holds: holds::HoldMetrics,
     /// Served keyspaces.
     pub served: served::ServedMetrics,
+    /// The backlogs of queues.
+    pub queues: queues::QueueMetrics,
+    /// 1 while a port passes its readiness probe; labels `port` and `protocol`.
+    pub port_ready: IntGaugeVec,
+    /// etcd's leases.
+    pub leases: leases::LeaseMetrics,
+    /// Quotas.
+    pub quotas: quotas::QuotaMetrics,
     /// Watches.
     pub watch: watch::WatchMetrics,
     /// The authorization point.
@@ -197,6 +212,7 @@ impl Metrics {
         Self {
             samplers: Mutex::new(Vec::new()),
             requests: RequestMetrics::register(&families),
+            ports: ports::PortRequestMetrics::register(&families),
             protocols: protocol::ProtocolMetrics::register(&families),
             traffic: traffic::TrafficRing::default(),
             parking: ParkingMetrics::register(&families),
@@ -205,7 +221,11 @@ impl Metrics {
             planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
             holds: holds::HoldMetrics::register(&families),
+            queues: queues::QueueMetrics::register(&families),
+            quotas: quotas::QuotaMetrics::register(&families),
             served: served::ServedMetrics::register(&families),
+            port_ready: families.gauges("drover_port_ready", "1 while the port can serve", &["port", "protocol"]),
+            leases: leases::LeaseMetrics::register(&families),
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
             groups: families.gauges("drover_group_info", "1 for each group that should have a leader", &["group"]),

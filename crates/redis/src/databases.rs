@@ -11,7 +11,7 @@ use drover_keys::{Interval, KeyspaceId};
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use crate::{Node, Result, forward, rows};
+use crate::{Node, Result, backlog, forward, rows};
 
 pub(crate) const COUNT: u8 = drover_protocols::REDIS.databases;
 /// Stands for a keyspace that does not exist yet, which only the grants on all keyspaces cover.
@@ -80,7 +80,8 @@ impl Databases {
     /// Creates database 0. While a database is attached, sweeps it and runs other nodes' commands. Never returns.
     pub async fn run(&self, node: &Arc<Node>) {
         let serve = |store: Arc<Store>| async move {
-            tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)));
+            let backlogs = backlog::report(&node.config, store.attachment());
+            tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)), backlogs);
         };
         let others = self.all[1..].iter().map(|database| database.follow(serve));
         tokio::join!(self.database(0).maintain(serve), join_all(others));

@@ -19,6 +19,7 @@
 //!   writes. An unknown outcome closes the connection.
 
 mod args;
+mod backlog;
 mod blocking;
 mod client;
 mod commands;
@@ -45,6 +46,7 @@ mod statistics;
 mod table;
 #[cfg(test)]
 mod testing;
+mod view;
 
 use args::Args;
 use client::Client;
@@ -57,3 +59,4 @@ pub use port::{PROTOCOL, Server};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use rows::fuzzing;
+pub use view::view;

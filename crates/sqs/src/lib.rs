@@ -38,5 +38,7 @@ mod settings;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod view;
 
 pub use service::api;
+pub use view::{report_backlogs, view};

@@ -12,6 +12,7 @@
 //! - A protocol is refused only by a route map that was current during the call.
 
 mod attachment;
+mod backlog;
 mod binding;
 mod forward;
 mod large;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use attachment::Attachment;
+pub use backlog::{BacklogReporter, Backlogs};
 pub(crate) use binding::{Binding, INTERNAL_ROWS};
 use drover_catalog::keyspace::{KeyspaceState, ServedCommand};
 use drover_catalog::{RequestId, RouteMap};
@@ -43,6 +45,12 @@ pub struct ServedKeyspace {
     latest: RwLock<Option<Attachment>>,
     /// Keeps a burst of first requests from proposing a creation each.
     creating: tokio::sync::Mutex<()>,
+}
+
+impl Clone for ServedKeyspace {
+    fn clone(&self) -> Self {
+        self.ingress.serve(&self.name, self.protocol, self.step)
+    }
 }
 
 /// What a route map says of the name.
@@ -71,7 +79,7 @@ impl ServedKeyspace {
     pub async fn attachment(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
         match self.cached() {
             Some(attachment) => Ok(attachment),
-            None => self.attach(timeout).await.map_err(Error::for_read),
+            None => self.attach(timeout).await.map_err(unserved),
         }
     }
 
@@ -84,7 +92,7 @@ impl ServedKeyspace {
             return Ok(Some(attachment));
         }
         let front = self.ingress.front()?;
-        self.look_up(front, front.deadline(0, timeout)).await.map_err(Error::for_read)
+        self.look_up(front, front.deadline(0, timeout)).await.map_err(unserved)
     }
 
     /// The attachment in this node's route map, which may be stale.
@@ -214,6 +222,12 @@ impl ServedKeyspace {
         );
         Error::definite(Reason::Unavailable, message)
     }
+}
+
+/// Whatever keeps a port from its keyspace, its clients are not at fault.
+fn unserved(error: Error) -> Error {
+    crate::trace::blame_server();
+    error.for_read()
 }
 
 async fn propose(front: &Front, protocol: &str, command: ServedCommand, deadline: Instant) -> Result<(), Error> {

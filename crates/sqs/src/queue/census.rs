@@ -7,7 +7,7 @@ use drover_aws::Result;
 use drover_keys::Interval;
 
 use super::Queue;
-use crate::rows::{self, Due, Group, Keys, Sequence, now_ms};
+use crate::rows::{self, Due, Group, Keys, Message, Sequence, now_ms};
 
 const PAGE_ROWS: usize = if cfg!(test) { 4 } else { 4096 };
 const PAGES_PER_STEP: usize = 8;
@@ -33,9 +33,48 @@ pub(crate) struct Census {
     next: Sequence,
     /// The latest message of the backlog so far that was never delivered.
     newest: Option<Sequence>,
+    /// No message so far is earlier.
+    first: Sequence,
+    /// The messages of the groups so far, including any that have expired.
+    grouped: u64,
     total: u64,
     in_flight: u64,
     delayed: u64,
+}
+
+/// What one step of a count finds.
+pub(crate) struct Depth {
+    /// As in [`Census::step`].
+    pub counts: [u64; 3],
+    /// Otherwise the backlog of a standard queue is estimated, and the rest covers only the messages that were read.
+    pub is_exact: bool,
+    /// No message is earlier.
+    pub first: Sequence,
+    /// The time since the first message was sent. `None` if too many tombstones precede it.
+    pub age_ms: Option<u64>,
+}
+
+impl Depth {
+    pub fn total(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+}
+
+impl Queue {
+    /// Measures the queue with a bounded number of reads.
+    pub async fn depth(&self, txn: &mut Txn) -> Result<Depth> {
+        let mut census = Census::new(txn, self);
+        let exact = census.step(txn).await?;
+        let (is_exact, first) = (exact.is_some(), census.first);
+        let counts = exact.unwrap_or_else(|| census.estimate());
+        let mut age_ms = is_exact.then_some(0);
+        if first < self.head.next {
+            let (bodies, _) = txn.page(self.keys.bodies(first, self.head.next.0 - first.0), false, 1).await?;
+            let oldest = bodies.first().map(|(_, row)| rows::decode::<Message>(&row.value)).transpose()?;
+            age_ms = oldest.map(|message| now_ms(txn).saturating_sub(message.sent_ms));
+        }
+        Ok(Depth { counts, is_exact, first, age_ms })
+    }
 }
 
 impl Census {
@@ -45,7 +84,18 @@ impl Census {
         let ranges =
             [queue.due_rows(queue.head.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.head.ceiling_ms)];
         let ranges = kinds.into_iter().zip(ranges).filter_map(|(kind, range)| Some((kind, range?))).collect();
-        Self { keys: queue.keys.clone(), at_ms, ranges, next, newest: None, total: 0, in_flight: 0, delayed: 0 }
+        Self {
+            keys: queue.keys.clone(),
+            at_ms,
+            ranges,
+            next,
+            newest: None,
+            first: next,
+            grouped: 0,
+            total: 0,
+            in_flight: 0,
+            delayed: 0,
+        }
     }
 
     /// Skips what the number of visible messages does not need. A busy queue has many tombstones there.
@@ -65,6 +115,7 @@ impl Census {
                     Kind::Backlog | Kind::Hidden => {
                         let (due, was_delivered) = (self.keys.due_at(&key), rows::decode::<bool>(&row.value)?);
                         self.add_message(due.at_ms, was_delivered);
+                        self.first = self.first.min(due.sequence);
                         self.newest =
                             self.newest.max((kind == Kind::Backlog && !was_delivered).then_some(due.sequence));
                     }
@@ -76,15 +127,20 @@ impl Census {
             self.ranges.extend(rest.map(|rest| (kind, rest)));
         }
         let is_only_backlog = self.ranges.iter().all(|(kind, _)| *kind == Kind::Backlog);
+        let is_late = is_only_backlog && self.newest.is_some() && now_ms(txn) >= self.at_ms + MAX_DURATION_MS;
+        Ok((self.ranges.is_empty() || is_late).then(|| self.estimate()))
+    }
+
+    /// The counts so far, with the messages that the unread ranges probably have.
+    fn estimate(&self) -> [u64; 3] {
+        let is_unread = |wanted| self.ranges.iter().any(|(kind, _)| *kind == wanted);
         let unseen = match self.newest {
-            _ if self.ranges.is_empty() => 0,
             // Receives take messages in the order of their sends, apart from delays, so the later ones still wait.
-            Some(newest) if is_only_backlog && now_ms(txn) >= self.at_ms + MAX_DURATION_MS => {
-                self.next.0.saturating_sub(newest.0 + 1 + self.delayed)
-            }
-            _ => return Ok(None),
+            Some(newest) if is_unread(Kind::Backlog) => self.next.0.saturating_sub(newest.0 + 1 + self.delayed),
+            _ if is_unread(Kind::Members) => self.grouped.saturating_sub(self.total),
+            _ => 0,
         };
-        Ok(Some([self.total.saturating_sub(self.in_flight + self.delayed) + unseen, self.in_flight, self.delayed]))
+        [(self.total + unseen).saturating_sub(self.in_flight + self.delayed), self.in_flight, self.delayed]
     }
 
     fn add_message(&mut self, due_ms: u64, was_delivered: bool) {
@@ -94,6 +150,7 @@ impl Census {
     }
 
     fn add_group(&mut self, group: &Group) {
+        (self.first, self.grouped) = (self.first.min(group.first), self.grouped + group.count);
         self.in_flight += group.held.iter().filter(|(_, until_ms)| *until_ms > self.at_ms).count() as u64;
         if (group.delayed_until_ms..group.first_expiry_ms).contains(&self.at_ms) {
             self.total += group.count;

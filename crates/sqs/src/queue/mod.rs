@@ -9,12 +9,13 @@ mod moving;
 mod receive;
 mod retention;
 
-pub(crate) use census::Census;
+pub(crate) use census::{Census, Depth};
 use drover_adapter::Txn;
 use drover_aws::Result;
 use drover_keys::Interval;
 pub(crate) use moving::Turn;
 pub(crate) use receive::{MAX_MESSAGES, Receive, Received};
+pub(crate) use retention::sequences;
 
 use crate::name::Name;
 use crate::rows::{self, Due, Field, Generation, Head, Keys, Message, Sent, Sequence, Settings, now_ms};
@@ -26,7 +27,7 @@ const DEDUPLICATION_MS: u64 = 300_000;
 pub(crate) struct Queue {
     pub name: Name,
     pub head: Head,
-    keys: Keys,
+    pub keys: Keys,
 }
 
 impl Queue {
@@ -75,9 +76,20 @@ impl Queue {
     }
 
     async fn append(&mut self, txn: &mut Txn, message: &Message, delay_s: u64) -> Result<Sent> {
+        let expiry_ms = now_ms(txn) + self.head.settings.retention_s * 1000;
+        self.append_until(txn, message, delay_s, expiry_ms).await
+    }
+
+    /// Adds a message without deduplication.
+    pub async fn append_until(
+        &mut self,
+        txn: &mut Txn,
+        message: &Message,
+        delay_s: u64,
+        expiry_ms: u64,
+    ) -> Result<Sent> {
         let sequence = self.head.next;
         self.head.next.0 += 1;
-        let expiry_ms = now_ms(txn) + self.head.settings.retention_s * 1000;
         let due = Due { at_ms: now_ms(txn) + delay_s * 1000, sequence };
         rows::write(txn, self.keys.body(sequence), message, expiry_ms)?;
         match message.group.as_ref().filter(|_| self.name.is_fifo()) {

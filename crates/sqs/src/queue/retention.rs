@@ -124,6 +124,6 @@ impl Queue {
 }
 
 /// The sequence numbers that the keys end with.
-pub(super) fn sequences(keys: &[Bytes]) -> Result<Vec<Sequence>> {
+pub(crate) fn sequences(keys: &[Bytes]) -> Result<Vec<Sequence>> {
     keys.iter().map(|key| Ok(Sequence(u64::from_be_bytes(*key.last_chunk().ok_or_else(error::damaged)?)))).collect()
 }

@@ -58,6 +58,14 @@ impl Keys {
         [&self.0[..], b"b", &sequence.0.to_be_bytes()].concat().into()
     }
 
+    pub fn body_prefix(&self) -> Bytes {
+        [&self.0[..], b"b"].concat().into()
+    }
+
+    pub fn returned(&self, id: [u8; 16]) -> Bytes {
+        [&self.0[..], b"v", &id].concat().into()
+    }
+
     pub fn delivery(&self, sequence: Sequence) -> Bytes {
         [&self.0[..], b"s", &sequence.0.to_be_bytes()].concat().into()
     }

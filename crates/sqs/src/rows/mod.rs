@@ -18,6 +18,7 @@
 //! | `G m group 00 sequence` | When the message's delay ends | with the message |
 //! | `G u scope 00 id` | [`Sent`]. The scope is a group, or empty | after five minutes |
 //! | `G a id` | [`Attempt`] | after five minutes |
+//! | `G v id` | `true`: a revert has returned the message with this id | with the old message |
 //! | `G r` | The [`Ranges`] whose messages may still have an old retention period | never |
 
 mod codec;

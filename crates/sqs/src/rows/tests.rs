@@ -109,6 +109,7 @@ fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
         (keys.member("x", Sequence(3)), "mx\0\0\0\0\0\0\0\0\x03"),
         (keys.sent("x", "y"), "ux\0y"),
         (keys.attempt("x"), "ax"),
+        (keys.returned(*b"0123456789abcdef"), "v0123456789abcdef"),
     ] {
         assert_eq!(key, format!("{prefix}{suffix}"));
         assert_eq!(Generations.generation(&key), Some((head.into(), prefix.into())));

@@ -4,6 +4,7 @@ mod counterparts;
 mod directory;
 mod etcd;
 mod redis;
+pub(super) mod report;
 
 use std::sync::Arc;
 
@@ -72,6 +73,8 @@ impl Ports {
         let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
         let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
         let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
+        let served = config.ports().flat_map(|(port, _)| port.serves).map(|one| (one.protocol.name, one.name(config)));
+        ingress.record(&served.collect::<Vec<_>>(), config.slow.threshold, config.slow.entries as usize);
         let api = Api::new(config, Arc::clone(&tls), Arc::clone(&ingress));
         let admin = match is_simulated() {
             true => None,
@@ -114,6 +117,9 @@ pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
 }
 
 fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
+    let backlogs = drover_sqs::report_backlogs(keyspaces[1].clone(), config.sqs.max_sampled_queues as usize);
     let apis = [drover_dynamodb::api(), drover_sqs::api()].into_iter().zip(keyspaces).collect();
-    drover_aws::Server::start(config, socket, port, apis, acceptor, metrics, &stop).listener().clone().into()
+    let server = drover_aws::Server::start(config, socket, port, apis, acceptor, metrics, &stop);
+    server.listener().spawn(backlogs);
+    server.listener().clone().into()
 }

@@ -1,5 +1,6 @@
 //! The AWS port, and what its tests share.
 
+mod backlogs;
 mod bad_http;
 mod echo;
 mod import;
@@ -11,6 +12,7 @@ mod opentofu;
 mod programs;
 mod queues;
 mod tables;
+mod undo;
 
 use std::error::Error;
 

@@ -1,0 +1,99 @@
+//! Lists and compares objects at past timestamps, for the protocols whose objects are reverted row by row.
+//!
+//! An object's first row, its *head*, is its memcomparable name. All of its other rows start with that key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use drover_keys::{End, Interval, memcomparable};
+use drover_kv::{Error, Reason};
+
+use crate::{Result, Row, Txn};
+
+/// The rows of each snapshot that one comparison reads.
+const PAGE_ROWS: usize = 256;
+
+/// Rows by what follows their prefix, in each of two snapshots.
+pub type Pairs = BTreeMap<Bytes, [Option<Row>; 2]>;
+
+/// The part of `range` from `start` on.
+pub fn starting_at(range: &Interval, start: impl Into<Bytes>) -> Option<Interval> {
+    range.intersection(&Interval::new(start, End::Unbounded).ok()?)
+}
+
+/// Finds the first name in `range` that any of the snapshots may have, with one request to each. Returns it, if the
+/// requests got that far, and the range of the later names.
+pub async fn first_name(snapshots: &mut [&mut Txn], range: Interval) -> Result<(Option<Bytes>, Option<Interval>)> {
+    let mut keys = Vec::new();
+    for txn in snapshots {
+        let (mut page, rest) = txn.key_page(range.clone(), false, 1).await?;
+        keys.extend(page.pop().or(rest.map(|rest| rest.start().clone())));
+    }
+    let Some(key) = keys.into_iter().min() else { return Ok((None, None)) };
+    Ok(match memcomparable::decode(&key) {
+        Ok((name, length)) => ((length == key.len()).then(|| name.into()), after(&range, key.slice(..length))),
+        Err(_) => (None, starting_at(&range, [&key[..], &[0]].concat())),
+    })
+}
+
+fn after(range: &Interval, head: Bytes) -> Option<Interval> {
+    starting_at(range, Interval::prefix(head).end().as_key()?.clone())
+}
+
+/// Reads one page of the rows under a prefix of each snapshot, from the suffix `start`. Returns the next `start` too.
+pub async fn compare(sides: [(&mut Txn, Option<Bytes>); 2], start: &[u8]) -> Result<(Pairs, Option<Bytes>)> {
+    let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
+    for (side, (txn, prefix)) in sides.into_iter().enumerate() {
+        let Some(prefix) = prefix else { continue };
+        let Some(range) = starting_at(&Interval::prefix(prefix.clone()), [&prefix[..], start].concat()) else {
+            continue;
+        };
+        let (rows, rest) = txn.page(range, false, PAGE_ROWS).await?;
+        ends.extend(rest.map(|rest| rest.start().slice(prefix.len()..)));
+        for (key, row) in rows {
+            pairs.entry(key.slice(prefix.len()..)).or_default()[side] = Some(row);
+        }
+    }
+    // Beyond the shorter page, a row that is missing is only unread.
+    let next = ends.into_iter().min();
+    pairs.retain(|suffix, _| next.as_ref().is_none_or(|next| suffix < next));
+    Ok((pairs, next))
+}
+
+/// Where a step of a walk over objects works. Its cursor is a head and a suffix, or a key between two objects.
+#[non_exhaustive]
+pub struct Position {
+    /// The object, which need not exist. `None` if the step only skips deleted rows.
+    pub name: Option<Bytes>,
+    /// The suffix at which to continue. Empty in the object's first step.
+    pub start: Bytes,
+    later: Option<Interval>,
+}
+
+impl Position {
+    /// Continues a walk over the objects in `rows`.
+    pub async fn find(snapshots: &mut [&mut Txn], rows: &Interval, cursor: Option<Bytes>) -> Result<Self> {
+        let cursor = cursor.unwrap_or_else(|| rows.start().clone());
+        let Some(range) = starting_at(rows, cursor.clone()).filter(|_| rows.contains(&cursor)) else {
+            let message = "the cursor is outside the requested names; nothing was changed; start again without one";
+            return Err(Error::definite(Reason::InvalidArgument, message));
+        };
+        if let Some((name, length)) = memcomparable::decode(&cursor).ok().filter(|(_, length)| *length < cursor.len()) {
+            let later = after(rows, cursor.slice(..length));
+            return Ok(Self { name: Some(name.into()), start: cursor.slice(length..), later });
+        }
+        let (name, later) = first_name(snapshots, range).await?;
+        Ok(Self { name, start: Bytes::new(), later })
+    }
+
+    /// The cursor that continues this object at the suffix `next`, or otherwise the later objects.
+    pub fn cursor(&self, next: Option<Bytes>) -> Option<Bytes> {
+        let Some((name, next)) = self.name.as_ref().zip(next) else {
+            return self.later.as_ref().map(|later| later.start().clone());
+        };
+        let mut cursor = Vec::new();
+        memcomparable::encode_into(name, &mut cursor);
+        cursor.extend_from_slice(&next);
+        Some(cursor.into())
+    }
+}
