@@ -269,3 +269,147 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drover, instance: a}
             exp_annotations: {summary: "a cannot use its certificate files and would not restart. See drover status."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_port_ready{job="drover", instance="a", port="redis", protocol="redis"}', values: '0x30'}
+      - {series: 'drover_port_ready{job="drover", instance="b", port="redis", protocol="redis"}', values: '0x30'}
+      - {series: 'drover_port_ready{job="drover", instance="a", port="etcd", protocol="etcd"}', values: '0x30'}
+      - {series: 'drover_port_ready{job="drover", instance="b", port="etcd", protocol="etcd"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverPortDown, eval_time: 1m, exp_alerts: []}
+      - alertname: DroverPortDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, protocol: redis}
+            exp_annotations: {summary: "No node serves redis clients. Run `drover health`."}
+      - {alertname: DroverPortNotReady, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverPortNotReady
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a, port: etcd, protocol: etcd}
+            exp_annotations: {summary: "a does not serve etcd clients. Run `drover status`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_port_requests_total{job="drover", instance="a", protocol="redis", result="ok"}', values: '0+90x30'}
+      - {series: 'drover_port_requests_total{job="drover", instance="a", protocol="redis", result="server_error"}', values: '0+10x30'}
+      - {series: 'drover_port_requests_total{job="drover", instance="a", protocol="etcd", result="client_error"}', values: '0+98x30'}
+      - {series: 'drover_port_requests_total{job="drover", instance="a", protocol="etcd", result="server_error"}', values: '0+2x30'}
+      - {series: 'drover_port_requests_total{job="drover", instance="a", protocol="sqs", result="server_error"}', values: '0+0.5x30'}
+    alert_rule_test:
+      - {alertname: DroverPortFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverPortFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, protocol: redis}
+            exp_annotations: {summary: "Over 5% of redis commands fail through no fault of the clients. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="redis", le="0.4096"}', values: '0+90x30'}
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="redis", le="0.8192"}', values: '0+90x30'}
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="redis", le="+Inf"}', values: '0+100x30'}
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="etcd", le="0.4096"}', values: '0+98x30'}
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="etcd", le="0.8192"}', values: '0+98x30'}
+      - {series: 'drover_port_request_duration_seconds_bucket{job="drover", instance="a", protocol="etcd", le="+Inf"}', values: '0+100x30'}
+    alert_rule_test:
+      - {alertname: DroverPortSlow, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverPortSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, protocol: redis}
+            exp_annotations: {summary: "Over 5% of redis commands take over 0.8 s. Run `drover slow`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_token_expiry_timestamp_seconds{job="drover", instance="a", user="shop", token="f1"}', values: '518400x30'}
+      - {series: 'drover_token_expiry_timestamp_seconds{job="drover", instance="b", user="shop", token="f1"}', values: '518400x30'}
+      - {series: 'drover_token_expiry_timestamp_seconds{job="drover", instance="a", user="shop", token="f2"}', values: '691200x30'}
+    alert_rule_test:
+      - {alertname: DroverTokenExpiring, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverTokenExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, user: shop, token: f1}
+            exp_annotations: {summary: "Token f1 of shop is in use, and expires soon or has expired. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_queue_depth{job="drover", instance="a", keyspace="redis", queue="jobs"}', values: '10001x30'}
+      - {series: 'drover_queue_depth{job="drover", instance="b", keyspace="redis", queue="jobs"}', values: '10001x30'}
+      - {series: 'drover_queue_depth{job="drover", instance="a", keyspace="redis", queue="mail"}', values: '6000x30'}
+      - {series: 'drover_queue_depth{job="drover", instance="b", keyspace="redis", queue="mail"}', values: '6000x30'}
+    alert_rule_test:
+      - {alertname: DroverBacklogDeep, eval_time: 14m, exp_alerts: []}
+      - alertname: DroverBacklogDeep
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, keyspace: redis, queue: jobs}
+            exp_annotations: {summary: "Queue jobs in redis has over 10,000 messages. Check its consumers."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_queue_oldest_age_seconds{job="drover", instance="a", keyspace="sqs", queue="jobs"}', values: '1801+60x30'}
+      - {series: 'drover_queue_oldest_age_seconds{job="drover", instance="a", keyspace="sqs", queue="mail"}', values: '900x30'}
+    alert_rule_test:
+      - {alertname: DroverBacklogOld, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverBacklogOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, keyspace: sqs, queue: jobs}
+            exp_annotations: {summary: "Queue jobs in sqs has a message that is over 30 minutes old. Check its consumers."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_etcd_lease_overdue_seconds{job="drover", instance="a"}', values: '121+60x30'}
+      - {series: 'drover_etcd_lease_overdue_seconds{job="drover", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverLeasesOverdue, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverLeasesOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "An etcd lease has ended but keeps its keys and locks. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_backup_last_success_timestamp_seconds{job="drover", instance="a", repository="stopped"}', values: '0x30'}
+      - {series: 'drover_backup_last_success_timestamp_seconds{job="drover", instance="a", repository="weekly"}', values: '-500000x30'}
+      - {series: 'drover_backup_last_success_timestamp_seconds{job="drover", instance="a", repository="cron"}', values: '-180000x30'}
+      - {series: 'drover_backup_last_success_timestamp_seconds{job="drover", instance="a", repository="recent"}', values: '-90000x30'}
+      - {series: 'drover_backup_period_seconds{job="drover", instance="a", repository="stopped"}', values: '60x30'}
+      - {series: 'drover_backup_period_seconds{job="drover", instance="a", repository="weekly"}', values: '604800x30'}
+    alert_rule_test:
+      - {alertname: DroverBackupOld, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverBackupOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, repository: stopped}
+            exp_annotations: {summary: "The backups of stopped have stopped. Run `drover backup status`."}
+          - exp_labels: {severity: warning, job: drover, repository: cron}
+            exp_annotations: {summary: "The backups of cron have stopped. Run `drover backup status`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_keyspace_quota_bytes{job="drover", instance="a", keyspace="redis"}', values: '100x30'}
+      - {series: 'drover_keyspace_quota_used_bytes{job="drover", instance="a", keyspace="redis"}', values: '101x30'}
+      - {series: 'drover_keyspace_quota_bytes{job="drover", instance="a", keyspace="sqs"}', values: '100x30'}
+      - {series: 'drover_keyspace_quota_used_bytes{job="drover", instance="a", keyspace="sqs"}', values: '90x30'}
+      - {series: 'drover_keyspace_quota_bytes{job="drover", instance="a", keyspace="etcd"}', values: '100x30'}
+      - {series: 'drover_keyspace_quota_used_bytes{job="drover", instance="a", keyspace="etcd"}', values: '80x30'}
+    alert_rule_test:
+      - {alertname: DroverQuotaFilling, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverQuotaFilling
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, keyspace: redis}
+            exp_annotations: {summary: "Keyspace redis uses over 80% of its quota. Delete data or run `drover keyspace quota`."}
+          - exp_labels: {severity: warning, job: drover, keyspace: sqs}
+            exp_annotations: {summary: "Keyspace sqs uses over 80% of its quota. Delete data or run `drover keyspace quota`."}
+      - {alertname: DroverQuotaFull, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverQuotaFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, keyspace: redis}
+            exp_annotations: {summary: "Keyspace redis has reached its quota and refuses writes. Delete data or run `drover keyspace quota`."}

@@ -150,3 +150,85 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its certificate files and would not restart. See drover status."
+
+      - alert: DroverPortDown
+        expr: max by (job, protocol) (drover_port_ready) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node serves {{ $labels.protocol }} clients. Run `drover health`."
+
+      - alert: DroverPortNotReady
+        expr: drover_port_ready == 0 and on (job, protocol) drover_port_ready == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve {{ $labels.protocol }} clients. Run `drover status`."
+
+      - alert: DroverPortFailing
+        expr: >-
+          (sum by (job, protocol) (increase(drover_port_requests_total{protocol!="native", result="server_error"}[5m])) >= 5)
+          / sum by (job, protocol) (increase(drover_port_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Over 5% of {{ $labels.protocol }} commands fail through no fault of the clients. Run `drover health`."
+
+      - alert: DroverPortSlow
+        expr: histogram_quantile(0.95, sum by (job, protocol, le) (rate(drover_port_request_duration_seconds_bucket[5m]))) > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Over 5% of {{ $labels.protocol }} commands take over 0.8 s. Run `drover slow`."
+
+      - alert: DroverTokenExpiring
+        expr: max by (job, user, token) (drover_token_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Token {{ $labels.token }} of {{ $labels.user }} is in use, and expires soon or has expired. Run `drover health`."
+
+      - alert: DroverBacklogDeep
+        expr: max by (job, keyspace, queue) (drover_queue_depth) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in {{ $labels.keyspace }} has over 10,000 messages. Check its consumers."
+
+      - alert: DroverBacklogOld
+        expr: max by (job, keyspace, queue) (drover_queue_oldest_age_seconds) > 30 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in {{ $labels.keyspace }} has a message that is over 30 minutes old. Check its consumers."
+
+      - alert: DroverLeasesOverdue
+        expr: max by (job) (drover_etcd_lease_overdue_seconds) > 2 * 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "An etcd lease has ended but keeps its keys and locks. Run `drover health`."
+
+      - alert: DroverBackupOld
+        expr: >-
+          time() - max by (job, repository) (drover_backup_last_success_timestamp_seconds)
+          > max by (job, repository) (3 * drover_backup_period_seconds or 0 * drover_backup_last_success_timestamp_seconds + 2 * 86400)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.repository }} have stopped. Run `drover backup status`."
+
+      - alert: DroverQuotaFilling
+        expr: max by (job, keyspace) (drover_keyspace_quota_used_bytes / drover_keyspace_quota_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Keyspace {{ $labels.keyspace }} uses over 80% of its quota. Delete data or run `drover keyspace quota`."
+
+      # While consumers run, the use keeps dipping below the quota.
+      - alert: DroverQuotaFull
+        expr: max by (job, keyspace) (max_over_time(drover_keyspace_quota_used_bytes[1m]) / drover_keyspace_quota_bytes) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Keyspace {{ $labels.keyspace }} has reached its quota and refuses writes. Delete data or run `drover keyspace quota`."

@@ -12,6 +12,7 @@
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
 //! keyspaces       the last known keyspaces, for a recovery (format in `keyspaces.rs`)
+//! ports           the optional ports of the last start, one name per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
 //! REVERTED        present if the directory has lost acknowledged entries (see the server's `node/reversion.rs`)
@@ -33,6 +34,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod identity;
+mod inspect;
 pub mod keyspaces;
 mod links;
 mod lock;
@@ -52,6 +54,7 @@ use drover_raftlog::LogDir;
 
 pub use error::DataDirError;
 pub use identity::{DIRECTORY_FORMAT, Identity, IdentityError};
+pub use inspect::Inspected;
 pub use links::require_hard_links;
 pub use lock::DirLock;
 pub use pending::Opened;
@@ -66,6 +69,7 @@ const SNAPSHOTS: &str = "snapshots";
 const PEERS: &str = "peers";
 const REPLICAS: &str = "replicas";
 const NODES: &str = "nodes";
+const PORTS: &str = "ports";
 const PROMISE: &str = "promise";
 
 /// An empty, locked directory for a node that has no id yet.
@@ -284,21 +288,31 @@ impl DataDir {
         })
     }
 
+    /// The names of the optional ports of the last start. They are only hints, so an unreadable file yields none.
+    pub fn known_ports(&self) -> Vec<String> {
+        fs::read_to_string(self.root.join(PORTS)).unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+
+    /// Saves the names of the optional ports that are on.
+    ///
+    /// # Errors
+    /// If the file cannot be written. The previous names remain.
+    pub fn save_ports(&self, names: &[&str]) -> Result<(), DataDirError> {
+        let path = self.root.join(PORTS);
+        durable::write(&path, names.join("\n").as_bytes()).map_err(|source| DataDirError::Io {
+            doing: "write",
+            path,
+            source,
+        })
+    }
+
     /// Returns the longest lease, in milliseconds, that local voters may have granted a leader by promising not to vote
     /// for another. If the configured lease `present_ms` is longer than the saved one, saves it first.
     ///
     /// # Errors
     /// If the file cannot be read or written.
     pub fn promised_ms(&self, present_ms: u64) -> Result<u64, DataDirError> {
-        let path = self.root.join(PROMISE);
-        let unreadable = |source| DataDirError::Io { doing: "read", path: path.clone(), source };
-        let recorded = match fs::read_to_string(&path) {
-            Ok(text) => {
-                text.trim().parse().map_err(|error| unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))?
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-            Err(error) => return Err(unreadable(error)),
-        };
+        let recorded = read_promise(&self.root)?;
         if recorded < present_ms {
             self.save_promise(present_ms)?;
         }
@@ -338,6 +352,16 @@ impl DataDir {
     pub fn peers(&self) -> PathBuf {
         self.root.join(PEERS)
     }
+}
+
+fn read_promise(root: &Path) -> Result<u64, DataDirError> {
+    let path = root.join(PROMISE);
+    let promise = match fs::read_to_string(&path) {
+        Ok(text) => text.trim().parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        Err(error) => Err(error),
+    };
+    promise.map_err(|source| DataDirError::Io { doing: "read", path, source })
 }
 
 /// Parses a `nodes` file. Returns no addresses if it is not UTF-8.

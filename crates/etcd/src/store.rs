@@ -10,6 +10,7 @@ use drover_etcdtypes::row::{Envelope, user_key};
 use drover_front::{Attachment, PerAttachment, ServedKeyspace};
 use drover_keys::{NodeId, escape};
 use drover_kv::Versioned;
+use drover_metrics::Metrics;
 use futures::FutureExt;
 use futures::future::{OptionFuture, join};
 use tonic::Code;
@@ -34,6 +35,13 @@ pub(crate) struct Store {
 }
 
 impl Store {
+    /// A store that can read and commit rows, but lacks the settings for a client's Txn.
+    pub fn without_port(attachment: Attachment) -> Option<Self> {
+        let revisions = attachment.served().revisions?;
+        let (counts, queues, open_leases, origin, max_txn_ops, txn_max_age, header) = Default::default();
+        Some(Self { attachment, revisions, counts, queues, open_leases, origin, max_txn_ops, txn_max_age, header })
+    }
+
     /// The `header` field of a response at `revision`.
     pub fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision, ..self.header })
@@ -64,24 +72,10 @@ impl Stores {
         txn_max_age: Duration,
     ) -> Self {
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
-        Self(
-            PerAttachment::new(keyspace, move |attachment| {
-                let (revisions, (counts, queues, open_leases, origin)) =
-                    (attachment.served().revisions?, Default::default());
-                Some(Arc::new(Store {
-                    attachment,
-                    revisions,
-                    counts,
-                    queues,
-                    open_leases,
-                    origin,
-                    max_txn_ops,
-                    txn_max_age,
-                    header,
-                }))
-            }),
-            header,
-        )
+        let store = move |attachment| {
+            Some(Arc::new(Store { max_txn_ops, txn_max_age, header, ..Store::without_port(attachment)? }))
+        };
+        Self(PerAttachment::new(keyspace, store), header)
     }
 
     /// Like [`Store::header`], without an attachment.
@@ -100,14 +94,22 @@ impl Stores {
         self.0.current(timeout).await?.ok_or_else(missing)
     }
 
-    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail. Sends no request.
+    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail. Over the quota, each node has it.
+    /// Sends no request.
     pub fn full_nodes(&self) -> BTreeSet<NodeId> {
-        self.cached().map(|store| store.attachment.background().full_nodes(store.attachment.id())).unwrap_or_default()
+        let full = self.cached().map(|store| store.attachment.background().full_nodes(store.attachment.id()));
+        full.into_iter().flatten().chain(self.quota_refusal().map(|_| NodeId(self.1.member_id))).collect()
+    }
+
+    /// Why the keyspace's quota makes puts fail, if it does. Sends no request.
+    pub fn quota_refusal(&self) -> Option<String> {
+        let attachment = &self.cached()?.attachment;
+        attachment.background().check_quota(attachment.id()).err().map(|error| error.message)
     }
 
     /// Creates the keyspace, and runs the reaper and other nodes' Txns whenever it is attached. Never returns.
-    pub async fn maintain(&self) {
-        let tasks = |store: Arc<Store>| join(kv::serve(Arc::clone(&store)), lease::reap(store));
+    pub async fn maintain(&self, metrics: &Metrics) {
+        let tasks = |store: Arc<Store>| join(kv::serve(Arc::clone(&store)), lease::reap(store, metrics));
         self.0.maintain(|store| OptionFuture::from(store.map(tasks)).map(drop)).await;
     }
 }

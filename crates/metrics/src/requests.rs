@@ -6,6 +6,7 @@ use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{HistogramVec, IntCounterVec, IntGauge};
 
+use super::traffic::add_buckets;
 use super::{Families, latency_buckets};
 
 const READ_METHODS: [&str; 4] = ["Get", "BatchGet", "Scan", "LatestCommitTs"];
@@ -41,13 +42,7 @@ impl RequestMetrics {
         let (mut reads, mut writes) = (vec![0; buckets], vec![0; buckets]);
         for metric in self.seconds.collect().iter().flat_map(MetricFamily::get_metric) {
             let is_read = metric.get_label().iter().any(|method| READ_METHODS.contains(&method.value()));
-            let (counts, histogram) = (if is_read { &mut reads } else { &mut writes }, metric.get_histogram());
-            let bounded = histogram.get_bucket().iter().take(buckets - 1).map(|bucket| bucket.cumulative_count());
-            let mut below = 0;
-            for (count, cumulative) in counts.iter_mut().zip(bounded.chain([histogram.get_sample_count()])) {
-                *count += cumulative.saturating_sub(below);
-                below = cumulative;
-            }
+            add_buckets(if is_read { &mut reads } else { &mut writes }, metric);
         }
         let errors = self.errors.collect();
         let errors = errors.iter().flat_map(MetricFamily::get_metric).map(|one| one.get_counter().get_value() as u64);

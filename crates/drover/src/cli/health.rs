@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobPhase, Reason};
-use drover_report::health::{Healing, Health, Observation, Verdict, assess};
+use drover_report::health::{Healing, Health, Observation, Verdict, assess, leaderless_groups};
 use futures::future::join_all;
 
 use super::exit::Exit;
@@ -23,6 +23,7 @@ pub struct Report {
     /// `None` if the catalog did not respond, or no node runs release 0.3.
     pub policy: Option<BalancePolicy>,
     pub health: Health,
+    pub leaderless: Vec<u64>,
 }
 
 pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
@@ -69,7 +70,7 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     observed.recent_jobs = recent.ok();
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
-    Ok(Report { status, health: assess(&observed), policy: observed.policy })
+    Ok(Report { status, health: assess(&observed), leaderless: leaderless_groups(&observed), policy: observed.policy })
 }
 
 /// What a listing of the catalog adds about lost replicas. The listing is useful without it, so a failure is a notice.

@@ -1,4 +1,4 @@
-//! `drover status`: health, nodes, groups and leaders at a glance.
+//! `drover status`: health, nodes, ports, groups and leaders at a glance.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +22,18 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Prints the verdict, then nodes, groups and leaders.
-pub fn show(as_json: bool, output: &mut Output, Report { status, policy, health }: &Report) -> std::io::Result<()> {
+/// What `drover status --json` prints.
+pub fn to_json(Report { status, policy, health, .. }: &Report) -> Value {
+    let mut object = status_json(status);
+    object["balance"] = json!(policy.as_ref().map(balance::policy_json));
+    extend(health, object)
+}
+
+/// Prints the verdict, then nodes, ports, groups and leaders.
+pub fn show(as_json: bool, output: &mut Output, report: &Report) -> std::io::Result<()> {
+    let Report { status, policy, health, leaderless } = report;
     if as_json {
-        let mut object = status_json(status);
-        object["balance"] = json!(policy.as_ref().map(balance::policy_json));
-        return output.json(&extend(health, object));
+        return output.json(&to_json(report));
     }
     health::print(output, health)?;
     output.line("")?;
@@ -43,9 +49,14 @@ pub fn show(as_json: bool, output: &mut Output, Report { status, policy, health 
         status.nodes.iter().map(node_row).collect(),
     )?;
     output.line("")?;
+    let ports: Vec<_> = status.nodes.iter().flat_map(port_rows).collect();
+    if !ports.is_empty() {
+        output.table(&["node", "protocol", "url", "keyspace", "state", "commands in 30s", "failed", "slow"], ports)?;
+        output.line("")?;
+    }
     output.table(
         &["group", "node", "role", "term", "leader", "last", "committed", "applied", "flushed", "state size", "lag"],
-        replica_rows(&status.nodes),
+        replica_rows(&status.nodes, leaderless),
     )
 }
 
@@ -73,6 +84,21 @@ fn node_row(node: &NodeStatus) -> Vec<String> {
     ]
 }
 
+fn port_rows(node: &NodeStatus) -> impl Iterator<Item = Vec<String>> {
+    node.ports.iter().map(|port| {
+        vec![
+            node.node_id.to_string(),
+            port.protocol.clone(),
+            if port.url.is_empty() { "-".to_owned() } else { port.url.clone() },
+            port.keyspace.clone(),
+            json::variant(port.state().as_str_name()),
+            port.recent_requests.to_string(),
+            port.recent_server_errors.to_string(),
+            port.recent_slow_requests.to_string(),
+        ]
+    })
+}
+
 fn uptime(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
@@ -95,7 +121,7 @@ fn role(replica: &ReplicaStatus) -> &'static str {
 }
 
 /// One row per replica, sorted by group, leaders first.
-fn replica_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
+fn replica_rows(nodes: &[NodeStatus], leaderless: &[u64]) -> Vec<Vec<String>> {
     let mut replicas: Vec<(&NodeStatus, &ReplicaStatus)> =
         nodes.iter().flat_map(|node| node.replicas.iter().map(move |replica| (node, replica))).collect();
     replicas.sort_by_key(|(node, replica)| (replica.group_id, replica.role() != Role::Leader, node.node_id));
@@ -103,11 +129,13 @@ fn replica_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         .into_iter()
         .map(|(node, replica)| {
             let note = if replica.error.is_empty() { lag(node.node_id, replica) } else { replica.error.clone() };
-            let leader = if replica.leader == 0 { "-".to_owned() } else { replica.leader.to_string() };
+            let is_led = !leaderless.contains(&replica.group_id);
+            let role = if replica.role() == Role::Leader && !is_led { "no majority" } else { role(replica) };
+            let leader = if replica.leader == 0 || !is_led { "-".to_owned() } else { replica.leader.to_string() };
             vec![
                 replica.group_id.to_string(),
                 node.node_id.to_string(),
-                role(replica).to_owned(),
+                role.to_owned(),
                 replica.term.to_string(),
                 leader,
                 replica.last_log_index.to_string(),
@@ -157,6 +185,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "clock_unix_ms": (node.clock_unix_ms != 0).then_some(node.clock_unix_ms),
         "draining": node.draining,
         "error": (!node.error.is_empty()).then_some(&node.error),
+        "ports": node.ports.iter().map(json::PortStatus::from).collect::<Vec<_>>(),
         "replicas": node.replicas.iter().map(|replica| replica_json(node.node_id, replica)).collect::<Vec<_>>(),
     })
 }
@@ -197,7 +226,7 @@ mod tests {
                 ..NodeStatus::default()
             },
         ];
-        let rows = replica_rows(&nodes);
+        let rows = replica_rows(&nodes, &[]);
         let order: Vec<_> = rows.iter().map(|row| format!("{}/{} {}", row[0], row[1], row[2])).collect();
         assert_eq!(order, ["1/1 leader", "1/2 follower", "2/2 leader", "2/1 follower"]);
     }

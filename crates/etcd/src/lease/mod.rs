@@ -19,6 +19,7 @@
 //! - A lease expires only if its renewal row is the one that the reaper has counted from.
 
 mod clock;
+mod gauges;
 mod grant;
 mod inspect;
 mod keep_alive;

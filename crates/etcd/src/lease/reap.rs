@@ -12,12 +12,14 @@ use drover_front::{WatchRequest, WatchUpdates};
 use drover_hlc::Timestamp;
 use drover_keys::escape;
 use drover_kv::{Expectation, Versioned};
+use drover_metrics::Metrics;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::clock::Clock;
+use super::gauges::Gauges;
 use super::keep_alive::try_renew;
 use super::pace::HEARTBEAT_MS;
 use super::reaper::{Reaper, Task};
@@ -37,14 +39,14 @@ const CONCURRENT_TASKS: usize = 64;
 const BULK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Repairs the leases after a recovery, and expires them whenever no other node does. Never returns.
-pub(crate) async fn reap(store: Arc<Store>) {
-    tokio::join!(repair(&store), take_turns(Arc::clone(&store)));
+pub(crate) async fn reap(store: Arc<Store>, metrics: &Metrics) {
+    tokio::join!(repair(&store), take_turns(Arc::clone(&store), metrics));
 }
 
-async fn take_turns(store: Arc<Store>) {
+async fn take_turns(store: Arc<Store>, metrics: &Metrics) {
     let id = rand::random_range(1..=u64::MAX);
     loop {
-        if let Err(error) = async { run(&store, id, stand_by(&store, id).await?).await }.await {
+        if let Err(error) = async { run(&store, id, stand_by(&store, id).await?, metrics).await }.await {
             tracing::debug!(%error, "this node cannot expire etcd leases now");
             sleep(POLL_INTERVAL).await;
         }
@@ -86,15 +88,17 @@ async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Seen> {
 }
 
 /// Runs a reaper until it is deposed, unless the clock row has changed since it was `seen`.
-async fn run(store: &Arc<Store>, id: u64, seen: Seen) -> Result<()> {
+async fn run(store: &Arc<Store>, id: u64, seen: Seen, metrics: &Metrics) -> Result<()> {
     let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, seen).await? else { return Ok(()) };
     let mut ticks = interval(Duration::from_millis(HEARTBEAT_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut heartbeats, mut tasks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut gauges = Gauges::new(metrics);
     while !reaper.is_deposed() {
         while tasks.len() < CONCURRENT_TASKS
             && let Some((lease, task)) = reaper.take_due()
         {
+            gauges.task_started(lease, task);
             tasks.push(async move { (lease, task, perform(&bulk_call(store), lease, task).await) });
         }
         tokio::select! {
@@ -106,6 +110,7 @@ async fn run(store: &Arc<Store>, id: u64, seen: Seen) -> Result<()> {
                 }
             }
             _ = ticks.tick(), if heartbeats.is_empty() => {
+                gauges.update(&reaper);
                 heartbeats.extend(reaper.heartbeat().map(|(expect, value)| send_heartbeat(store, expect, value)));
             }
             Some(written) = heartbeats.next() => match written {

@@ -70,6 +70,7 @@ type Route = Result<Arc<Endpoint>>;
 
 /// A method, with all that its calls would otherwise look up.
 struct Endpoint {
+    name: &'static str,
     method: &'static Method,
     request: &'static Schema,
     response: &'static Schema,
@@ -91,6 +92,7 @@ impl Server {
             let route = row.method().map(|method| {
                 let (request, response) = method.schemas();
                 Arc::new(Endpoint {
+                    name: row.name(),
                     method,
                     request,
                     response,
@@ -124,7 +126,7 @@ impl Server {
     pub fn open(&self, config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) {
         let node = Arc::new(Node::new(config, keyspace, cluster));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
-        self.listener.spawn(node.run());
+        self.listener.spawn(node.run(Arc::clone(&self.metrics)));
     }
 
     /// The port's tasks.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Buf;
 use drover_config::{Config, EtcdVersion};
 use drover_front::ServedKeyspace;
+use drover_metrics::Metrics;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -64,8 +65,8 @@ impl Node {
     }
 
     /// Runs the background tasks. Never returns.
-    pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.stores.maintain(), self.keep_probing(), self.keep_surveying(), self.log_start());
+    pub async fn run(self: Arc<Self>, metrics: Arc<Metrics>) {
+        tokio::join!(self.stores.maintain(&metrics), self.keep_probing(), self.keep_surveying(), self.log_start());
     }
 
     /// Why the node could not serve a read at its last probe. Health checks need no credentials, so they cause no work.

@@ -7,9 +7,11 @@ mod cluster;
 mod fixes;
 mod healing;
 mod moves;
+mod ports;
 mod problems;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -99,6 +101,12 @@ pub enum ProblemKind {
     AdoptionStalled,
     /// Cluster time is ahead of the nodes' clocks.
     TimeAhead,
+    /// A port's keyspace is detached, or was not created for its protocol.
+    PortRefusing,
+    /// Many of a port's commands fail through no fault of their clients.
+    PortFailing,
+    /// Many of a port's commands are slow.
+    PortSlow,
 }
 
 impl ProblemKind {
@@ -166,6 +174,11 @@ impl Health {
 pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
     Health { healing: Healing::of(&cluster), ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
+}
+
+/// The groups in which no majority follows one leader. Their replicas may still name their last one.
+pub fn leaderless_groups(observation: &Observation) -> Vec<u64> {
+    Cluster::new(observation).groups.iter().filter(|group| !group.is_led()).map(|group| group.id).collect()
 }
 
 /// Groups items by a key, in the order in which the keys first appear.

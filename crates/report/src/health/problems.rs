@@ -10,7 +10,7 @@ use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
-use super::{Problem, ProblemKind as Kind, balance_summary, fixes, moves};
+use super::{Problem, ProblemKind as Kind, balance_summary, fixes, moves, ports, tokens};
 use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
@@ -31,6 +31,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
     }
     problems.extend(cluster.observed.failed_jobs.iter().flatten().map(failed_move));
     problems.extend(cluster.observed.keyspaces.iter().flatten().filter(|one| one.stalled).map(stalled_adoption));
+    problems.extend(ports::problems(cluster));
     problems
 }
 
@@ -188,6 +189,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         node.tls_warnings.iter().for_each(|warning| tls.entry(warning).or_default().push(*id));
     }
     warnings.extend(tls.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
+    warnings.extend(tokens::warnings(cluster));
     match &observed.policy {
         Some(policy) if policy.available && !policy.paused && policy.mode == "full" => {}
         Some(policy) => warnings.push(balance_summary(policy).to_owned()),
@@ -201,7 +203,10 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     if observed.failed_jobs.is_none() {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
     }
-    warnings.extend(observed.keyspaces.iter().flatten().filter_map(not_attached));
+    let unreported = observed.keyspaces.iter().flatten().filter(|one| !ports::reports_detached(cluster, &one.name));
+    warnings.extend(unreported.filter_map(not_attached));
+    warnings.extend(ports::warnings(cluster));
+    warnings.extend(observed.keyspaces.iter().flatten().filter_map(near_quota));
     if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {
         warnings.push("adoptions were not checked; run `drover keyspace status`".to_owned());
     }
@@ -209,6 +214,16 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         warnings.push(format!("this machine's clock is {offset} the cluster's; correct the one that is wrong"));
     }
     warnings
+}
+
+fn near_quota(Keyspace { name, quota, .. }: &Keyspace) -> Option<String> {
+    let quota = quota.as_ref()?;
+    let state = match quota.used_bytes.unwrap_or(0).saturating_mul(100).checked_div(quota.bytes)? {
+        _ if quota.exceeded => "is over its quota and refuses new data".to_owned(),
+        percent @ 80.. => format!("uses {percent}% of its quota"),
+        _ => return None,
+    };
+    Some(format!("keyspace {name} {state}; consume or delete data, or run `drover keyspace quota {name} --bytes SIZE`"))
 }
 
 fn not_attached(keyspace: &Keyspace) -> Option<String> {

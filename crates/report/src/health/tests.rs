@@ -264,3 +264,49 @@ fn groups_that_need_the_same_fix_share_it() {
     let kinds = fixes.iter().map(|(_, problems)| problems.iter().map(|one| one.kind).collect::<Vec<_>>());
     assert_eq!(kinds.collect::<Vec<_>>(), [[NoMajority; 2], [NodeDown; 2]]);
 }
+
+#[test]
+fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
+    use drover_wire::proto::v1::PortStatus;
+    use drover_wire::proto::v1::port_status::State::*;
+
+    let port = |state, [recent_requests, recent_server_errors, recent_slow_requests]: [u64; 3]| {
+        let [port, protocol, keyspace, url] = ["aws", "sqs", "jobs", ""].map(String::from);
+        let mut status = PortStatus {
+            port,
+            protocol,
+            keyspace,
+            url,
+            state: 0,
+            recent_requests,
+            recent_server_errors,
+            recent_slow_requests,
+        };
+        status.set_state(state);
+        move |node: &mut NodeStatus| node.ports.push(status)
+    };
+    let with = |state, counts| nodes(3).node(1, port(Ready, [100_000, 0, 0])).node(2, port(state, counts));
+    check(
+        Healthy,
+        &[
+            (with(Ready, [100, 5, 5]), &[], "!sqs"),
+            (with(Ready, [4, 4, 4]), &[], "!sqs"),
+            (with(Importing, [9, 9, 0]), &[], "!failed"),
+            (with(Waiting, [0; 3]), &[], "waits for keyspace jobs"),
+            (
+                with(Missing, [0; 3]),
+                &[],
+                "node 2 restarted without the port for sqs; restart with the setting aws.listen",
+            ),
+        ],
+    );
+    check(
+        Degraded,
+        &[
+            (with(Detached, [9, 9, 0]), &[PortRefusing], "keyspace attach jobs"),
+            (with(Foreign, [0; 3]), &[PortRefusing], "sqs.keyspace"),
+            (with(Ready, [100, 6, 0]), &[PortFailing], "6 of 100 sqs commands on node 2 "),
+            (with(Ready, [3, 0, 3]).node(3, port(Ready, [3, 0, 2])), &[PortSlow], "5 of 6 sqs commands on nodes 2, 3"),
+        ],
+    );
+}

@@ -53,6 +53,40 @@ impl From<&v1::ReplicaStatus> for ReplicaStatus {
     }
 }
 
+/// One protocol on an optional port of a node.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct PortStatus {
+    port: String,
+    protocol: String,
+    keyspace: String,
+    /// Null if the port is missing.
+    url: Option<String>,
+    /// `ready`, `unready`, `waiting`, `importing`, `detached`, `foreign` or `missing`.
+    state: String,
+    /// The commands that ended in the last 30 seconds.
+    recent_requests: u64,
+    /// Those that failed through no fault of their clients.
+    recent_server_errors: u64,
+    /// Those that took over 0.8 seconds.
+    recent_slow_requests: u64,
+}
+
+impl From<&v1::PortStatus> for PortStatus {
+    fn from(port: &v1::PortStatus) -> Self {
+        Self {
+            port: port.port.clone(),
+            protocol: port.protocol.clone(),
+            keyspace: port.keyspace.clone(),
+            url: present(port.url.clone()),
+            state: variant(port.state().as_str_name()),
+            recent_requests: port.recent_requests,
+            recent_server_errors: port.recent_server_errors,
+            recent_slow_requests: port.recent_slow_requests,
+        }
+    }
+}
+
 /// The CPU and memory of a node's process.
 #[derive(Debug, Serialize, ToSchema)]
 #[non_exhaustive]

@@ -6,16 +6,18 @@
 //!
 //! The names and doc comments of the types appear in `/openapi.json`.
 
+mod activity;
 mod balance;
 mod cluster;
 mod job;
 mod keyspace;
 
+pub use activity::{Clients, SlowLog};
 pub use balance::{Explanation, Plan};
-pub use cluster::{AuditEvent, ReplicaStatus, Resources, group_state};
+pub use cluster::{AuditEvent, PortStatus, ReplicaStatus, Resources, group_state};
 use drover_wire::proto::v1;
 pub use job::{Progress, Refusal};
-pub use keyspace::{Bootstrap, Legacy, Served, ServedState, Tries};
+pub use keyspace::{Bootstrap, Legacy, Quota, Served, ServedState, Tries};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -16,6 +16,7 @@ use super::origin::OriginPolicy;
 use crate::planner::PlannerDriver;
 use crate::services::balance::BalanceService;
 use crate::services::keyspaces::KeyspacesService;
+use crate::services::objects::ObjectsService;
 use crate::services::{ClusterService, CompatService, DistributionService, Sessions};
 use crate::status::Nodes;
 use crate::tls::NodeTls;
@@ -37,6 +38,7 @@ pub struct Services {
     pub balance: BalanceService,
     pub compat: CompatService,
     pub keyspaces: KeyspacesService,
+    pub objects: ObjectsService,
     pub last_known: LastKnown,
 }
 
@@ -82,17 +84,14 @@ impl Api {
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService::new(front()),
                 keyspaces: KeyspacesService(front()),
+                objects: ObjectsService::new(front(), Arc::clone(&self.ingress)),
                 last_known: LastKnown::default(),
             })
         }));
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let view = services.nodes.view();
             let metrics = view.front.metrics();
-            tokio::join!(
-                self.attempts.record(&services),
-                services.last_known.follow(view),
-                metrics.traffic.sample(&metrics.requests)
-            );
+            tokio::join!(self.attempts.record(&services), services.last_known.follow(view), metrics.sample_traffic());
         }));
     }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use axum::Extension;
+use axum::extract::Path;
+use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use drover_kv::{Error, Reason};
@@ -40,6 +42,19 @@ pub(super) async fn ready(Extension(probes): Extension<Probes>) -> Response {
 ))]
 pub(super) async fn ready_for_traffic(Extension(probes): Extension<Probes>) -> Response {
     respond(probes.readiness.report().for_traffic())
+}
+
+/// Check that the node can serve the clients of one port or protocol
+#[utoipa::path(get, path = "/readyz/{port}", params(("port" = String, Path, example = "redis")), responses(
+    (status = OK, body = ReadinessReport),
+    (status = NOT_FOUND, body = ApiError),
+    (status = SERVICE_UNAVAILABLE, body = ReadinessReport),
+))]
+pub(super) async fn port_ready(
+    Extension(probes): Extension<Probes>,
+    port: Result<Path<String>, PathRejection>,
+) -> Result<Response, ApiError> {
+    port.ok().and_then(|port| probes.readiness.report_port(&port)).map(respond).ok_or_else(ApiError::not_found)
 }
 
 fn respond(report: ReadinessReport) -> Response {

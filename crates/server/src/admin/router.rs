@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use super::error::ApiError;
 use super::gate::{self, GET_STATUS, Rule};
 use super::probes::{self, Probes};
-use super::v1::{balance, cluster, jobs, keyspaces, kv, moves, ranges, status, traffic};
+use super::v1::{activity, balance, cluster, jobs, keyspaces, kv, moves, ranges, status, traffic};
 use super::{Api, compat, console, openapi};
 
 /// Fits a move between two keys of the largest size, fully escaped.
@@ -28,6 +28,7 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(probes::alive), Probe),
         (routes!(probes::ready), Probe),
         (routes!(probes::ready_for_traffic), Probe),
+        (routes!(probes::port_ready), Probe),
         (routes!(probes::metrics), Metrics),
         (routes!(console::index), Static),
         (routes!(console::asset), Static),
@@ -43,10 +44,15 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(kv::list::list_keys), Keys),
         (routes!(kv::history::get_history), Keys),
         (routes!(kv::grants::get_grants), Keys),
+        (routes!(kv::objects::list_objects), Keys),
+        (routes!(kv::objects::read_object), Keys),
+        (routes!(kv::objects::get_object_history), Keys),
         (routes!(status::get_status), Rpc(GET_STATUS)),
         (routes!(traffic::get_traffic), Rpc(GET_STATUS)),
         (routes!(ranges::list_routes), Rpc(GET_STATUS)),
         (routes!(ranges::list_hot_ranges), Rpc(GET_STATUS)),
+        (routes!(activity::list_slow), Rpc("/drover.v1.Activity/ListSlow")),
+        (routes!(activity::list_clients), Rpc("/drover.v1.Activity/ListClients")),
         (routes!(cluster::list_nodes), Rpc("/drover.v1.Cluster/ListNodes")),
         (routes!(cluster::list_groups), Rpc("/drover.v1.Cluster/ListGroups")),
         (routes!(cluster::list_audit_events), Rpc("/drover.v1.Cluster/ListAuditEvents")),
@@ -70,6 +76,7 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(keyspaces::detach_keyspace), Rpc("/drover.v1.Keyspaces/Detach")),
         (routes!(keyspaces::attach_keyspace), Rpc("/drover.v1.Keyspaces/Attach")),
         (routes!(keyspaces::set_keyspace_history), Rpc("/drover.v1.Keyspaces/SetHistory")),
+        (routes!(keyspaces::set_keyspace_quota), Rpc("/drover.v1.Keyspaces/SetQuota")),
         (routes!(keyspaces::drop_keyspace), Rpc("/drover.v1.Keyspaces/Drop")),
         (routes!(keyspaces::set_keyspace_policy), Rpc("/drover.v1.Keyspaces/SetPolicy")),
     ]

@@ -31,6 +31,7 @@ mod options;
 mod peers;
 mod ports;
 mod presence;
+mod quotas;
 mod replicas;
 mod reversion;
 mod saved_keyspaces;
@@ -102,6 +103,13 @@ pub enum Stopped {
 /// Whether the configuration gives this node a founding replica.
 pub fn founds(config: &Config) -> bool {
     replicas::founding(config).next().is_some()
+}
+
+/// Reads the files that the node checks before it opens its log, besides those that `datadir` knows.
+pub(crate) fn check_files(root: &std::path::Path, peers: std::path::PathBuf) -> Result<(), NodeError> {
+    Reversion::check(root)?;
+    PeerIdentities::open(peers)?;
+    Ok(())
 }
 
 /// Timeout for stopping the node's components after the drain.
@@ -271,6 +279,8 @@ pub(crate) async fn run_node(
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     let listeners = optional.into_iter().map(|port| port.join(&config, &nodes, &peers)).collect();
+    let leaving = CancellationToken::new();
+    ports::report::start(&config, &data, &nodes, &readiness, leaving.clone());
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
@@ -321,12 +331,13 @@ pub(crate) async fn run_node(
         Arc::clone(front.coordinator()),
         stop.clone(),
     ));
+    ports::report::save(&config, &data);
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
     let relieving = full_disk::run(Arc::clone(&replicas), nodes, Arc::clone(&log), watch.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
-    let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
     let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);

@@ -13,6 +13,7 @@
 
 pub mod clock;
 mod nodes;
+pub(crate) mod ports;
 mod readiness;
 mod repairs;
 pub(crate) mod resources;

@@ -1,5 +1,5 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use drover_keys::{ClusterId, NodeId};
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use super::NodeView;
 use super::repairs::RepairReporter;
 use super::statistics::StatisticsReporter;
+use super::{NodeView, ReadinessSlot};
 use crate::dial::peer_endpoint;
 
 /// Timeout for a status request to another node.
@@ -35,6 +35,7 @@ pub struct Nodes {
     statistics: StatisticsReporter,
     served_urls: Mutex<HashMap<String, String>>,
     resources: Mutex<Option<v1::NodeResources>>,
+    readiness: OnceLock<Arc<ReadinessSlot>>,
 }
 
 impl Nodes {
@@ -54,12 +55,18 @@ impl Nodes {
             statistics: StatisticsReporter::default(),
             served_urls: Mutex::default(),
             resources: Mutex::default(),
+            readiness: OnceLock::new(),
         })
     }
 
     /// Adds the URL at which this node serves `keyspace` to its status.
     pub(crate) fn advertise(&self, keyspace: &str, url: String) {
         self.served_urls.lock().insert(keyspace.to_owned(), url);
+    }
+
+    /// Adds the ports that `readiness` knows to this node's status.
+    pub(crate) fn report_ports(&self, readiness: &Arc<ReadinessSlot>) {
+        self.readiness.get_or_init(|| Arc::clone(readiness));
     }
 
     pub(super) fn set_resources(&self, resources: Option<v1::NodeResources>) {
@@ -149,6 +156,7 @@ impl Nodes {
         let status = if statistics { self.statistics.status(&self.view).await } else { self.view.status() };
         v1::NodeStatus {
             served_urls: self.served_urls.lock().clone(),
+            ports: self.readiness.get().map(|readiness| readiness.ports()).unwrap_or_default(),
             resources: *self.resources.lock(),
             ..self.repairs.add_to(status)
         }

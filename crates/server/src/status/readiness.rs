@@ -1,8 +1,11 @@
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use drover_wire::proto::v1::PortStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
+
+use super::ports::{self, NodePorts};
 
 /// Reports whether the node can serve. The node implements it.
 pub trait Readiness: Send + Sync {
@@ -66,6 +69,7 @@ impl ReadinessReport {
 #[derive(Default)]
 pub struct ReadinessSlot {
     source: ArcSwapOption<Box<dyn Readiness>>,
+    ports: OnceLock<NodePorts>,
 }
 
 impl ReadinessSlot {
@@ -77,6 +81,23 @@ impl ReadinessSlot {
     /// Uses `source` for all later reports.
     pub fn set(&self, source: impl Readiness + 'static) {
         self.source.store(Some(Arc::new(Box::new(source))));
+    }
+
+    pub(crate) fn set_ports(&self, ports: NodePorts) {
+        assert!(self.ports.set(ports).is_ok(), "a node starts once");
+    }
+
+    /// The current status of each protocol of the optional ports.
+    pub(crate) fn ports(&self) -> Vec<PortStatus> {
+        let ports = self.ports.get().filter(|ports| !ports.listed.is_empty());
+        ports.map(|ports| ports.statuses(self.report().for_traffic().is_ready())).unwrap_or_default()
+    }
+
+    /// Reports the readiness of a port or a protocol. `None` if `name` is neither.
+    pub(crate) fn report_port(&self, name: &str) -> Option<ReadinessReport> {
+        let statuses = self.ports();
+        let checks: Vec<Check> = ports::probed_protocols(name).map(|one| ports::check(&statuses, one)).collect();
+        (!checks.is_empty()).then(|| ReadinessReport::new([checks, self.report().for_traffic().checks].concat()))
     }
 
     /// Reports the node's current readiness.

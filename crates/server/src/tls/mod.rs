@@ -15,6 +15,8 @@ use drover_socket::Acceptor;
 pub use drover_socket::ConnectionInfo;
 use drover_tls::{Certificates, Dialer, Files};
 
+use crate::status::ports::probed_protocols;
+
 /// The paths that Kubernetes probes, which it does in plaintext.
 const PROBES: [&str; 5] =
     ["/healthz", "/readyz", "/readyz/traffic", "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"];
@@ -63,7 +65,8 @@ impl NodeTls {
 
     /// Refuses a plaintext request for `path` if the node requires TLS.
     pub(crate) fn check_transport(&self, info: &ConnectionInfo, path: &str) -> Result<(), Error> {
-        match PROBES.contains(&path) {
+        let is_port = |name| probed_protocols(name).next().is_some();
+        match PROBES.contains(&path) || path.strip_prefix("/readyz/").is_some_and(is_port) {
             true => Ok(()),
             false => self.acceptor.check_transport(info, "--certs-dir for drover, https:// for HTTP"),
         }

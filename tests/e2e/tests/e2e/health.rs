@@ -9,7 +9,7 @@ use crate::admission::wait_metric;
 use crate::cli::Cli;
 
 /// Waits until a command exits with `code`, opens with `verdict` and prints `part`.
-async fn shows(cli: &Cli, line: &str, code: i32, verdict: &str, part: &str) {
+pub async fn shows(cli: &Cli, line: &str, code: i32, verdict: &str, part: &str) {
     let shown = wait_until(line, TIMEOUT, async || {
         let result = cli.run(line).await;
         let matches = result.code == code && result.out.starts_with(verdict) && result.out.contains(part);
@@ -31,7 +31,10 @@ async fn the_verdict_worsens_as_nodes_fail() {
     shows(&cli, "group list", 0, " group", "[under-replicated]").await;
     cluster.node(NodeId(2)).stop().unwrap();
     shows(&cli, "status", 0, "unavailable\n", "bring back nodes 2, 3").await;
-    assert_eq!(cli.text("status").await.matches("bring back").count(), 1);
+    let status = cli.text("status").await;
+    assert_eq!(status.matches("bring back").count(), 1);
+    let rows = Vec::from_iter(status.lines().rev().take(2));
+    assert!(rows.iter().all(|row| row.contains(" - ") && !row.contains("leader")), "{status}");
     cluster.kill_all().unwrap();
     shows(&cli, "status", 4, "unavailable\n", "cannot be reached").await;
     shows(&cli, "health --json", 4, r#"{"verdict":"unavailable""#, "unreachable").await;

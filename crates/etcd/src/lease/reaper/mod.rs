@@ -169,7 +169,11 @@ impl Reaper {
         }
     }
 
-    fn task(&self, id: i64) -> Option<Task> {
+    pub fn lease_count(&self) -> usize {
+        self.leases.len()
+    }
+
+    pub fn task(&self, id: i64) -> Option<Task> {
         self.leases.get(&id).map(|(task, _)| *task)
     }
 

@@ -2,7 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
-use drover_report::json::{ReplicaStatus, Resources, present};
+use drover_report::json::{PortStatus, ReplicaStatus, Resources, present};
 use drover_wire::encode_topology;
 use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
@@ -70,6 +70,8 @@ struct NodeReport {
     stopping: bool,
     /// Null before release 0.4.
     resources: Option<Resources>,
+    /// One for each protocol of the optional ports. Empty before release 0.5.
+    ports: Vec<PortStatus>,
     replicas: Vec<ReplicaStatus>,
 }
 
@@ -113,6 +115,7 @@ fn node(node: v1::NodeStatus) -> NodeStatus {
         disk_stalled: node.disk_stalled,
         stopping: node.draining,
         resources: node.resources.map(Resources::from),
+        ports: node.ports.iter().map(PortStatus::from).collect(),
         replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
     });
     NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }

@@ -1,5 +1,6 @@
 //! Adds up the nodes' recent throughput and latency. Samples carry their age, so the nodes' clocks need not agree.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use axum::{Extension, Json};
@@ -33,6 +34,21 @@ struct Point {
     errors_per_second: f64,
     reads: Requests,
     writes: Requests,
+    /// The clients' commands in each protocol. One runs any number of the reads and writes, or fails before the first.
+    ports: Vec<PortTraffic>,
+}
+
+/// Latencies leave out the time that commands blocked on purpose.
+#[derive(Serialize, ToSchema)]
+struct PortTraffic {
+    /// Such as `redis`, or `native`.
+    protocol: String,
+    #[serde(flatten)]
+    requests: Requests,
+    /// Commands that failed by their client's mistake.
+    client_errors_per_second: f64,
+    /// Commands that the cluster failed to serve.
+    server_errors_per_second: f64,
 }
 
 /// Latencies are estimated from a histogram, and null if there were no requests.
@@ -71,8 +87,9 @@ fn merge(histories: &[v1::TrafficHistory], now_ms: u64) -> Vec<Point> {
             at_unix_ms: now_ms.saturating_sub(end_age),
             nodes: samples.len(),
             errors_per_second: samples.iter().map(|sample| per_second(sample.errors, sample)).sum(),
-            reads: requests(&samples, |sample| &sample.reads),
-            writes: requests(&samples, |sample| &sample.writes),
+            reads: requests(samples.iter().map(|sample| (*sample, &sample.reads))),
+            writes: requests(samples.iter().map(|sample| (*sample, &sample.writes))),
+            ports: ports(&samples),
         })
     };
     // The newest and the oldest interval would show a false drop, because not all nodes sample at the same instant.
@@ -85,11 +102,26 @@ fn per_second(count: u64, sample: &v1::TrafficSample) -> f64 {
     1_000.0 * count as f64 / sample.duration_ms as f64
 }
 
-fn requests(samples: &[&v1::TrafficSample], counts: fn(&v1::TrafficSample) -> &Vec<u64>) -> Requests {
+fn ports(samples: &[&v1::TrafficSample]) -> Vec<PortTraffic> {
+    let all = || samples.iter().flat_map(|&sample| sample.ports.iter().map(move |port| (sample, port)));
+    let protocols: BTreeSet<&String> = all().map(|(_, port)| &port.protocol).collect();
+    let ports = protocols.into_iter().map(|protocol| {
+        let parts = || all().filter(|(_, port)| port.protocol == *protocol);
+        PortTraffic {
+            protocol: protocol.clone(),
+            requests: requests(parts().map(|(sample, port)| (sample, &port.requests))),
+            client_errors_per_second: parts().map(|(sample, port)| per_second(port.client_errors, sample)).sum(),
+            server_errors_per_second: parts().map(|(sample, port)| per_second(port.server_errors, sample)).sum(),
+        }
+    });
+    ports.collect()
+}
+
+fn requests<'a>(histograms: impl Iterator<Item = (&'a v1::TrafficSample, &'a Vec<u64>)>) -> Requests {
     let bounds = latency_buckets();
     let mut rates = vec![0.0; bounds.len()];
-    for sample in samples {
-        rates.iter_mut().zip(counts(sample)).for_each(|(rate, count)| *rate += per_second(*count, sample));
+    for (sample, counts) in histograms {
+        rates.iter_mut().zip(counts).for_each(|(rate, count)| *rate += per_second(*count, sample));
     }
     let per_second = rates.iter().sum();
     // Interpolates within the bucket, like `histogram_quantile` in Prometheus.

@@ -79,7 +79,7 @@ fn statistics() -> Vec<Case> {
         load_quantiles: Vec::new(),
     };
     let statistics = Some(GroupStatistics { load: Some(3), bytes: Some(4), routes: vec![route], complete: true });
-    let sample = TrafficSample { age_ms: 1, duration_ms: 2, reads: vec![3], writes: vec![4], errors: 5 };
+    let sample = TrafficSample { age_ms: 1, duration_ms: 2, reads: vec![3], writes: vec![4], errors: 5, ports: vec![] };
     let traffic = Some(TrafficHistory { samples: vec![sample] });
     let leader = ReplicaStatus { statistics, follower_silence_ms: [(2, 5)].into(), ..ReplicaStatus::default() };
     vec![
@@ -120,6 +120,24 @@ fn status() -> Vec<Case> {
             let snapshots = vec![SnapshotProgress { group_id: 1, to_node: 2, sent_bytes: 3, total_bytes: 4 }];
             let repairs = Some(RepairForecast { replace_in_ms: [(1, 2)].into(), blocked: [(3, "a".into())].into() });
             NodeStatus { snapshots, repairs, ..NodeStatus::default() }
+        }),
+        case("NodeStatus/ports", {
+            let port = PortStatus {
+                port: "a".into(),
+                protocol: "b".into(),
+                keyspace: "c".into(),
+                url: "d".into(),
+                state: 0,
+                recent_requests: 3,
+                recent_server_errors: 2,
+                recent_slow_requests: 1,
+            };
+            let states = (1..=7).map(|state| PortStatus { state, ..Default::default() });
+            NodeStatus { ports: [port].into_iter().chain(states).collect(), ..NodeStatus::default() }
+        }),
+        case("TrafficSample/ports", {
+            let port = PortTraffic { protocol: "a".into(), requests: vec![3], client_errors: 2, server_errors: 1 };
+            TrafficSample { ports: vec![port], ..Default::default() }
         }),
         case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
         case(

@@ -23,6 +23,7 @@ const RULES: &[(&str, Level, u16)] = &[
     ("GET /healthz", Anonymous, 200),
     ("GET /readyz", Anonymous, 200),
     ("GET /readyz/traffic", Anonymous, 200),
+    ("GET /readyz/{port}", Anonymous, 503),
     ("GET /metrics", Monitor, 200),
     ("GET /", Anonymous, 200),
     ("GET /console/{folder}/{file}", Anonymous, 200),
@@ -38,6 +39,9 @@ const RULES: &[(&str, Level, u16)] = &[
     ("GET /v1/kv/scan", User, 400),
     ("GET /v1/kv/list", User, 400),
     ("GET /v1/kv/grants", User, 200),
+    ("GET /v1/objects", User, 400),
+    ("GET /v1/objects/read", User, 400),
+    ("GET /v1/objects/history", User, 400),
     ("GET /v1/status", Monitor, 200),
     ("GET /v1/traffic", Monitor, 200),
     ("GET /v1/nodes", Monitor, 200),
@@ -53,6 +57,8 @@ const RULES: &[(&str, Level, u16)] = &[
     ("POST /v1/jobs/{job_id}/resume", Operator, 404),
     ("POST /v1/jobs/{job_id}/retry", Operator, 404),
     ("POST /v1/jobs/{job_id}/abandon", Operator, 404),
+    ("GET /v1/slow", Monitor, 200),
+    ("GET /v1/clients", Monitor, 200),
     ("GET /v1/balance", Monitor, 200),
     ("POST /v1/balance", Operator, 400),
     ("GET /v1/balance/plan", Monitor, 200),
@@ -65,6 +71,7 @@ const RULES: &[(&str, Level, u16)] = &[
     ("POST /v1/keyspaces/{name}/detach", Admin, 404),
     ("POST /v1/keyspaces/{name}/attach", Admin, 404),
     ("POST /v1/keyspaces/{name}/history", Admin, 400),
+    ("POST /v1/keyspaces/{name}/quota", Operator, 400),
     ("POST /v1/keyspaces/{name}/drop", Admin, 404),
     ("POST /v1/keyspace-policy", Operator, 400),
 ];
@@ -74,6 +81,7 @@ fn example(route: &str) -> String {
         .replace("{folder}/{file}", "app/main.js")
         .replace("{job_id}", "1")
         .replace("{subject}/{id}", "node/1")
+        .replace("{port}", "sqs")
         .replace("{name}", "app")
         // Grants do not follow the levels, so `kv.rs` tests them.
         .replace("/kv/scan", "/kv/scan?limit=0")
@@ -87,10 +95,11 @@ fn is_probe(route: &str) -> bool {
 /// Calls every route. `refusal` gives the status for a route that the caller may not use.
 async fn walk(name: &str, caller: Http, refusal: impl Fn(&str, Level) -> Option<u16>) {
     for &(route, needed, allowed) in RULES {
-        let (status, body) = caller.send(&example(route)).await;
+        let line = example(route);
+        let (status, body) = if allowed == 503 { caller.send_once(&line).await } else { caller.send(&line).await };
         assert_eq!(status, refusal(route, needed).unwrap_or(allowed), "{name}: {route}: {body}");
         let is_plain_error = body["error"]["certainty"] == "definite" && body.as_object().unwrap().len() == 1;
-        assert!(status == 200 || is_plain_error, "{name}: {route}: {body}");
+        assert!(status == 200 || is_probe(route) || is_plain_error, "{name}: {route}: {body}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Each critical alert, with a real Prometheus and a real fault. The rules are the shipped ones with a shorter `for`.
+//! Each critical alert, with a real Prometheus and a real fault. The rules are the shipped ones with shorter times.
 
 use std::fs;
 use std::process::{Child, Command};
@@ -18,16 +18,20 @@ use crate::elastic::converged;
 
 const FIRST: NodeId = NodeId(1);
 
-struct Prometheus {
+pub struct Prometheus {
     process: Child,
     port: Port,
 }
 
 impl Prometheus {
     /// Scrapes the clusters as the jobs `drover-0` and up, and waits until no critical alert is even pending.
-    async fn start(clusters: &[&Cluster]) -> Self {
+    pub async fn start(clusters: &[&Cluster]) -> Self {
         let (dir, port, mut rules, mut jobs) = (clusters[0].dir(), Port::take().unwrap(), alerts(), Vec::new());
-        rules.iter_mut().for_each(|rule| rule["for"] = "10s".into());
+        for rule in &mut rules {
+            rule["for"] = "10s".into();
+            // A limit in minutes becomes one in seconds.
+            rule["expr"] = text(&rule["expr"]).replace(" * 60", "").into();
+        }
         fs::write(dir.join("rules.yml"), json!({ "groups": [{ "name": "drover", "rules": rules }] }).to_string())
             .unwrap();
         for cluster in clusters {
@@ -46,7 +50,7 @@ impl Prometheus {
     }
 
     /// Waits until the query has a result.
-    async fn wait(&self, query: &str) {
+    pub async fn wait(&self, query: &str) {
         let encoded: Vec<String> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={}", encoded.concat());
         let found = wait_until(query, 3 * TIMEOUT, async || {
@@ -58,11 +62,11 @@ impl Prometheus {
         found.await.unwrap();
     }
 
-    async fn fires(&self, alert: &str, labels: &str) {
+    pub async fn fires(&self, alert: &str, labels: &str) {
         self.wait(&format!("ALERTS{{alertname='{alert}', alertstate='firing', {labels}}}")).await;
     }
 
-    async fn clears(&self, alert: &str) {
+    pub async fn clears(&self, alert: &str) {
         self.wait(&format!("min(up) == 1 unless on () ALERTS{{alertname='{alert}'}}")).await;
     }
 }
@@ -89,9 +93,10 @@ async fn scrape_job(name: String, cluster: &Cluster) -> Value {
 
 #[test]
 fn every_critical_alert_has_a_fault() {
+    let tests = concat!(include_str!("alerts.rs"), include_str!("application_alerts.rs"));
     for rule in alerts().iter().filter(|rule| rule["labels"]["severity"] == "critical") {
         let name = text(&rule["alert"]);
-        assert!(include_str!("alerts.rs").contains(&format!("fires(\"{name}\"")), "{name} needs a test here");
+        assert!(tests.contains(&format!("fires(\"{name}\"")), "{name} needs a test here");
     }
 }
 

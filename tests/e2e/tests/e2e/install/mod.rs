@@ -1,9 +1,12 @@
 //! The packages of `scripts/package` and the files in `deploy/`, read as they ship and run as plain processes.
 
 mod alerts;
+mod application_alerts;
+mod chart;
 mod compose;
 mod image;
 mod kubernetes;
+mod manual;
 mod monitoring;
 mod packages;
 mod readme;
@@ -48,13 +51,16 @@ fn package(format: &str, out: &Path) -> PathBuf {
 
 /// The documents of a YAML file in the checkout.
 fn yaml(path: &str) -> Vec<Value> {
-    let text = read(in_checkout(path));
+    documents(&read(in_checkout(path)))
+}
+
+fn documents(text: &str) -> Vec<Value> {
     let parse = |document| {
         let mut value = serde_norway::Value::deserialize(document).unwrap();
         value.apply_merge().unwrap();
         serde_json::to_value(value).unwrap()
     };
-    serde_norway::Deserializer::from_str(&text).map(parse).collect()
+    serde_norway::Deserializer::from_str(text).map(parse).collect()
 }
 
 /// The items of a list that may be absent.

@@ -17,6 +17,10 @@ use crate::cli::Cli;
 /// The label names of each metric.
 type Exported<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
+/// The families that exist only once applications use the cluster. `application_alerts.rs` checks their queries.
+const OF_APPLICATIONS: [&str; 5] =
+    ["drover_queue_", "drover_token_", "drover_backup_", "drover_keyspace_quota_", "drover_protocol_errors_"];
+
 pub fn alerts() -> Vec<Value> {
     items(&yaml("deploy/monitoring/alerts.yaml")[0]["groups"])
         .flat_map(|group| items(&group["rules"]))
@@ -65,6 +69,16 @@ fn unknown<'a>(query: &'a str, template: &'a str, exported: &Exported<'_>) -> Ve
     let shown = shown.filter(|shown| !shown.starts_with("$value"));
     let used = names(query).chain(shown.map(|label| label.trim_start_matches("$labels.")));
     used.filter(|name| !exported.contains_key(name) && !labels.contains(name)).collect()
+}
+
+fn needs_applications(query: &str) -> bool {
+    OF_APPLICATIONS.iter().any(|family| query.contains(family))
+}
+
+pub fn assert_exports_application_metrics(scrape: &str) {
+    for (query, template) in queries().iter().filter(|(query, _)| needs_applications(query)) {
+        assert_eq!(unknown(query, template, &exported(scrape)), [""; 0], "{query}");
+    }
 }
 
 #[test]
@@ -124,7 +138,7 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
 
     let all = scrapes.concat();
     let exported = exported(&all);
-    for (query, template) in queries() {
+    for (query, template) in queries().into_iter().filter(|(query, _)| !needs_applications(query)) {
         assert_eq!(unknown(&query, &template, &exported), [""; 0], "{query}");
         for reason in query.split("reason=~\"").skip(1).flat_map(|rest| rest.split('"').next().unwrap().split('|')) {
             assert!(Reason::ALL.iter().any(|known| known.as_str() == reason), "{reason}");
