@@ -6,10 +6,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={}", root.display());
     let files = [
         "drover/v1/kv.proto",
+        "drover/v1/activity.proto",
         "drover/v1/auth.proto",
         "drover/v1/balance.proto",
         "drover/v1/cluster.proto",
         "drover/v1/compat.proto",
+        "drover/v1/diagnostics.proto",
         "drover/v1/distribution.proto",
         "drover/v1/history.proto",
         "drover/v1/init.proto",
@@ -17,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/keyspaces.proto",
         "drover/v1/statistics.proto",
         "drover/v1/merge.proto",
+        "drover/v1/objects.proto",
         "drover/v1/txn.proto",
         "drover/v1/watch.proto",
         "drover/storage/v1/raft.proto",

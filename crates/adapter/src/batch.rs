@@ -11,6 +11,7 @@ use drover_kv::{Error, Reason, Reservation, TxnId};
 use drover_txn::{TransactionOptions, is_conflict};
 use tokio::time::Instant;
 
+use crate::cost::Stopwatch;
 use crate::job::{Committed, Pipeline};
 use crate::large::LONGEST;
 use crate::queue::{Keys, Ready};
@@ -161,7 +162,9 @@ impl Batch {
         let steps = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).take(max_jobs);
         let jobs = steps.clone().count();
         let declared = steps.flat_map(|step| step.writes.iter().chain(&step.reads)).cloned().collect();
-        let mut txn = match Txn::begin(&self.store, id, declared, jobs, self.large.clone()).await {
+        let (begun, took) = (Txn::begin(&self.store, id, declared, jobs, self.large.clone()).await, started.elapsed());
+        self.pipelines.iter_mut().take(jobs).for_each(|pipeline| pipeline.cost.reads += took);
+        let mut txn = match begun {
             Ok(txn) => txn,
             Err(error) if self.store.is_delayed_by_large(&error, started).await => return,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
@@ -179,7 +182,10 @@ impl Batch {
             self.store.note_busy(&self.keys);
         }
         let size = jobs + woken.count();
-        let outcome = match txn.commit().await {
+        let committing = Instant::now();
+        let (committed, took) = (txn.commit().await, committing.elapsed());
+        self.pipelines.iter_mut().take(pipelines).for_each(|pipeline| pipeline.cost.commit += took);
+        let outcome = match committed {
             Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
                 (self.conflicts, self.footprint, self.took) = (self.conflicts + 1, txn.footprint(), started.elapsed());
@@ -221,16 +227,22 @@ impl Batch {
         // Another node may have written these rows, and the waiters came before the jobs.
         woken.note(self.keys.iter());
         woken.serve(txn, 0, &is_full).await;
-        for (index, Pipeline { session, steps, .. }) in self.pipelines.iter_mut().enumerate() {
-            for step in steps {
+        for (index, Pipeline { session, steps, cost, .. }) in self.pipelines.iter_mut().enumerate() {
+            for (place, step) in steps.iter_mut().enumerate() {
                 let size = jobs + woken.count();
                 if size > 0 && is_full(txn, size) {
                     return (jobs, pipelines);
                 }
+                cost.attempts += u32::from(place == 0);
                 if step.failure.is_none() {
                     txn.act_for(session.clone());
                     let savepoint = txn.savepoint();
+                    let stopwatch = Stopwatch::start(txn);
                     let result = step.call.run(txn).await;
+                    // A later job that does not fit goes back to its client, so the earlier ones have only waited for it.
+                    if place == 0 || !result.as_ref().is_err_and(|error| error.reason == Reason::BatchTooLarge) {
+                        cost.add_job(place, stopwatch.stop(txn));
+                    }
                     woken.note(txn.written_since(&savepoint));
                     match txn.end_job(savepoint, result).await {
                         // It may fit a transaction of its own, or else the large one.

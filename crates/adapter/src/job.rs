@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::cost::Cost;
 use crate::forward::malformed;
 use crate::{Portable, Result, Txn};
 
@@ -95,6 +96,7 @@ pub(crate) struct Pipeline {
     /// No run starts after this, unless a large transaction is the cause.
     pub deadline: Instant,
     pub steps: Vec<Step>,
+    pub cost: Cost,
 }
 
 /// A job of any output type.
@@ -110,14 +112,15 @@ pub(crate) trait Call: Send + Sync {
     /// Runs the command and keeps its output.
     fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<()>>;
     /// Delivers the output or an error. `None` says that the job did not run.
-    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>);
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>, cost: Cost);
     fn is_withdrawn(&self) -> bool;
     fn portable(&self) -> Option<&dyn Portable>;
     /// Keeps the output of a run on another node.
     fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
 
-type Response<T> = Option<Result<Done<T>>>;
+/// The last job of a pipeline carries its cost.
+type Response<T> = (Option<Result<Done<T>>>, Cost);
 
 struct TypedCall<T> {
     command: Box<dyn Command<T>>,
@@ -131,10 +134,10 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
         Box::pin(async move { self.command.run(txn).await.map(|output| self.output = Some(output)) })
     }
 
-    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>) {
+    fn answer(self: Box<Self>, outcome: Option<Result<Committed>>, cost: Cost) {
         let Self { output, client, .. } = *self;
         let done = |committed| Done::new(output.expect("the command succeeded"), committed);
-        let _ = client.send(outcome.map(|outcome| outcome.map(done)));
+        let _ = client.send((outcome.map(|outcome| outcome.map(done)), cost));
     }
 
     fn is_withdrawn(&self) -> bool {
@@ -164,10 +167,11 @@ impl Pipeline {
     }
 
     /// Gives the first `count` jobs their results, and returns the others to the client.
-    pub fn answer(self, count: usize, outcome: &Result<Committed>) {
+    pub fn answer(mut self, count: usize, outcome: &Result<Committed>) {
         // In reverse, so that the client wakes once.
         for (index, step) in self.steps.into_iter().enumerate().rev() {
-            step.call.answer((index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err)));
+            let outcome = (index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err));
+            step.call.answer(outcome, std::mem::take(&mut self.cost));
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::trace::{self, Phase};
 use drover_front::{Answer, Attachment, Reader, Request, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
@@ -15,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::batch::{self, Contention};
+use crate::cost::Cost;
 use crate::forward::Origin;
 use crate::job::{Pipeline, Step};
 use crate::queue::Queue;
@@ -36,7 +38,7 @@ pub struct Store {
     pub(crate) origin: Mutex<Origin>,
     pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
-    discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
+    pub(crate) discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
     /// When a large transaction was last known to run in the keyspace.
     pub(crate) large_seen: Mutex<Option<Instant>>,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
@@ -74,16 +76,34 @@ impl Store {
         session: &Session,
         jobs: Vec<Job<T>>,
     ) -> Vec<Result<Done<T>>> {
+        self.run_timed(session, jobs).await.0
+    }
+
+    /// Like [`Store::run`], and also returns the index of the job that ran longest.
+    pub async fn run_timed<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        session: &Session,
+        jobs: Vec<Job<T>>,
+    ) -> (Vec<Result<Done<T>>>, usize) {
+        let (waiting, mut cost) = (trace::span(Phase::Queue), Cost::default());
         let (steps, responses): (Vec<_>, Vec<_>) = jobs.into_iter().map(Step::new).unzip();
         self.submit(session, steps);
         let mut results = Vec::with_capacity(responses.len());
         for response in responses {
             match response.await {
-                Ok(result) => results.extend(result),
+                Ok((result, carried)) => {
+                    results.extend(result);
+                    cost = carried;
+                }
                 Err(_) => results.push(Err(Error::unknown(Reason::Internal, "the batch ended without a result"))),
             }
         }
-        results
+        drop(waiting);
+        if results.iter().any(Result::is_err) && self.attachment.has_ended() {
+            trace::blame_server();
+        }
+        let longest = Some(cost.report()).filter(|index| *index < results.len());
+        (results, longest.unwrap_or(0))
     }
 
     /// Runs one job.
@@ -100,7 +120,8 @@ impl Store {
 
     fn submit(self: &Arc<Self>, session: &Session, steps: Vec<Step>) {
         let (session, arrived) = (self.attachment.bind(session), Instant::now());
-        let pipeline = Pipeline { session, arrived, deadline: arrived + self.attachment.default_timeout(), steps };
+        let deadline = arrived + self.attachment.default_timeout();
+        let pipeline = Pipeline { session, arrived, deadline, steps, cost: Cost::default() };
         match self.anchor_of(&pipeline) {
             Some(anchor) => self.forward(anchor, pipeline),
             None => self.run_here(pipeline),

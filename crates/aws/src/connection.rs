@@ -1,14 +1,16 @@
 //! Serves one socket, and takes each request to its service.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Connection as Slot, Session};
 use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
 use drover_tls::Protocol;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use hyper::header::USER_AGENT;
 use hyper::{Request, Response};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -56,10 +58,11 @@ impl drover_socket::Service for Router {
 
 impl Connection {
     async fn respond(&self, head: &Head, body: Inbound) -> Response<Vec<u8>> {
+        self.slot.name_client(|| Some(head.0.headers.get(USER_AGENT)?.as_bytes()));
         let (dialect, operation) = match head.target() {
             Ok(target) => target,
             Err(_) if head.expects_xml() => {
-                let response = Box::pin(self.run_query(head, body)).await;
+                let response = self.traced(Dialect::Sqs, Box::pin(self.run_query(head, body)).as_mut()).await;
                 return response.unwrap_or_else(|error| response::xml_failure(&error));
             }
             Err(_) if head.is_probe() => return response::greeting(),
@@ -70,7 +73,7 @@ impl Connection {
             Err(error) => return response::failure(dialect, &error),
         };
         let (operation, timer) = api.start(operation, &self.server.metrics);
-        match self.run(api, operation, head, body).await {
+        match self.traced(dialect, pin!(self.run(api, operation, head, body))).await {
             Ok(reply) => response::success(reply),
             Err(error) => {
                 timer.fail(error.name(dialect));
@@ -79,11 +82,19 @@ impl Connection {
         }
     }
 
+    async fn traced<T>(&self, dialect: Dialect, work: Pin<&mut impl Future<Output = Result<T>>>) -> Result<T> {
+        let mut command = Command::start(self.slot.memory(), dialect.protocol(), "");
+        let result = command.run(work).await;
+        command.finish(result.as_ref().map_or_else(Error::result, |_| RequestResult::Ok));
+        result
+    }
+
     fn api(&self, dialect: Dialect) -> Result<&Hosted> {
         self.server.apis.iter().find(|api| api.dialect == dialect).ok_or_else(|| Error::unsupported(dialect.protocol()))
     }
 
     async fn run(&self, api: &Hosted, operation: Result<&'static str>, head: &Head, body: Inbound) -> Result<Reply> {
+        trace::describe(operation.as_ref().unwrap_or(&""), &[], false);
         head.refuse_browser()?;
         let (session, operation) = (self.authenticate(head).await?, operation?);
         let body = body::read(head, body, Format::Json(api.bulky), &self.server.turns, session.memory()).await?;
@@ -98,6 +109,7 @@ impl Connection {
         let (operation, timer) = api.start(action.unwrap_or_default(), &self.server.metrics);
         let run = async {
             let ((session, body), operation) = (read?, operation?);
+            trace::describe(operation, &[], false);
             Ok(response::xml_success(operation, self.call(api, operation, head, session, body).await?))
         };
         run.await.inspect_err(|error: &Error| timer.fail(error.name(Dialect::Sqs)))

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use drover_front::trace::{self, RequestResult};
 use drover_kv::Reason;
 use serde::Serialize;
 
@@ -141,6 +142,15 @@ impl Error {
             Kind::Unsupported => "AWS.SimpleQueueService.UnsupportedOperation",
             _ => self.name(Dialect::Sqs),
         })
+    }
+
+    /// Whose fault it is.
+    pub(crate) fn result(&self) -> RequestResult {
+        match (self.cluster(), self.0.status) {
+            (Some(cause), _) => trace::port_result(cause),
+            (None, Some(500..)) => RequestResult::ServerError,
+            (None, _) => RequestResult::ClientError,
+        }
     }
 
     /// The HTTP status.

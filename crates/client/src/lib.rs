@@ -48,6 +48,7 @@
 //! This crate knows nothing about Raft, storage or how a node finds the owner of a key.
 
 mod access;
+mod activity;
 mod atomic;
 mod balance;
 mod builder;
@@ -66,10 +67,12 @@ mod identity;
 mod init;
 mod jobs;
 mod keyspace;
+mod last_backups;
 mod lock;
 mod membership;
 mod merge;
 mod node;
+mod objects;
 mod range_delete;
 mod refresh;
 mod request;
@@ -112,8 +115,8 @@ pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, Blo
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
 pub use drover_wire::proto::v1::{
-    Keyspace, KeyspaceBootstrap, KeyspacesStatus, Revisions, Served, Tries, keyspace::State as KeyspaceState,
-    keyspace_bootstrap::State as KeyspaceBootstrapState,
+    Keyspace, KeyspaceBootstrap, KeyspacesStatus, NodeDiagnostics, Quota, Revisions, Served, Tries,
+    keyspace::State as KeyspaceState, keyspace_bootstrap::State as KeyspaceBootstrapState,
 };
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
@@ -121,6 +124,7 @@ pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use keyspace::{AdoptOptions, AttachOptions, DEFAULT_KEYSPACE, KeyspaceOptions, ServedOptions};
+pub use last_backups::LastBackup;
 pub use lock::{Holder, LockGuard, LockOptions, Observer};
 pub use membership::{CompatAction, NewNode};
 pub use merge::{MergeOptions, MergeProgress};

@@ -9,15 +9,18 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
 use drover_wire::proto::v1::SessionAnswer;
+use drover_wire::proto::v1::activity_client::ActivityClient;
 use drover_wire::proto::v1::auth_client::AuthClient;
 use drover_wire::proto::v1::balance_client::BalanceClient;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
+use drover_wire::proto::v1::diagnostics_client::DiagnosticsClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::history_client::HistoryClient;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::keyspaces_client::KeyspacesClient;
 use drover_wire::proto::v1::merge_client::MergeClient;
+use drover_wire::proto::v1::objects_client::ObjectsClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::txn_client::TxnClient;
@@ -234,12 +237,20 @@ impl Node {
         ClusterClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
+    pub(crate) fn diagnostics(&self) -> DiagnosticsClient<Link> {
+        DiagnosticsClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
     pub(crate) fn distribution(&self) -> DistributionClient<Link> {
         DistributionClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn keyspaces(&self) -> KeyspacesClient<Link> {
         KeyspacesClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn activity(&self) -> ActivityClient<Link> {
+        ActivityClient::new(self.connection.link())
     }
 
     pub(crate) fn merge(&self) -> MergeClient<Link> {
@@ -256,6 +267,10 @@ impl Node {
 
     pub(crate) fn history(&self) -> HistoryClient<Link> {
         HistoryClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn objects(&self) -> ObjectsClient<Link> {
+        ObjectsClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn reservations(&self) -> ReservationsClient<Link> {

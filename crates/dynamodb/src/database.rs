@@ -42,6 +42,7 @@ impl Database {
     /// Checks the caller's grants on a table, whether or not it exists. Takes a name or an ARN, and returns the name.
     pub async fn authorize<'a>(&self, call: &Call, table: &'a str, access: Access) -> Result<&'a str> {
         let name = names::table_name(table)?;
+        drover_front::trace::key(name.as_bytes());
         let rows = [rows::all_of(name)];
         let unless = |only| if access == only { &[][..] } else { &rows[..] };
         let checked =

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use drover_etcdtypes::row::Malformed;
+use drover_front::trace::{self, RequestResult};
 use drover_kv::Reason;
 use tonic::Code;
 
@@ -76,6 +77,16 @@ impl Error {
     /// Drover's reason, if nothing was changed.
     pub fn refusal(&self) -> Option<Reason> {
         self.cause.as_ref().filter(|cause| !cause.is_unknown()).map(|cause| cause.reason)
+    }
+
+    /// Whose fault it is.
+    pub fn result(&self) -> RequestResult {
+        match (&self.cause, self.code) {
+            (Some(cause), _) => trace::port_result(cause),
+            (None, Code::Unavailable | Code::Internal | Code::DataLoss) => RequestResult::ServerError,
+            _ if [Self::TOO_MANY_REQUESTS, Self::NO_SPACE].contains(self) => RequestResult::ServerError,
+            _ => RequestResult::ClientError,
+        }
     }
 
     /// The error for a response that does not belong to its request.

@@ -137,7 +137,17 @@ impl<'a> Description<'a> {
     }
 }
 
-impl Keys<'_> {
+impl<'a> Keys<'a> {
+    /// The first key, or the start of the range. Empty if there is none.
+    pub fn first(self) -> &'a [u8] {
+        match self {
+            Keys::Read([key, ..]) | Keys::Commit([Mutation { key, .. }, ..], _) => key,
+            Keys::Write(key) | Keys::ReadWrite(key) => key,
+            Keys::ReadRange(range) | Keys::WriteRange(range) | Keys::ReadWriteRange(range) => range.start(),
+            Keys::Read([]) | Keys::Commit([], _) | Keys::WriteAtCursor(_) => &[],
+        }
+    }
+
     /// The number of keys and ranges.
     pub fn count(self) -> usize {
         match self {

@@ -54,6 +54,7 @@ pub struct Front {
     /// The cluster version, which never falls, and when it was read.
     version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
     peer_disks: parking_lot::RwLock<Option<PeerDisks>>,
+    quota_usage: parking_lot::Mutex<BTreeMap<u32, u64>>,
 }
 
 /// The disks of the other nodes that are up, as `observer` last saw them.
@@ -67,8 +68,17 @@ impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(parts.max_requests));
-        let (draining, disputed, version, peer_disks) = Default::default();
-        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new(), version, peer_disks })
+        let (draining, disputed, version, quota_usage, peer_disks) = Default::default();
+        Arc::new(Self {
+            parts,
+            permits,
+            draining,
+            disputed,
+            drained: CancellationToken::new(),
+            version,
+            quota_usage,
+            peer_disks,
+        })
     }
 
     /// Whether the cluster version has reached `wanted`. A refusal may be [`VERSION_MAX_AGE`] old.
@@ -171,6 +181,16 @@ impl Front {
         *self.peer_disks.write() = Some(PeerDisks { observer, states, is_any_full });
     }
 
+    /// Records the live bytes of the keyspaces that have a quota, by id. They are only for display.
+    pub fn set_quota_usage(&self, usage: BTreeMap<u32, u64>) {
+        *self.quota_usage.lock() = usage;
+    }
+
+    /// What [`Front::set_quota_usage`] has last recorded.
+    pub fn quota_usage(&self) -> BTreeMap<u32, u64> {
+        self.quota_usage.lock().clone()
+    }
+
     /// A node may serve for a moment before [`Front::set_peer_disks`] is first called.
     pub(crate) fn check_own_disk_until_peers_are_known(&self, disk_use: DiskUse) -> Result<(), Error> {
         let is_too_full = self.parts.disk.borrow().is_too_full_for(disk_use);
@@ -232,6 +252,7 @@ impl Front {
     /// [`Reason::ShuttingDown`], or [`Reason::FailedPrecondition`] if the node needs `drover init`; definite.
     pub fn check_serving(&self) -> Result<(), Error> {
         if self.is_disputed() {
+            crate::trace::blame_server();
             return Err(Error::definite(Reason::FailedPrecondition, format!("nothing happened: {DISPUTED}")));
         }
         if self.is_draining() { Err(stopping()) } else { Ok(()) }

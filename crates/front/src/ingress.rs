@@ -1,12 +1,14 @@
 //! The state that all ports of a node share.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use drover_kv::{Error, Reason};
 use drover_metrics::Metrics;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
+use crate::activity::Activity;
 use crate::budget::Budget;
 use crate::slots::Slots;
 use crate::watch::Watches;
@@ -19,24 +21,31 @@ pub struct Ingress {
     budget: Arc<Budget>,
     authority: Arc<Authority>,
     pub(crate) front: SetOnce<Arc<Front>>,
+    pub(crate) activity: Arc<Activity>,
     watches: OnceLock<Arc<Watches>>,
 }
 
 impl Ingress {
     /// Creates the ingress of a node that may hold `inflight_bytes` of requests and responses.
     pub fn new(metrics: Arc<Metrics>, authority: Arc<Authority>, inflight_bytes: usize) -> Arc<Self> {
-        let (front, watches) = Default::default();
-        Arc::new(Self { metrics, budget: Budget::new(inflight_bytes), authority, front, watches })
+        let (front, activity, watches) = Default::default();
+        Arc::new(Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, watches })
+    }
+
+    /// Starts to record the commands of the native API and of the `served` protocols, each given with its keyspace. The slow
+    /// log keeps the newest `entries` that took at least `threshold`.
+    pub fn record(&self, served: &[(&'static str, &str)], threshold: Duration, entries: usize) {
+        self.activity.configure(&self.metrics, served, threshold, entries);
     }
 
     /// Creates a port for `clients` authenticated connections, and `reserved` others. `name` labels its metrics.
     pub fn port(self: &Arc<Self>, name: &'static str, clients: usize, reserved: usize) -> Port {
-        Port::new(Arc::clone(self), Slots::new(Some(clients), reserved, self.metrics.admission.port(name)))
+        Port::new(Arc::clone(self), name, Slots::new(Some(clients), reserved, self.metrics.admission.port(name)))
     }
 
     /// Creates a port for short exchanges. When it is full it closes its oldest connection, so a probe always gets in.
     pub fn transient_port(self: &Arc<Self>, name: &'static str, connections: usize) -> Port {
-        Port::new(Arc::clone(self), Slots::new(None, connections, self.metrics.admission.port(name)))
+        Port::new(Arc::clone(self), name, Slots::new(None, connections, self.metrics.admission.port(name)))
     }
 
     /// Connects all ports to the running node, and keeps the policy current until `stop`.
@@ -44,6 +53,7 @@ impl Ingress {
     /// # Panics
     /// If it is called twice.
     pub fn open(&self, front: Arc<Front>, limits: WatchLimits, stop: CancellationToken) {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.activity).serve(&front)));
         self.authority.start(Arc::clone(front.coordinator()), &self.metrics, stop);
         let budget = Arc::clone(&self.budget);
         self.metrics.on_scrape(move |metrics| {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use drover_kv::Error;
 
 use crate::Ingress;
+use crate::activity::Client;
 use crate::budget::{Charge, Pool};
 
 /// Charges the messages of one connection. Clones share its part of the budget.
@@ -14,6 +15,8 @@ pub struct Memory(Arc<Shared>);
 struct Shared {
     ingress: Arc<Ingress>,
     responses: Arc<Pool>,
+    /// `None` for the node's own work.
+    client: Option<Client>,
 }
 
 /// The charge of an incoming message. All requests in the message share it.
@@ -22,7 +25,11 @@ pub struct Received(pub(crate) Arc<Charge>);
 
 impl Memory {
     pub(crate) fn new(ingress: Arc<Ingress>) -> Self {
-        Self(Arc::new(Shared { responses: Arc::new(ingress.budget().connection_responses()), ingress }))
+        Self::of(ingress, None)
+    }
+
+    pub(crate) fn of(ingress: Arc<Ingress>, client: Option<Client>) -> Self {
+        Self(Arc::new(Shared { responses: Arc::new(ingress.budget().connection_responses()), ingress, client }))
     }
 
     /// Charges an incoming message. Call it as soon as the length is known, before reading the message.
@@ -92,6 +99,10 @@ impl Memory {
 
     pub(crate) fn ingress(&self) -> &Ingress {
         &self.0.ingress
+    }
+
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.0.client.as_ref()
     }
 
     pub(crate) fn requests(&self) -> &Pool {

@@ -1,26 +1,30 @@
 //! The two steps from an accepted socket to a session.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use drover_kv::Error;
 
+use crate::activity::Client;
 use crate::slots::{Slot, Slots};
-use crate::{Credentials, Ingress, Memory, Operation, Session};
+use crate::{Credentials, Ingress, Memory, Operation, Session, trace};
 
 /// All that a protocol gets from its node.
 pub struct Port {
     ingress: Arc<Ingress>,
+    name: &'static str,
     slots: Arc<Slots>,
 }
 
 impl Port {
-    pub(crate) fn new(ingress: Arc<Ingress>, slots: Arc<Slots>) -> Self {
-        Self { ingress, slots }
+    pub(crate) fn new(ingress: Arc<Ingress>, name: &'static str, slots: Arc<Slots>) -> Self {
+        Self { ingress, name, slots }
     }
 
     /// Admits an accepted socket. `None` means that the port is full, and the socket must be closed.
     pub async fn connect(&self) -> Option<Connection> {
-        Some(Connection { slot: self.slots.admit().await?, memory: Memory::new(Arc::clone(&self.ingress)) })
+        let (slot, client) = (self.slots.admit().await?, Client::new(&self.ingress.activity, self.name));
+        Some(Connection { slot, memory: Memory::of(Arc::clone(&self.ingress), Some(client)) })
     }
 }
 
@@ -49,11 +53,13 @@ impl Connection {
         credentials: Credentials<'_>,
         operation: Option<Operation>,
     ) -> Result<Session, Error> {
+        self.client().address.get_or_init(|| credentials.remote);
         let caller = self.memory.ingress().authority().authenticate(credentials).await?;
+        trace::identify_as(&self.memory, caller.name());
         if let Some(operation) = operation {
             caller.require(operation).await?;
         }
-        self.slot.keep_as_client()?;
+        self.slot.keep_as_client().inspect_err(|_| trace::blame_server())?;
         Ok(Session::new(caller, self.memory.clone()))
     }
 
@@ -63,13 +69,25 @@ impl Connection {
     /// # Errors
     /// As [`Connection::authenticate_for`].
     pub async fn admit_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
+        self.client().address.get_or_init(|| credentials.remote);
         self.memory.ingress().authority().require_last_known(credentials, operation).await?;
+        trace::identify_as(&self.memory, credentials.claimed_name().as_deref());
         self.slot.keep_as_client()
     }
 
     /// Exempts the connection of another node from the client limit, and from being replaced.
     pub fn keep_as_peer(&self) {
+        self.client().is_peer.store(true, Ordering::Relaxed);
         self.slot.keep_as_peer();
+    }
+
+    /// Names the client in the slow log. Only the first call evaluates `agent`.
+    pub fn name_client<'a>(&self, agent: impl FnOnce() -> Option<&'a [u8]>) {
+        self.client().name_once(agent);
+    }
+
+    fn client(&self) -> &Client {
+        self.memory.client().expect("a port gives each connection one")
     }
 
     /// Completes when the socket must close to make way for another.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_adapter::{Command, Job, Portable, Store, Txn};
 use drover_front::Session;
+use drover_front::trace::{self, Phase};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -102,6 +103,7 @@ async fn wait(
 
 /// Waits for the first write to the client's database.
 async fn created(client: &Client) -> Arc<Store> {
+    let _span = trace::span(Phase::Blocked);
     let mut changes = client.node.databases.changed();
     loop {
         if let Some((_, store)) = client.node.databases.known().into_iter().find(|(index, _)| *index == client.db) {

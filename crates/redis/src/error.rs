@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use drover_front::trace::{self, RequestResult};
 use drover_kv::Reason;
 
 use crate::Reply;
@@ -59,6 +60,15 @@ impl Error {
     /// Whether the command may have taken effect. No reply can say so, and the connection must close.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Cluster(error) if error.is_unknown())
+    }
+
+    /// Whose fault it is.
+    pub fn result(&self) -> RequestResult {
+        match self {
+            Self::Redis(line) if line.starts_with("TRYAGAIN") => RequestResult::ServerError,
+            Self::Redis(_) => RequestResult::ClientError,
+            Self::Cluster(error) => trace::port_result(error),
+        }
     }
 
     /// The reply of a command in a transaction, or the error that rolls its whole job back.

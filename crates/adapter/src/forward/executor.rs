@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::Session;
@@ -11,14 +12,17 @@ use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
-use super::messages::{Commands, Outcome, Request, Response};
+use super::messages::{Commands, Outcome, Request, Response, Time};
 use super::receipt::Ticket;
 use super::{Arrived, malformed};
 use crate::batch::{MAX_BYTES, MAX_RUN};
+use crate::cost::Stopwatch;
 use crate::{Command, Job, Result, Store, Txn};
 
 /// Outputs are stored once more in the receipt. A command with a larger one runs on its origin.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
+/// The time of a faster command is not worth its bytes in the receipt.
+const MIN_REPORTED: Duration = Duration::from_millis(1);
 
 type Open = dyn Fn(&Session, Bytes) -> Option<Arrived> + Send + Sync;
 
@@ -96,9 +100,13 @@ impl Execution {
         let capacity = MAX_OUTPUT_BYTES.min(txn.limits().value_bytes / 2);
         let mut free = capacity;
         for (index, pipeline) in self.pipelines.iter().enumerate() {
-            for arrived in pipeline {
+            for (place, arrived) in (0..).zip(pipeline) {
                 outcomes.resize_with(index + 1, Outcome::default);
+                let stopwatch = Stopwatch::start(txn);
                 let result = run_command(txn, arrived, free).await;
+                let (run, reads) = stopwatch.stop(txn);
+                let time = Time { index: place, run_us: run.as_micros() as u64, reads_us: reads.as_micros() as u64 };
+                outcomes[index].times.extend((run + reads >= MIN_REPORTED).then_some(time));
                 outcomes[index].found_nothing = result == Ok(None);
                 if let Ok(Some(output)) = &result {
                     free -= output.len();

@@ -46,6 +46,20 @@ pub(crate) struct Outcome {
     /// It is a waiter, and must go on waiting.
     #[prost(bool, tag = "2")]
     pub found_nothing: bool,
+    /// For its commands that took a noticeable time, whether or not they had an effect.
+    #[prost(message, repeated, tag = "3")]
+    pub times: Vec<Time>,
+}
+
+/// How long one command ran on the executor.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Time {
+    #[prost(uint32, tag = "1")]
+    pub index: u32,
+    #[prost(uint64, tag = "2")]
+    pub run_us: u64,
+    #[prost(uint64, tag = "3")]
+    pub reads_us: u64,
 }
 
 impl Outcome {
@@ -65,8 +79,12 @@ mod tests {
         let request = Request { ticket, reads: vec!["r".into()], writes: vec!["w".into()], pipelines };
         let bytes = b"\x0a\x0c\x0a\x01k\x10\x01\x18\x02\x20\x03\x2a\x01s\x12\x01r\x1a\x01w\x22\x03\x0a\x01c";
         assert_eq!(request.encode_to_vec(), bytes);
-        let outcomes = vec![Outcome { outputs: vec!["o".into()], found_nothing: true }];
+        let times = vec![Time { index: 1, run_us: 2, reads_us: 3 }];
+        let outcomes = vec![Outcome { outputs: vec!["o".into()], found_nothing: true, times }];
         let response = Response { snapshot: 1, outcomes, is_unreadable: true };
-        assert_eq!(response.encode_to_vec(), b"\x09\x01\0\0\0\0\0\0\0\x12\x05\x0a\x01o\x10\x01\x18\x01");
+        assert_eq!(
+            response.encode_to_vec(),
+            b"\x09\x01\0\0\0\0\0\0\0\x12\x0d\x0a\x01o\x10\x01\x1a\x06\x08\x01\x10\x02\x18\x03\x18\x01"
+        );
     }
 }

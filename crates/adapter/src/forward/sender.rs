@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep_until};
 
-use super::Outgoing;
+use super::{Outcome, Outgoing};
 use crate::Store;
 use crate::job::Pipeline;
 use crate::wait::Attempts;
@@ -75,15 +75,27 @@ async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) 
     let must_cancel = || pipelines.iter().any(is_abandoned) || attempts.is_abandoned();
     let (mut outcomes, committed) = store.exchange(anchor, &commands, &must_cancel).await;
     attempts.finish(outcomes.split_off(pipelines.len().min(outcomes.len())), &committed);
-    let rest = pipelines.split_off(outcomes.len());
+    let (rest, took) = (pipelines.split_off(outcomes.len()), started.elapsed());
     for (mut pipeline, outcome) in pipelines.into_iter().zip(outcomes) {
+        add_cost(&mut pipeline, &outcome, took);
         let count = if committed.is_ok() { outcome.outputs.len() } else { usize::MAX };
         for (step, output) in pipeline.steps.iter_mut().zip(outcome.outputs) {
             step.failure = step.call.read_output(output).err();
         }
         if count == 0 { store.run_here(pipeline) } else { pipeline.answer(count, &committed) }
     }
-    (rest, started.elapsed())
+    (rest, took)
+}
+
+/// What the executor does not report of an exchange counts as forwarding.
+fn add_cost(Pipeline { cost, .. }: &mut Pipeline, outcome: &Outcome, mut took: Duration) {
+    // A later command without an output goes back to its client.
+    for time in outcome.times.iter().filter(|time| (time.index as usize) < outcome.outputs.len().max(1)) {
+        let (run, reads) = (Duration::from_micros(time.run_us), Duration::from_micros(time.reads_us));
+        cost.add_job(time.index as usize, (run, reads));
+        took = took.saturating_sub(run + reads);
+    }
+    (cost.forwarded, cost.attempts) = (cost.forwarded + took, cost.attempts + 1);
 }
 
 fn outgoing(pipeline: &Pipeline) -> Vec<Outgoing<'_>> {

@@ -11,6 +11,7 @@
 
 mod cache;
 mod neighbours;
+mod past;
 mod postponed;
 mod ranges;
 mod reads;
@@ -21,6 +22,7 @@ mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cache::Cache;
@@ -126,6 +128,11 @@ impl Txn {
     /// A transaction on an empty keyspace. It does no I/O, checks no grants and cannot commit.
     pub fn empty(now: Timestamp) -> Self {
         Self { now, id: rand::random(), ..Self::default() }
+    }
+
+    /// How long its jobs have waited for reads.
+    pub(crate) fn read_time(&self) -> Duration {
+        self.snapshot.as_ref().map_or(Duration::ZERO, |snapshot| *snapshot.read_time.lock())
     }
 
     /// Moves the clock of an [empty](Txn::empty) transaction forward, as if it had committed and a later one had begun.

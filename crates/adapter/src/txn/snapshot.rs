@@ -31,13 +31,38 @@ pub(super) struct Snapshot {
     pub user: Session,
     /// The postponed rows that it has reported as absent.
     pub overdue: Mutex<Vec<Bytes>>,
+    pub read_time: Mutex<Duration>,
     taken: Instant,
     /// How long it may go on sending requests.
     lifetime: Duration,
     requests: AtomicUsize,
 }
 
+/// Adds its lifetime to a total.
+struct ReadTimer<'a>(&'a Mutex<Duration>, Instant);
+
+impl Drop for ReadTimer<'_> {
+    fn drop(&mut self) {
+        *self.0.lock() += self.1.elapsed();
+    }
+}
+
 impl Snapshot {
+    pub fn new(store: &Arc<Store>, at: Timestamp, is_large: bool) -> Self {
+        let lifetime = if is_large { LONGEST } else { store.attachment().default_timeout() / 2 };
+        let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
+        Self {
+            store: Arc::clone(store),
+            at,
+            user,
+            overdue: Mutex::default(),
+            read_time: Mutex::default(),
+            taken,
+            lifetime,
+            requests,
+        }
+    }
+
     /// Takes a new snapshot, and returns those of `keys` that the same request could read.
     pub async fn take(store: &Arc<Store>, mut keys: Vec<Bytes>, is_large: bool) -> Result<(Self, Rows)> {
         keys.retain(|key| store.attachment().limits().check_key(key).is_ok());
@@ -48,10 +73,7 @@ impl Snapshot {
             }
             Some(fetched) => fetched?,
         };
-        let lifetime = if is_large { LONGEST } else { store.attachment().default_timeout() / 2 };
-        let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
-        let snapshot =
-            Self { store: Arc::clone(store), at, user, overdue: Mutex::default(), taken, lifetime, requests };
+        let snapshot = Self::new(store, at, is_large);
         let rows = snapshot.live_rows(&keys, rows, at);
         Ok((snapshot, keys.into_iter().zip(rows).collect()))
     }
@@ -62,6 +84,7 @@ impl Snapshot {
 
     /// Reads as many of the first `keys` as fit one response, at least one.
     pub async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Option<Row>>> {
+        let _timer = self.time_read();
         Ok(self.live_rows(keys, self.reader()?.at(at).get_many(keys).await?.0, at))
     }
 
@@ -69,6 +92,7 @@ impl Snapshot {
     pub async fn latest_commit(&self, key: &Bytes) -> Result<Option<Timestamp>> {
         self.count_request()?;
         let request = Request::LatestCommitTs { key: key.clone(), options: ReadOptions::default() };
+        let _timer = self.time_read();
         match self.store.execute(&self.store.background, request, None).await? {
             Answer::LatestCommitTs(at) => Ok(at),
             _ => Err(unexpected()),
@@ -87,6 +111,7 @@ impl Snapshot {
         let limits = ScanLimits { rows: rows.clamp(1, PAGE_ROWS) as u64, bytes: PAGE_BYTES };
         let reader = self.reader()?;
         let mut request = ScanPageRequest { reverse, keys_only, limits, ..reader.scan(range.clone()) };
+        let _timer = self.time_read();
         let entries = reader.page(&mut request).await?.entries;
         let part = match request.cursor.as_ref().map(Cursor::start_of).transpose()? {
             None => Ok(range.clone()),
@@ -99,6 +124,7 @@ impl Snapshot {
     }
 
     pub async fn count(&self, range: &Interval) -> Result<u64> {
+        let _timer = self.time_read();
         self.reader()?.count(range.clone()).await
     }
 
@@ -116,6 +142,10 @@ impl Snapshot {
             self.overdue.lock().push(Bytes::copy_from_slice(key));
         }
         row
+    }
+
+    fn time_read(&self) -> ReadTimer<'_> {
+        ReadTimer(&self.read_time, Instant::now())
     }
 
     fn reader(&self) -> Result<Reader<'_>> {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::Session;
+use drover_front::trace::{self, Phase};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
@@ -124,12 +125,16 @@ impl<T> Waiting<T> {
     /// # Errors
     /// As in [`Store::run`], or if the attachment ends or the node stops.
     pub async fn until(mut self, stop: impl Future<Output = ()>) -> Result<Option<Done<T>>> {
+        let _span = trace::span(Phase::Blocked);
         let lost = |_| Error::unknown(Reason::Internal, "the batch ended without a result");
         let stopped = tokio::select! {
             biased;
             response = &mut self.response => return response.map_err(lost)?.transpose(),
             () = stop => Ok(None),
-            error = closed(&self.store) => Err(error),
+            error = closed(&self.store) => {
+                trace::blame_server();
+                Err(error)
+            }
         };
         let parked = self.store.lines.lock().remove(self.id);
         if parked.is_some() || !guards::on(Guard::WaiterAwaitsCommit) {

@@ -5,12 +5,15 @@ use clap::Command;
 use super::exit::EXIT_CODES;
 
 const TASKS: &[(&str, &[&str])] = &[
-    ("Read and write", &["put", "get", "del", "scan", "increment", "append", "swap", "touch", "kv", "txn", "shell"]),
+    (
+        "Read and write",
+        &["put", "get", "del", "scan", "increment", "append", "swap", "touch", "kv", "objects", "txn", "shell"],
+    ),
     ("Coordinate", &["watch", "lock", "elect"]),
     ("Undo", &["history", "revert"]),
     ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis", "dynamodb"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
-    ("Check a cluster", &["status", "health", "audit", "bench"]),
+    ("Check a cluster", &["status", "health", "slow", "clients", "audit", "bench", "debug"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),
     ("Control access", &["user", "role", "token"]),
     ("About this program", &["version", "completion"]),

@@ -18,12 +18,14 @@
 
 mod about;
 mod access;
+mod activity;
 mod backup;
 mod balance;
 mod bench;
 pub mod cert;
 mod compat;
 mod credentials;
+mod debug;
 mod delete_range;
 mod dump;
 mod dynamodb;
@@ -47,6 +49,7 @@ mod load;
 mod lock;
 mod node;
 mod notation;
+mod objects;
 mod output;
 mod pace;
 mod records;
@@ -181,6 +184,9 @@ pub enum Command {
     /// All key commands, with escapes such as \xNN in their arguments
     #[command(subcommand)]
     Kv(kv::Command),
+    /// Browse Redis keys, etcd keys, tables and queues
+    #[command(subcommand)]
+    Objects(objects::Command),
     /// Manage isolated sets of keys, and move a live prefix into one
     #[command(subcommand)]
     Keyspace(keyspace::Command),
@@ -212,6 +218,13 @@ pub enum Command {
     Status,
     /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
     Health,
+    /// Show the slow commands of all ports, and where their time went
+    Slow(activity::SlowArgs),
+    /// Show connections and the last minute's load, by user and port
+    Clients,
+    /// Collect what a bug report needs
+    #[command(subcommand)]
+    Debug(debug::Command),
     /// Control automatic repair and balancing
     #[command(subcommand)]
     Balance(balance::Command),
@@ -284,6 +297,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Lock(command) => return lock::run(global, command, &mut output).await,
         Command::Health => return health::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
+        Command::Objects(command) => objects::run(global, command, &mut output).await,
         Command::Keyspace(command) => keyspace::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,
@@ -294,6 +308,9 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Dynamodb(command) => return dynamodb::run(global, command, &mut output).await,
         Command::Etcd(command) => return etcd::run(global, command, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
+        Command::Debug(command) => debug::run(global, command, &mut output).await,
+        Command::Slow(args) => activity::slow(global, args, &mut output).await,
+        Command::Clients => activity::clients(global, &mut output).await,
         Command::Balance(command) => balance::run(global, command, &mut output).await,
         Command::Group(command) => group::run(global, command, &mut output).await,
         Command::Node(command) => node::run(global, command, &mut output).await,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::trace::{self, Phase};
 use futures::{TryStreamExt, stream};
 use tokio::sync::oneshot;
 use tonic::Code;
@@ -32,8 +33,10 @@ pub(super) async fn lease_or_default(call: &Call, lease: i64) -> Result<i64> {
 
 /// Waits without a deadline. Returns `None` if the key is deleted first. Dropping the future leaves the queue.
 pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> Result<Option<Winner>> {
+    trace::key(&name);
     let lease = lease_or_default(call, lease).await?;
     let (call, (mut reply, result)) = (call.renewed(), oneshot::channel());
+    let (joined, has_joined) = oneshot::channel::<()>();
     // A task, because the put may commit after the caller has left.
     tokio::spawn(async move {
         let key = keys::key_of(&name, lease);
@@ -44,6 +47,7 @@ pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> R
             Ok((header, [Some(own), Some(oldest)])) => (header, own, oldest.key == key),
             failed => return drop(reply.send(Err(failed.err().unwrap_or_else(Error::unexpected)))),
         };
+        drop(joined);
         let must_withdraw = if is_first {
             // An earlier call may have won with this key.
             reply.send(Ok(Some(Winner { header, kv: own.clone() }))).is_err() && own.version == 1
@@ -57,6 +61,9 @@ pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> R
             withdraw(&call, &own).await;
         }
     });
+    let _joining = trace::span(Phase::Commit);
+    let _ = has_joined.await;
+    let _waiting = trace::span(Phase::Blocked);
     result.await.map_err(|_| Error::TIMED_OUT)?
 }
 

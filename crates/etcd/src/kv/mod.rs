@@ -31,6 +31,7 @@ mod deferred;
 mod forward;
 mod large;
 mod leased;
+mod objects;
 mod one_key;
 mod path;
 mod queues;
@@ -46,15 +47,19 @@ mod validate;
 pub(crate) use compact::compact;
 pub(crate) use counts::Counts;
 pub(crate) use deferred::Deferred;
+use drover_front::trace;
 use drover_kv::Reason;
 pub(crate) use forward::{Origin, serve};
 pub(crate) use leased::OpenLeases;
+pub use objects::view;
 pub(crate) use queues::KeyQueues;
 
+use crate::pb::request_op::Request;
 use crate::pb::response_op::Response;
 use crate::{Call, Error, Result, pb};
 
 pub(crate) async fn range(call: &Call, request: pb::RangeRequest) -> Result<pb::RangeResponse> {
+    trace::key(&request.key);
     validate::range(&request)?;
     let now = call.now().await?;
     let view = if request.revision > 0 { Box::pin(now.rewind(request.revision)).await? } else { now };
@@ -85,6 +90,7 @@ pub(crate) async fn delete_range(call: &Call, request: pb::DeleteRangeRequest) -
 }
 
 pub(crate) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnResponse> {
+    trace::key(first_key(&request).unwrap_or_default());
     let access = validate::txn(&request, call.store.max_txn_ops)?;
     call.check(&access.reads, &access.writes).await?;
     let updating = call.for_update();
@@ -126,6 +132,18 @@ async fn run(call: &Call, request: &pb::TxnRequest, access: &validate::Access) -
     };
     drop(turns);
     respond::respond(applied).await
+}
+
+fn first_key(txn: &pb::TxnRequest) -> Option<&[u8]> {
+    if let Some(compare) = txn.compare.first() {
+        return Some(&compare.key);
+    }
+    match txn.success.first()?.request.as_ref()? {
+        Request::RequestRange(range) => Some(&range.key),
+        Request::RequestPut(put) => Some(&put.key),
+        Request::RequestDeleteRange(delete) => Some(&delete.key),
+        Request::RequestTxn(nested) => first_key(nested),
+    }
 }
 
 /// Runs one operation as a Txn.

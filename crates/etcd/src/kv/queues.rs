@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drover_front::trace::{self, Phase};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout_at};
@@ -29,6 +30,7 @@ pub(super) struct Turn<'a> {
 impl KeyQueues {
     /// Takes the keys in order, so that waits form no cycle.
     pub(super) async fn wait_all<'a>(&'a self, keys: BTreeSet<&'a Bytes>, deadline: Instant) -> Result<Vec<Turn<'a>>> {
+        let _span = trace::span(Phase::Queue);
         let mut turns = Vec::with_capacity(keys.len());
         for key in keys {
             turns.push(self.wait(key, deadline).await?);

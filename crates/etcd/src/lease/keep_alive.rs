@@ -1,14 +1,16 @@
 //! `LeaseKeepAlive`.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use drover_etcdtypes::row::{Lease, renewal_key};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_kv::Expectation;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use super::{finish_revocation, read_latest, swap};
-use crate::{Call, Error, Requests, Responses, Result, pb};
+use crate::{Call, Error, PROTOCOL, Requests, Responses, Result, pb};
 
 /// The renewals that one stream runs at once. 10,000 ten-second leases need this many if each takes 85 ms.
 const CONCURRENT_RENEWALS: usize = 256;
@@ -24,15 +26,24 @@ pub(crate) fn keep_alive(
     let renewals = requests.map(move |request| {
         let call = call.renewed();
         // Without its own task, a renewal would keep its place among the node's requests while the client does not read.
-        let (task, response) = async move { renew(&call, request?.id).await }.remote_handle();
+        let (task, response) = async move { traced(&call, request?.id).await }.remote_handle();
         tokio::spawn(task);
         response
     });
     renewals.buffered(CONCURRENT_RENEWALS).boxed()
 }
 
+/// Each renewal is a command of its own.
+async fn traced(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+    let mut command = Command::start(call.session.memory(), PROTOCOL, "LeaseKeepAlive");
+    let result = command.run(pin!(renew(call, id))).await;
+    command.finish(result.as_ref().map_or_else(Error::result, |_| RequestResult::Ok));
+    result
+}
+
 /// Retries until the deadline, because an error ends the stream of all the client's leases. Renewing twice is harmless.
 async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+    trace::identify(&call.session);
     let _charge = call.session.memory().receive(RENEWAL_BYTES)?;
     let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);
     loop {

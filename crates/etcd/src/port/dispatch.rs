@@ -9,17 +9,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::Operation;
 use drover_front::budget::{Charge, SMALL_BYTES};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_socket::grpc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use hyper::HeaderMap;
+use hyper::header::USER_AGENT;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
 use super::connection::Connection;
 use super::methods::Handler;
 use super::reader::{PUBLIC_BYTES, Reader};
-use super::{Endpoint, Long, Node};
+use super::{Endpoint, Long, Node, PROTOCOL};
 use crate::schema::decode;
 use crate::{Call, Error, Responses, Result, auth};
 
@@ -43,7 +45,12 @@ pub(super) async fn run(
 ) -> Result<Reply> {
     let open = endpoint.metrics.start();
     let count = move |error: &Error| open.fail(&format!("{:?}", error.code));
-    match handle(connection, endpoint, headers, body).await.inspect_err(&count)? {
+    connection.slot.name_client(|| Some(headers.get(USER_AGENT)?.as_bytes()));
+    // A stream counts as one command, which ends once the stream is open.
+    let mut command = Command::start(connection.slot.memory(), PROTOCOL, endpoint.name);
+    let result = command.run(pin!(handle(connection, endpoint, headers, body))).await;
+    command.finish(result.as_ref().map_or_else(Error::result, |_| RequestResult::Ok));
+    match result.inspect_err(&count)? {
         Reply::Stream(responses) => Ok(Reply::Stream(responses.inspect_err(count).boxed())),
         reply => Ok(reply),
     }
@@ -111,6 +118,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
 /// etcd lists leases without a leader, so etcdctl sets no timeout, and would repeat `Unavailable` for a whole outage.
 fn refuse_endless_retries(head: &Head<'_>, endpoint: &Endpoint) -> Result<()> {
     if head.timeout.is_none() && endpoint.method.request == "LeaseLeasesRequest" && head.node.is_leaderless() {
+        trace::blame_server();
         let message = "etcdserver: no leader; listing leases needs a majority; run `drover status`";
         return Err(Error::new(Code::FailedPrecondition, message));
     }

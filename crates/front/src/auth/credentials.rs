@@ -12,7 +12,7 @@ use super::token;
 /// The facts about a connection, and the token that the caller sent over it.
 #[derive(Clone, Copy)]
 pub struct Credentials<'a> {
-    pub(super) remote: Option<SocketAddr>,
+    pub(crate) remote: Option<SocketAddr>,
     is_tls: bool,
     subject: Option<&'a Subject>,
     token: Option<Token<'a>>,
@@ -58,6 +58,11 @@ impl<'a> Credentials<'a> {
             (None, Some(Subject::User(name))) => Some(Principal::Certificate(name.clone())),
             (None, _) => None,
         }
+    }
+
+    /// The name in the credentials, which this does not verify.
+    pub(crate) fn claimed_name(self) -> Option<String> {
+        self.claimed().map(|principal| principal.name().to_owned())
     }
 
     /// Like [`Credentials::claimed`], for a node that enforces.

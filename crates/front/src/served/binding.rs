@@ -32,7 +32,7 @@ impl Binding {
 
     /// Refuses what lies outside the attachment, and returns what the policy must allow.
     pub(crate) fn confine<'a>(&self, footprint: Footprint<'a>) -> Result<Footprint<'a>, Error> {
-        self.attachment.check()?;
+        self.attachment.check().inspect_err(|_| crate::trace::blame_server())?;
         let is_outside = match footprint {
             Footprint::Nothing => false,
             Footprint::Operation(operation) => self.is_background && operation.needs_privilege(),

@@ -15,6 +15,7 @@ use super::Attachment;
 use crate::Session;
 use crate::auth::Delegation;
 use crate::budget::Charge;
+use crate::trace::{self, Phase};
 
 const FORWARDS_SINCE: Version = Version::new(0, 5);
 
@@ -54,6 +55,7 @@ impl Attachment {
         let delegation = self.memory().ingress().authority().delegate(users.iter().map(|user| user.caller()));
         let (question, deadline) = (Envelope { delegation, request }.encode_to_vec().into(), Instant::now() + timeout);
         Box::pin(async move {
+            let _span = trace::span(Phase::Forwarded);
             if self.has_version(FORWARDS_SINCE).await != Ok(true) {
                 return Ok(None);
             }

@@ -14,6 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
 use super::Attachment;
+use crate::trace::{self, Phase};
 
 /// The release whose nodes can finish a transaction that commits in chunks.
 const CHUNKS_SINCE: Version = Version::new(0, 5);
@@ -45,6 +46,7 @@ impl Attachment {
             limits.txn_reads *= ROWS_FACTOR;
             limits.batch_bytes *= BYTES_FACTOR;
         }
+        let _span = trace::span(Phase::Queue);
         let turn = Arc::clone(&self.background().memory().ingress().budget().large).acquire_owned();
         Ok(Large { attachment: self.clone(), limits, _permit: turn.await.expect("the semaphore is never closed") })
     }
@@ -87,6 +89,7 @@ impl Large {
         let (front, scope) = (self.attachment.front(), (self.attachment.sender(), self.attachment.id()));
         let (_permit, timer) = (front.admit(DiskUse::Negligible)?, front.metrics().requests.start("Commit"));
         let deadline = Instant::now() + front.max_commit() * DEADLINE_FACTOR;
+        let _span = trace::span(Phase::Commit);
         let result = front.coordinator().commit_large(scope, commit, not_after, self.limits, deadline).await;
         timer.finish(result.as_ref().map(drop).map_err(|error| error.reason));
         result

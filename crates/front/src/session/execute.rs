@@ -12,6 +12,7 @@ use super::Session;
 use crate::auth::Footprint;
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, describe};
+use crate::trace::{self, Phase};
 use crate::{Answer, Received, Request};
 
 /// The memory that a response takes besides its rows.
@@ -74,14 +75,17 @@ impl Session {
     ) -> Result<Reply, Error> {
         let front = self.front()?;
         let deadline = front.deadline_of(&request, timeout);
+        let is_renewal = super::quota::is_renewal(&request);
         let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
+        trace::request(name, keyspace, keys.first());
         let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         let renamed =
             id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
 
+        let _span = trace::span(if disk == DiskUse::Negligible { Phase::Reads } else { Phase::Commit });
         let timer = front.metrics().requests.start(name);
-        let admitted = self.admit_to_groups(keyspace, keys, disk);
+        let admitted = self.admit_to_groups(keyspace, keys, disk, is_renewal);
         let result = match (admitted.and_then(|disk| Ok((disk, self.charge_keys(keys.count(), &received)?))), response)
         {
             (Err(error), _) => Err(error),
@@ -92,6 +96,11 @@ impl Session {
                 answer.map(|answer| Reply { answer, charge: None })
             }
         };
+        match &result {
+            Ok(Reply { answer: Answer::Written(Outcome::CompareFailed { .. }), .. }) => trace::conflict(),
+            Err(error) if drover_txn::is_conflict(error.reason) => trace::conflict(),
+            _ => {}
+        }
         timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
         result.map_err(|error| match renamed {
             Some(renamed) => self.caller.redact(renamed.restore(error)),

@@ -12,6 +12,7 @@ use crate::Front;
 use crate::auth::Footprint;
 use crate::describe::Keys;
 use crate::served::INTERNAL_ROWS;
+use crate::trace::{self, Phase};
 
 impl Session {
     /// Returns a timestamp that is later than every acknowledged write.
@@ -20,6 +21,7 @@ impl Session {
     /// If the credentials are no longer valid, or the oracle is unavailable.
     pub async fn timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
+        let _span = trace::span(Phase::Reads);
         self.redact(front.coordinator().fresh_timestamp(deadline).await)
     }
 
@@ -30,6 +32,7 @@ impl Session {
     /// As [`Session::timestamp`].
     pub async fn newest_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
+        let _span = trace::span(Phase::Reads);
         self.redact(front.coordinator().newest_timestamp(deadline).await)
     }
 
@@ -48,6 +51,7 @@ impl Session {
     ) -> Result<TxnStatus, Error> {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
+        let _span = trace::span(Phase::Commit);
         self.redact(front.coordinator().abort_in(keyspace, self.stored(id), primary, start_ts, deadline).await)
     }
 
@@ -64,6 +68,7 @@ impl Session {
     ) -> Result<TxnStatus, Error> {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
+        let _span = trace::span(Phase::Commit);
         self.redact(front.coordinator().keep_alive_in(keyspace, self.stored(id), primary, deadline).await)
     }
 
@@ -83,6 +88,7 @@ impl Session {
             let message = "the key of the first mutation is missing: the outcome is recorded there";
             return Err(Error::definite(Reason::KeyEmpty, message));
         }
+        let _span = trace::span(Phase::Reads);
         self.redact(front.coordinator().txn_status_in(keyspace, self.stored(id), &primary, deadline).await)
     }
 
@@ -108,6 +114,7 @@ impl Session {
         ranges.retain(|range| is_internal(range) || permissions.keys.of(keyspace).write.covers(range));
         let is_whole = ranges.len() == wanted.intervals().len();
         let allowed = Reservation::new(self.stored(wanted.id()), ranges, wanted.lease());
+        let _span = trace::span(Phase::Queue);
         Ok(self.redact(front.coordinator().reserve_in(keyspace, allowed, deadline).await)? && is_whole)
     }
 

@@ -18,36 +18,33 @@ mod taken;
 pub(crate) mod work;
 
 use std::collections::VecDeque;
+use std::pin::pin;
 
 use bytes::Bytes;
 pub(crate) use call::call;
 use drover_adapter::Txn;
-use drover_front::Operation;
+use drover_front::trace::{self, Command, RequestResult};
+use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
 pub(crate) use space::{Admission, take_changes};
 
 use crate::table::{self, Flag, Function, Spec};
-use crate::{Args, Client, Db, Error, Reply, Result, blocking};
+use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
 
 /// The connection must close without a reply, because a command may or may not have taken effect.
 #[derive(Debug)]
 pub(crate) struct Close;
 
 /// Runs one or more commands from the front of `queue`, and returns a reply for each.
-pub(crate) async fn step(client: &mut Client, queue: &mut VecDeque<Vec<Bytes>>) -> Result<Vec<Reply>, Close> {
+pub(crate) async fn step(
+    client: &mut Client,
+    memory: &Memory,
+    queue: &mut VecDeque<Vec<Bytes>>,
+) -> Result<Vec<Reply>, Close> {
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
-    let admitted = admit(client, &command).await;
-    if let (None, Ok(spec)) = (client.is_sentinel, &admitted) {
-        client.is_sentinel = (!spec.has(Flag::NoAuth)).then(|| spec.name == "sentinel");
-    }
-    let results = match admitted {
-        Err(error) => vec![Err(client.multi.refuse(&command, error))],
-        Ok(spec) if client.multi.queued().is_some() && !spec.has(Flag::Immediate) => {
-            vec![crate::multi::enqueue(client, spec, &command)]
-        }
-        Ok(spec) if pipeline::takes(spec) => pipeline::run(client, spec, command, queue).await,
-        Ok(spec) => vec![run_alone(client, spec, command).await],
-    };
+    let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
+    let results = traced.run(pin!(run(client, command, queue))).await;
+    traced.finish_pipeline(&mut results.iter().map(result_of), &|| (db, Some(client.entry.status.lock().name.clone())));
     let reply = |result: Result<Reply>| match result {
         Err(error) if error.is_unknown() => Err(Close),
         result => Ok(result.unwrap_or_else(Reply::from)),
@@ -55,9 +52,42 @@ pub(crate) async fn step(client: &mut Client, queue: &mut VecDeque<Vec<Bytes>>) 
     results.into_iter().map(reply).collect()
 }
 
+/// An error in a reply comes from the command or its script, whatever its code.
+fn result_of(result: &Result<Reply>) -> RequestResult {
+    match result {
+        Err(error) => error.result(),
+        Ok(Reply::Error(_)) => RequestResult::ClientError,
+        Ok(_) => RequestResult::Ok,
+    }
+}
+
+/// Names the running command in the slow log.
+fn describe(spec: &Spec, command: &[Bytes]) {
+    trace::describe(spec.name, spec.keys(command).next().map_or(&[], |(key, _)| key), spec.has(Flag::Script));
+}
+
+async fn run(client: &mut Client, command: Vec<Bytes>, queue: &mut VecDeque<Vec<Bytes>>) -> Vec<Result<Reply>> {
+    if let Ok(session) = client.session() {
+        trace::identify(session);
+    }
+    let admitted = admit(client, &command).await;
+    if let (None, Ok(spec)) = (client.is_sentinel, &admitted) {
+        client.is_sentinel = (!spec.has(Flag::NoAuth)).then(|| spec.name == "sentinel");
+    }
+    match admitted {
+        Err(error) => vec![Err(client.multi.refuse(&command, error))],
+        Ok(spec) if client.multi.queued().is_some() && !spec.has(Flag::Immediate) => {
+            vec![crate::multi::enqueue(client, spec, &command)]
+        }
+        Ok(spec) if pipeline::takes(spec) => pipeline::run(client, spec, command, queue).await,
+        Ok(spec) => vec![run_alone(client, spec, command).await],
+    }
+}
+
 /// Checks that the connection may send the command now, in the order of Redis's checks.
 async fn admit(client: &Client, command: &[Bytes]) -> Result<&'static Spec> {
     let spec = table::resolve(command)?;
+    describe(spec, command);
     if !spec.has(Flag::NoAuth) {
         let caller = client.session()?.caller();
         // The check can fail for a moment. The next commands would then run outside their transaction or database.

@@ -80,7 +80,12 @@ pub(super) async fn run(
             return Ok(vec![Ok(reply)]);
         }
         let jobs = [first].into_iter().chain(followers).map(|single| work::job(client, single)).collect();
-        let results = store.run(client.session()?, jobs).await;
+        let (results, longest) = store.run_timed(client.session()?, jobs).await;
+        if let Some(command) = longest.checked_sub(1).and_then(|index| queue.get(index))
+            && let Ok(spec) = table::resolve(command)
+        {
+            super::describe(spec, command);
+        }
         queue.drain(..results.len() - 1);
         Ok(results.into_iter().map(|done| Ok(done?.output)).collect())
     };

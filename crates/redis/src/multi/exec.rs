@@ -23,6 +23,9 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     if has_failed {
         return Err(Error::fixed("EXECABORT Transaction discarded because of previous errors."));
     }
+    if let Some((key, _)) = queue.iter().find_map(|(spec, command)| spec.keys(command).next()) {
+        drover_front::trace::key(key);
+    }
     let mut committed = match commit(client, watches, &queue).await.map_err(discarded)? {
         Reply::Array(replies) => replies.into_iter(),
         refusal => return Ok(refusal),

@@ -11,6 +11,7 @@ mod watch;
 
 use bytes::Bytes;
 use drover_front::budget::SMALL_BYTES;
+use drover_front::trace::{self, RequestResult};
 use drover_front::{Memory, Received};
 pub(crate) use exec::{Transaction, exec};
 use watch::Watches;
@@ -110,6 +111,9 @@ pub(crate) fn enqueue(client: &mut Client, spec: &'static Spec, command: &[Bytes
 
 /// The error of an `EXEC` that had no effect. A client must not take it for one that lets it send only `EXEC` again.
 fn discarded(cause: Error) -> Error {
+    if cause.result() == RequestResult::ServerError {
+        trace::blame_server();
+    }
     match Reply::from(cause.clone()) {
         Reply::Error(line) if !cause.is_unknown() => {
             let line = String::from_utf8_lossy(line.strip_prefix(b"ERR ").unwrap_or(&line));

@@ -106,7 +106,7 @@ impl<'a> Connection<'a> {
     /// Runs at least one command, and queues the replies.
     async fn step(&mut self) -> Result<(), End> {
         let (replies, attended) = {
-            let mut running = pin!(dispatch::step(&mut self.client, &mut self.commands));
+            let mut running = pin!(dispatch::step(&mut self.client, self.entry.slot.memory(), &mut self.commands));
             tokio::select! {
                 biased;
                 replies = &mut running => (replies, Ok(())),

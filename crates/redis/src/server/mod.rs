@@ -9,6 +9,7 @@ mod parameters;
 mod probes;
 mod report;
 mod session;
+mod slow;
 
 use drover_front::Operation;
 
@@ -16,9 +17,10 @@ use crate::{Args, Client, Db, Error, Reply, Result};
 pub(crate) use census::Census;
 pub(crate) use clients::client;
 pub(crate) use parameters::config;
-pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite, slowlog};
+pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite};
 pub(crate) use report::info;
 pub(crate) use session::{auth, hello, quit, reset, select};
+pub(crate) use slow::slowlog;
 
 /// The release whose commands and replies the port follows.
 const REDIS_VERSION: &str = "7.0.15";

@@ -1,11 +1,12 @@
-//! `CONFIG`, which describes the node in Redis's terms and changes no setting.
+//! `CONFIG`, which describes the node in Redis's terms and changes no setting but the slow log's.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Operation, Privilege};
+use drover_front::{Operation, Privilege, SlowLog};
 
-use super::{require, unknown_subcommand, unsupported};
+use super::{require, slow, unknown_subcommand, unsupported};
 use crate::args::parse_integer;
 use crate::{Args, Client, Error, Node, Reply, Result, databases, glob};
 
@@ -26,13 +27,15 @@ const LAYOUT: [(&str, i64); 14] = [
     ("zset-max-ziplist-entries", 128),
     ("zset-max-ziplist-value", 64),
 ];
+const SLOWER_THAN: &str = "slowlog-log-slower-than";
+const MAX_LEN: &str = "slowlog-max-len";
 /// Bounds the time that `CONFIG GET` spends on patterns.
 const MAX_PATTERN_BYTES: usize = 16 << 10;
 const HELP: [&str; 4] = [
     "CONFIG <subcommand> [<arg> ...]. Subcommands are:",
     "GET <pattern> ...",
     "RESETSTAT",
-    "SET <parameter> <value> ..., which accepts only what is already true of Drover",
+    "SET <parameter> <value> ..., which accepts only slowlog-* and what is already true of Drover",
 ];
 
 /// A parameter that accepts only its own value.
@@ -42,7 +45,7 @@ struct Fact {
     why: &'static str,
 }
 
-fn facts(node: &Node) -> [Fact; 16] {
+fn facts(node: &Node) -> [Fact; 14] {
     const DURABLE: &str = "Drover syncs every write to a majority's logs; use `drover backup` for snapshots";
     const NO_EVICTION: &str = "Drover keeps data on disk and never evicts a key";
     const METRICS: &str = "use Drover's metrics";
@@ -61,8 +64,6 @@ fn facts(node: &Node) -> [Fact; 16] {
         fact("port", &node.port(), "use the setting redis.listen"),
         fact("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
         fact("save", &"", DURABLE),
-        fact("slowlog-log-slower-than", &-1, METRICS),
-        fact("slowlog-max-len", &0, METRICS),
         fact("timeout", &0, "Drover does not close idle connections"),
     ]
 }
@@ -70,43 +71,67 @@ fn facts(node: &Node) -> [Fact; 16] {
 pub(crate) async fn config(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
     let (given, subcommand) = (args, args.word().ok_or(Error::SYNTAX)?);
     match (subcommand.as_str(), args.len()) {
-        ("get", 1..) => get(&client.node, &args),
+        ("get", 1..) => get(&client.node, client.session()?.slow_log(), &args),
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
         ("resetstat", 0) => {
             require(client, Operation::new("CONFIG RESETSTAT", &[Privilege::Operate])).await?;
             client.node.statistics.totals().iter().for_each(|(_, total)| total.store(0, Ordering::Relaxed));
             Ok(Reply::OK)
         }
-        ("set", 2..) => set(&facts(&client.node), args),
+        ("set", 2..) => set(client, args).await,
         ("get" | "help" | "resetstat" | "set", _) => Err(Error::arity(&format!("config|{subcommand}"))),
         ("rewrite", _) => Err(unsupported("CONFIG", &subcommand)),
         _ => Err(unknown_subcommand("CONFIG", &given[0])),
     }
 }
 
-fn get(node: &Node, patterns: &[Bytes]) -> Result<Reply> {
+fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
     if patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>() > MAX_PATTERN_BYTES {
         return Err(Error::new(format_args!("the patterns may have {MAX_PATTERN_BYTES} bytes in all")));
     }
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
     let layout = LAYOUT.map(|(name, value)| (name, value.to_string()));
-    let all = facts(node).into_iter().map(|fact| (fact.name, fact.value)).chain(layout);
+    let threshold = log.threshold().map_or(-1, |threshold| threshold.as_micros() as i64);
+    let slow = [(SLOWER_THAN, threshold.to_string()), (MAX_LEN, log.capacity().to_string())];
+    let all = facts(node).into_iter().map(|fact| (fact.name, fact.value)).chain(slow).chain(layout);
     let wanted = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes())));
     Ok(Reply::Map(wanted.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
 }
 
-fn set(facts: &[Fact], mut args: Args<'_>) -> Result<Reply> {
+/// Changes all parameters or none.
+async fn set(client: &Client, mut args: Args<'_>) -> Result<Reply> {
+    let (facts, mut threshold, mut capacity) = (facts(&client.node), None, None);
     while let Some(name) = args.word() {
         let value = args.next()?;
         let why = match facts.iter().find(|fact| fact.name == name) {
             Some(fact) if value.eq_ignore_ascii_case(fact.value.as_bytes()) => continue,
             Some(fact) => fact.why,
             None if name == "requirepass" => "Drover authenticates with TLS and tokens; see `drover help token`",
+            None if name == SLOWER_THAN => match parse_integer(value) {
+                Some(micros @ -1..) => {
+                    threshold = Some(u64::try_from(micros).ok().map(Duration::from_micros));
+                    continue;
+                }
+                _ => "argument must be a number of microseconds, or -1",
+            },
+            None if name == MAX_LEN => match parse_integer(value).map(usize::try_from) {
+                Some(Ok(entries @ ..=SlowLog::MAX_ENTRIES)) => {
+                    capacity = Some(entries);
+                    continue;
+                }
+                _ => "argument must be between 0 and 10000 inclusive",
+            },
             None if LAYOUT.iter().all(|(known, _)| *known != name) => "Drover does not support this parameter",
             None if parse_integer(value).is_none() => "argument couldn't be parsed into an integer",
             None => continue,
         };
         return Err(Error::new(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}")));
+    }
+    if threshold.is_some() || capacity.is_some() {
+        require(client, slow::CHANGE).await?;
+        let log = client.session()?.slow_log();
+        log.set_threshold(threshold.unwrap_or(log.threshold()));
+        log.set_capacity(capacity.unwrap_or(log.capacity()));
     }
     Ok(Reply::OK)
 }

@@ -7,16 +7,6 @@ use crate::{Args, Client, Error, Reply, Result};
 
 const NONE: Reply = Reply::Array(Vec::new());
 
-pub(crate) async fn slowlog(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
-    match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
-        ("get", 0) => Ok(NONE),
-        ("get", 1) => args.integer().map(|_| NONE),
-        ("len", 0) => Ok(Reply::Integer(0)),
-        ("reset", 0) => Ok(Reply::OK),
-        (name, _) => other("SLOWLOG", name, &["GET", "LEN", "RESET"]),
-    }
-}
-
 pub(crate) async fn latency(_: &mut Client, mut args: Args<'_>) -> Result<Reply> {
     match (args.word().ok_or(Error::SYNTAX)?.as_str(), args.len()) {
         ("latest", 0) | ("history", 1) => Ok(NONE),
@@ -48,7 +38,7 @@ pub(crate) async fn readonly(_: &mut Client, _: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-fn other(command: &str, name: &str, known: &[&'static str]) -> Result<Reply> {
+pub(super) fn other(command: &str, name: &str, known: &[&'static str]) -> Result<Reply> {
     match name {
         "help" => Ok(Reply::array(known.iter().copied().map(Reply::simple))),
         _ if known.iter().any(|known| known.eq_ignore_ascii_case(name)) => {

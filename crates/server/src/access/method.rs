@@ -66,6 +66,16 @@ pub fn operation_of(path: &str) -> Result<Operation, Error> {
     METHODS.get(path).map(Method::operation).ok_or_else(unlisted)
 }
 
+/// The name of the method at `path`, if a call of it is one command on keys. Streams and management calls are not.
+pub fn command_name(path: &str) -> Option<&'static str> {
+    static COMMANDS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
+        let on_keys = RULES.iter().filter(|(path, rule)| *rule == Rule::Keys || *path == "/drover.v1.Txn/Begin");
+        let unary = on_keys.filter(|(path, _)| METHODS[path].is_unary);
+        unary.filter_map(|(path, _)| Some((*path, path.rsplit_once('/')?.1))).collect()
+    });
+    COMMANDS.iter().find(|(known, _)| *known == path).map(|(_, name)| *name)
+}
+
 /// A call that may go to its service.
 pub struct Admitted {
     /// `None` for a health check on a node that enforces. Its connection stays replaceable.

@@ -22,15 +22,23 @@ pub struct Call {
     pub actor: String,
     /// The same for all requests of one user with one idempotency key.
     pub request_id: Bytes,
+    /// Whether the origin checks allow keys. Grants still apply.
+    pub may_reach_keys: bool,
 }
 
 impl Call {
-    pub fn new(services: Arc<Services>, session: Session, actor: String, headers: &HeaderMap) -> Self {
+    pub fn new(
+        services: Arc<Services>,
+        session: Session,
+        actor: String,
+        headers: &HeaderMap,
+        may_reach_keys: bool,
+    ) -> Self {
         let request_id = match headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty()) {
             Some(key) => digest(&SHA256, &[actor.as_bytes(), key.as_bytes()].join(&0)).as_ref()[..16].to_vec(),
             None => rand::random::<[u8; 16]>().to_vec(),
         };
-        Self { services, session, actor, request_id: request_id.into() }
+        Self { services, session, actor, request_id: request_id.into(), may_reach_keys }
     }
 
     /// For routes, keyspaces and timestamps. Keys go through the session.

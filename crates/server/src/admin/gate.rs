@@ -1,13 +1,16 @@
 //! Applies a route's rule and the time limit to each request.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Request, State};
+use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use drover_front::trace::{Command, NATIVE, RequestResult};
 use drover_front::{Connection, Operation, Session};
 use drover_kv::{Error, Reason};
 
@@ -15,7 +18,7 @@ use super::Api;
 use super::attempts::Attempt;
 use super::call::Call;
 use super::error::{ApiError, Failed};
-use super::origin::{check_may_reach_keys, check_same_origin};
+use super::origin::check_same_origin;
 use crate::access::{credentials, operation_of};
 use crate::tls::ConnectionInfo;
 
@@ -52,6 +55,8 @@ pub(super) async fn guard(
         Rule::Audited(_, action) => Some(api.attempts.begin(action)),
         _ => None,
     };
+    connection.name_client(|| Some(request.headers().get(USER_AGENT)?.as_bytes()));
+    let mut command = matches!(rule, Rule::Keys).then(|| Command::start(connection.memory(), NATIVE, ""));
     let is_read = request.method().is_safe();
     let handled = async {
         if let Some(call) = admit(&api, rule, &connection, &info, request.headers(), attempt.as_mut()).await? {
@@ -59,8 +64,18 @@ pub(super) async fn guard(
         }
         Ok::<_, ApiError>(next.run(request).await)
     };
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, handled).await;
+    let result = match (&mut command, pin!(tokio::time::timeout(REQUEST_TIMEOUT, handled))) {
+        (Some(command), work) => command.run(work).await,
+        (None, work) => work.await,
+    };
     let response = result.unwrap_or_else(|_| Err(timed_out(rule, is_read).into())).into_response();
+    if let Some(command) = &mut command {
+        command.finish(match response.status().as_u16() {
+            ..400 => RequestResult::Ok,
+            400..500 => RequestResult::ClientError,
+            500.. => RequestResult::ServerError,
+        });
+    }
     if let Some(attempt) = &mut attempt {
         attempt.failure = response.extensions().get::<Failed>().map(|failed| failed.0);
     }
@@ -95,16 +110,17 @@ async fn admit(
                 attempt.actor = Some(actor.clone());
             }
             session.caller().require(operation_of(method)?).await?;
-            return Ok(Some(Call::new(api.services()?, session, actor, headers)));
+            let may_reach_keys = api.origins.check_may_reach_keys(info, headers).is_ok();
+            return Ok(Some(Call::new(api.services()?, session, actor, headers, may_reach_keys)));
         }
         Rule::Keys => {
-            check_may_reach_keys(info, headers).map_err(forbidden)?;
+            api.origins.check_may_reach_keys(info, headers).map_err(forbidden)?;
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
             let session =
                 connection.authenticate_for(credentials(info, headers), Some(Operation::AUTHENTICATED)).await?;
             let actor = actor_of(&session);
-            return Ok(Some(Call::new(api.services()?, session, actor, headers)));
+            return Ok(Some(Call::new(api.services()?, session, actor, headers, true)));
         }
     }
     Ok(None)

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_kv::{Error, Reason};
 use drover_socket::{Outbound, grpc};
-use drover_wire::error_to_status;
 use drover_wire::proto::v1::{GetRequest, PutRequest};
+use drover_wire::{error_to_status, status_to_error};
 use hyper::body::Incoming;
+use hyper::header::USER_AGENT;
 use hyper::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
@@ -18,7 +20,7 @@ use super::direct::DirectCall;
 use super::inbound::Messages;
 use super::outbound;
 use super::peer::is_internal;
-use crate::access::admit;
+use crate::access::{admit, command_name};
 use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
 
 pub(super) async fn serve(
@@ -29,7 +31,16 @@ pub(super) async fn serve(
     if let Some(refusal) = grpc::protocol_refusal(&request, unread::malformed) {
         return refusal;
     }
-    within_deadline(&connection, request, &slot).await.unwrap_or_else(Status::into_http)
+    slot.name_client(|| Some(request.headers().get(USER_AGENT)?.as_bytes()));
+    let name = command_name(request.uri().path());
+    let work = std::pin::pin!(within_deadline(&connection, request, &slot));
+    let Some(name) = name else { return work.await.unwrap_or_else(Status::into_http) };
+    let mut command = Command::start(slot.memory(), NATIVE, name);
+    let response = command.run(work).await.unwrap_or_else(Status::into_http);
+    // Only a unary call that failed has its status in the headers.
+    let failure = Status::from_header_map(response.headers());
+    command.finish(failure.map_or(RequestResult::Ok, |status| trace::native_result(&status_to_error(&status))));
+    response
 }
 
 async fn within_deadline(

@@ -12,14 +12,16 @@ use crate::status::{Readiness, ReadinessReport};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 13] = [
+const SERVICES: [&str; 15] = [
     "",
+    "drover.v1.Activity",
     "drover.v1.Auth",
     "drover.v1.Balance",
     "drover.v1.Keyspaces",
     "drover.v1.Kv",
     "drover.v1.Txn",
     "drover.v1.History",
+    "drover.v1.Objects",
     "drover.v1.Reservations",
     "drover.v1.Cluster",
     "drover.v1.Distribution",

@@ -13,6 +13,7 @@ use drover_metrics::{Metrics, follow_total, gauge_value};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
+use drover_wire::proto::v1::activity_server::ActivityServer;
 use drover_wire::proto::v1::auth_server::AuthServer;
 use drover_wire::proto::v1::balance_server::BalanceServer;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
@@ -23,6 +24,7 @@ use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::keyspaces_server::KeyspacesServer;
 use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::merge_server::MergeServer;
+use drover_wire::proto::v1::objects_server::ObjectsServer;
 use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
@@ -40,11 +42,14 @@ use crate::grpc::GrpcServer;
 use crate::lifecycle::dropped_log_lines;
 use crate::listen::Incoming;
 use crate::planner::PlannerDriver;
+use crate::services::activity::ActivityService;
 use crate::services::auth::AuthService;
 use crate::services::balance::BalanceService;
+use crate::services::diagnostics::DiagnosticsService;
 use crate::services::history::HistoryService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
+use crate::services::objects::ObjectsService;
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, Sessions, TxnService};
 use crate::status::{leads_majority, sample};
@@ -64,6 +69,7 @@ pub fn start(
 ) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
     let peers = peer_service.pool();
     let nodes = Arc::clone(&planner.nodes);
+    let diagnostics = DiagnosticsService::server(config, &nodes);
     let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
     let front = Arc::clone(&nodes.view().front);
     let tls = Arc::clone(&nodes.view().tls);
@@ -106,8 +112,10 @@ pub fn start(
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
     let routes = Routes::new(kv)
         .add_service(AuthServer::new(AuthService(Arc::clone(&front))))
+        .add_service(ActivityServer::new(ActivityService))
         .add_service(balance)
         .add_service(cluster)
+        .add_service(diagnostics)
         .add_service(distribution)
         .add_service(KeyspacesServer::new(KeyspacesService(Arc::clone(&front))))
         .add_service(merge)
@@ -115,6 +123,7 @@ pub fn start(
         .add_service(txn)
         .add_service(reservations)
         .add_service(HistoryServer::new(HistoryService(Arc::clone(&front))))
+        .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
         .add_service(internal)
         .add_service(InitServer::from_arc(member))
         .add_service(health_service)

@@ -4,7 +4,7 @@
 //!
 //! | services | kind | acts through |
 //! |---|---|---|
-//! | `kv`, `multiplex`, `txn`, `reservations`, `watch`, and `Changes` in `history` | data | the caller's session |
+//! | `kv`, `multiplex`, `objects`, `txn`, `reservations`, `activity`, `watch`, and `Changes` in `history` | data | the caller's session |
 //! | `auth`, `balance`, `cluster`, `compat`, `distribution`, `history`, `keyspaces`, `merge` | management | the node's `Front` |
 //!
 //! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
@@ -18,6 +18,7 @@
 //! - Long-running work belongs to the drivers on the default group's leader, so it outlives the call and its node.
 //! - Every error states whether anything changed. `unread` ensures that for tonic's own errors too.
 
+pub(crate) mod activity;
 pub(crate) mod auth;
 pub(crate) mod balance;
 mod call;
@@ -25,6 +26,7 @@ mod cluster;
 mod cluster_id;
 mod command;
 mod compat;
+pub(crate) mod diagnostics;
 mod distribution;
 pub(crate) mod failed_attempt;
 #[cfg(feature = "fuzzing")]
@@ -33,12 +35,15 @@ pub(crate) mod history;
 mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
+mod last_backups;
 pub(crate) mod merge;
 pub(crate) mod multiplex;
+pub(crate) mod objects;
 mod ranges;
 pub(crate) mod reservations;
 mod txn;
 pub mod unread;
+pub(crate) mod versions;
 pub(crate) mod watch;
 
 pub(crate) use call::{Call, Sessions, grpc_timeout};

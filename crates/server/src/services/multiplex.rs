@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_coordinator::Answer;
 use drover_front::budget::Charge;
+use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_front::{Front, Operation, Received, Session};
 use drover_kv::Error;
 use drover_wire::proto::v1::{self, session_answer, session_call::Call};
@@ -161,10 +162,13 @@ async fn execute(
     let keyspace = request.as_ref().map(Request::keyspace).unwrap_or_default();
     let allowed = request.as_ref().ok().and_then(Request::timeout_ms);
     let left = allowed.map(|ms| Duration::from_millis(u64::from(ms)).saturating_sub(waited));
-    let result = match request {
-        Ok(request) => session.execute_received(request, left, memory).await,
-        Err(error) => Err(error.into()),
-    };
+    let mut command = Command::start(session.memory(), NATIVE, "");
+    let work = pin!(async {
+        trace::identify(&session);
+        session.execute_received(request?, left, memory).await
+    });
+    let result = command.run(work).await;
+    command.finish(result.as_ref().map_or_else(trace::native_result, |_| RequestResult::Ok));
     // Hints for keys outside the grants would reveal where routes begin.
     let key = key.filter(|_| result.is_ok() || session.caller().sees_all_keys());
     let (answer, charge) = result

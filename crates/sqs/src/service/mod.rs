@@ -109,6 +109,7 @@ impl Driver {
         let sender = user.caller().name().unwrap_or_default().to_owned();
         let request = Request { operation, body, endpoint, region, sender, may_list, may_write, conditions };
         let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
+        drover_front::trace::key(queue.as_ref().map_or("", Name::as_str).as_bytes());
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
         Ok(Self { store: Arc::clone(store), request, queue, user, actor, stopping: CancellationToken::new() })
     }

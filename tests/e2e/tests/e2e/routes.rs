@@ -311,6 +311,7 @@ async fn route_sizes_reflect_written_data() {
 
 /// The services that a node lists by reflection, in alphabetical order.
 const SERVICES: &[&str] = &[
+    "drover.v1.Activity",
     "drover.v1.Auth",
     "drover.v1.Balance",
     "drover.v1.Cluster",
@@ -322,6 +323,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Keyspaces",
     "drover.v1.Kv",
     "drover.v1.Merge",
+    "drover.v1.Objects",
     "drover.v1.Reservations",
     "drover.v1.Txn",
     "drover.v1.Watch",

@@ -12,8 +12,10 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 27] = [
+pub const COMMANDS: [&str; 30] = [
     "health",
+    "slow",
+    "clients",
     "audit",
     "node",
     "group",
@@ -30,6 +32,7 @@ pub const COMMANDS: [&str; 27] = [
     "restore",
     "history",
     "revert",
+    "objects",
     "hold",
     "init",
     "cert",

@@ -83,7 +83,7 @@ pub(in crate::kv) async fn run(
                 let response = Box::pin(rebuild(call, request, access, Timestamp::from_raw(at))).await;
                 return response.map(Some).map_err(Error::after_commit);
             }
-            Outcome::Conflict(()) => {}
+            Outcome::Conflict(()) => drover_front::trace::conflict(),
             Outcome::Returned(()) => break,
         }
     }

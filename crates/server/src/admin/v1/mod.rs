@@ -4,6 +4,7 @@
 //! no number exceeds the 53 bits of JavaScript. The catalog keeps ids below 2^48; unbounded values are strings. The shapes
 //! that the CLI prints too are in `drover_report::json`.
 
+pub(super) mod activity;
 pub(super) mod balance;
 mod body;
 pub(super) mod cluster;

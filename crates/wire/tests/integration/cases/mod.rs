@@ -1,11 +1,13 @@
 //! One value for each case of `golden.txt`.
 
+mod activity;
 mod adoption;
 mod atomic;
 mod auth;
 mod balance;
 mod cluster;
 mod compat;
+mod diagnostics;
 mod distribution;
 mod group;
 mod history;
@@ -16,6 +18,7 @@ mod keyspace_service;
 mod kv;
 mod merge;
 mod moving;
+mod objects;
 mod topology;
 mod txn;
 mod watch;
@@ -40,6 +43,7 @@ pub struct Case {
 /// Every case.
 pub fn all() -> Vec<Case> {
     let files = [
+        activity::cases(),
         adoption::cases(),
         atomic::cases(),
         auth::cases(),
@@ -51,6 +55,8 @@ pub fn all() -> Vec<Case> {
         internal::cases(),
         group::cases(),
         moving::cases(),
+        objects::cases(),
+        diagnostics::cases(),
         distribution::cases(),
         jobs::cases(),
         merge::cases(),

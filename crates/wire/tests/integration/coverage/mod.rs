@@ -12,6 +12,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 /// The files whose messages must be covered. Nested messages from other files are also traversed.
 const FILES: &[&str] = &[
     "drover/storage/v1/atomic.proto",
+    "drover/v1/activity.proto",
     "drover/v1/auth.proto",
     "drover/v1/balance.proto",
     "drover/v1/keyspaces.proto",
@@ -19,6 +20,7 @@ const FILES: &[&str] = &[
     "drover/v1/history.proto",
     "drover/v1/init.proto",
     "drover/v1/internal.proto",
+    "drover/v1/diagnostics.proto",
     "drover/v1/distribution.proto",
     "drover/v1/merge.proto",
     "drover/v1/cluster.proto",

@@ -34,9 +34,11 @@ fn allowed(service: &str, method: &str) -> &'static str {
         | ("Txn", "Commit" | "Abort" | "Heartbeat" | "Status")
         | ("Reservations", "Reserve") => "writer owner bearer admin root node",
         ("Kv", "CompareAndSet" | "DeleteRange" | "Increment" | "Append" | "Swap") => "owner bearer admin root node",
-        ("Balance", "GetPlan" | "Explain")
+        ("Activity", "ListSlow" | "ListClients")
+        | ("Balance", "GetPlan" | "Explain")
         | ("Cluster", "GetStatus" | "ListNodes" | "ListGroups" | "ListAuditEvents")
         | ("Distribution", "GetRouteOwnership" | "GetSplitJob" | "ListSplitJobs" | "WatchSplitJob")
+        | ("Diagnostics", "Collect")
         | ("Init", "GetStartState")
         | ("Merge", "PlanMerge")
         | ("Txn", "ListPrepared") => "monitor operator admin root node",
@@ -54,9 +56,15 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("History", "ReleaseHold") => "backup operator admin root node",
         ("History", "SetHold" | "RenewHold") | ("Auth", "ListAccess") => "backup admin root node",
         ("Auth", "ChangeUser" | "ChangeRole" | "CreateToken" | "ListTokens" | "RevokeToken") => "admin root node",
+        ("Auth", "ExtendToken" | "ExportTokens" | "ImportTokens") => "admin root node",
+        ("History", "RecordBackup") => "backup admin root node",
+        ("History", "ListLastBackups") => "backup monitor operator admin root node",
+        ("History", "RetireRepository") => "operator admin root node",
         ("Keyspaces", "Get") => USERS,
+        // Their grants need a served keyspace: see `objects.rs`.
+        ("Objects", "ListObjects" | "ReadObject" | "ObjectHistory" | "RevertObjects") => USERS,
         ("Keyspaces", "Status") => "backup monitor operator admin root node",
-        ("Keyspaces", "Create" | "Adopt" | "SetPolicy") => "operator admin root node",
+        ("Keyspaces", "Create" | "Adopt" | "SetPolicy" | "SetQuota") => "operator admin root node",
         ("Keyspaces", "SetLegacy" | "Drop" | "CreateServed" | "Attach" | "Detach" | "SetHistory") => "admin root node",
         ("Internal", _) | ("Cluster", "RegisterNode") => "node",
         _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/access/rules.rs"),

@@ -52,8 +52,10 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
         CLIENT TRACKING OFF => OK
         ACL WHOAMI => default
         ACL SETUSER app => use `drover user`
-        SLOWLOG GET 1 => []
-        CONFIG SET slowlog-log-slower-than 0 => metrics
+        SLOWLOG GET 0 => []
+        SLOWLOG GET -2 => greater than or equal to -1
+        CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 10001 => between 0 and 10000
+        CONFIG GET slowlog-* => [slowlog-log-slower-than, 100000, slowlog-max-len, 1024]
         LATENCY LATEST => []
         MODULE LIST => []
         MODULE LOAD x => does not support
