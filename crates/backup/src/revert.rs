@@ -73,8 +73,8 @@ impl Revert {
         let keyspace = client.keyspace_status(name, false).await?;
         if let Some(served) = keyspace.served {
             refuse!(
-                "keyspace {name} serves {}, whose rows depend on each other, so it cannot be reverted; nothing was \
-                 changed; run `drover backup create REPO --keyspace {name} --at {to}` now, and restore that backup",
+                "keyspace {name} serves {}, whose rows depend on each other, so they cannot be reverted one by one; \
+                 nothing was changed; use `drover revert`",
                 served.protocol
             );
         }

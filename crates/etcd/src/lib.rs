@@ -37,6 +37,7 @@ mod watch;
 
 pub use cluster::Cluster;
 pub use drover_etcdtypes::pb::Member;
+pub use kv::view;
 pub use port::{PROTOCOL, Server};
 
 use call::{Call, Requests, Responses};

@@ -21,6 +21,9 @@ pub use table::*;
 /// Starts the rows that a protocol keeps for itself. No client's name does.
 const INTERNAL_PREFIX: &[u8] = b"\0\0";
 
+/// The last row that a restore writes to a keyspace without revisions.
+pub const RESTORE_MARK: &[u8] = b"\0\0r";
+
 /// The rules of one protocol.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -52,6 +52,15 @@ impl Protocol {
             .expect("the encoding preserves order")
     }
 
+    /// Like [`Protocol::rows`], for names exactly as clients write them. `None` if no valid name lies in the range.
+    pub fn object_rows(&self, names: &Interval) -> Option<Interval> {
+        if self.names != Names::LeadingZeroEscaped {
+            return Some(self.rows(names));
+        }
+        let end = names.end().as_key().map_or(End::Unbounded, |end| End::Key(self.stored_prefix(end)));
+        Interval::new(self.stored_prefix(names.start().max(&Bytes::from_static(&[0]))), end).ok()
+    }
+
     fn encode(&self, name: &Bytes, encode: fn(&[u8], &mut Vec<u8>)) -> Bytes {
         match self.names {
             Names::Plain | Names::LeadingZeroEscaped => name.clone(),
@@ -72,6 +81,18 @@ impl Protocol {
     /// Whether a row belongs to no encoded name, as a script or a published message.
     pub fn is_unnamed(&self, row: &[u8]) -> bool {
         self.encodes_names() && row.starts_with(INTERNAL_PREFIX)
+    }
+
+    /// A row or a range's bound under its object's name, such as `jobs (row \x07)`. `text` prints bytes.
+    pub fn label(&self, row: &[u8], text: impl Fn(&[u8]) -> String) -> String {
+        let ended = row.strip_suffix(b"\0\x02").map(|open| [open, b"\0\x01"].concat());
+        match (self.decode(row), ended.as_deref().and_then(|first| self.decode(first))) {
+            (Some((name, [])), _) => text(&name),
+            (Some((name, rest)), _) => format!("{} (row {})", text(&name), text(rest)),
+            (None, Some((name, _))) => format!("{} (end)", text(&name)),
+            _ if self.is_unnamed(row) => format!("{} (internal)", text(row)),
+            _ => text(row),
+        }
     }
 
     /// The length of the prefix that `row` shares with the rows that should stay in its range.

@@ -26,7 +26,7 @@ protocols! {
             stay_together: true,
             may_contain_zero: true,
             json_field: "redis_key",
-            hint: "this keyspace stores Redis keys under encoded names; read them with redis-cli",
+            hint: "this keyspace stores Redis keys under encoded names; read them with redis-cli or `drover objects`",
         },
         // The scripts.
         restore: Restore::Rows { keep_internal: &[b"\0\0s"] },
@@ -43,7 +43,7 @@ protocols! {
             stay_together: false,
             may_contain_zero: false,
             json_field: "table",
-            hint: "this keyspace stores tables as encoded rows; read them with a DynamoDB client",
+            hint: "this keyspace stores tables as encoded rows; read them with a DynamoDB client or `drover objects`",
         },
         // The progress of backfills.
         restore: Restore::Rows { keep_internal: &[b"\0\0t"] },
@@ -57,7 +57,7 @@ protocols! {
             stay_together: true,
             may_contain_zero: false,
             json_field: "queue",
-            hint: "this keyspace stores queues as encoded rows; read them with an SQS client",
+            hint: "this keyspace stores queues as encoded rows; read them with an SQS client or `drover objects`",
         },
         // The list of running message move tasks.
         restore: Restore::Rows { keep_internal: &[b"\0\0m"] },

@@ -4,6 +4,7 @@ use drover_catalog::Version;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_etcdtypes::row::{CLOCK_KEY, Envelope, IMPORT_KEY, user_key};
 use drover_protocols::Protocol;
+pub use drover_protocols::RESTORE_MARK as MARK_KEY;
 
 use super::pieces::Piece;
 use crate::error::refuse;
@@ -12,9 +13,6 @@ use crate::{Catalog, Keyspace, Keyspaces, RestoreJob, Result, Row};
 
 /// How far the source's time may be ahead of the target's.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
-
-/// The last row that a restore writes to a keyspace without revisions.
-pub const MARK_KEY: &[u8] = b"\0\0r";
 
 /// A served keyspace to restore.
 #[derive(Debug, Clone)]

@@ -1,13 +1,16 @@
-//! `drover history`: the retained versions of one key, newest first.
+//! `drover history`: the retained versions of one key, object or item, newest first.
 
 use bytes::Bytes;
 use drover_client::{Change, ChangesQuery, Client, Error, Interval, Reason, Timestamp};
-use serde_json::{Map, Value};
+use drover_wire::proto::v1::{Object, ObjectHistoryRequest, ObjectVersion};
+use serde_json::Value;
 
 use super::compat::format_time;
 use super::exit::Exit;
+use super::key_names::KeyNames;
+use super::notation::parse_time;
 use super::output::Output;
-use super::{Global, notice};
+use super::{Global, notice, objects};
 
 /// How often in a row garbage collection may overtake the read.
 const ATTEMPTS: usize = 5;
@@ -17,22 +20,41 @@ pub struct Args {
     /// Print only the newest N versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Leave out the versions after this timestamp or RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<Timestamp>,
+    /// The item with this key, in DynamoDB's JSON; KEY names its table
+    #[arg(long, value_name = "ITEM", value_parser = objects::parse_item)]
+    item: Option<Bytes>,
+    /// In a served keyspace, print the stored row instead of the object
+    #[arg(long, conflicts_with = "item")]
+    raw: bool,
 }
 
 pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let now = client.now().await?;
-    let mut versions = Versions { client, key, oldest: Timestamp::from_raw(1), newest: Some(now), limit: args.limit };
-    let mut printed = 0;
-    while args.limit != Some(printed)
-        && let Some(page) = versions.next_page().await?
-    {
-        for version in page.iter().take(args.limit.map_or(usize::MAX, |limit| (limit - printed) as usize)) {
-            print(global, version, now, output)?;
-            printed += 1;
-        }
+    let (now, names) = (client.now().await?, KeyNames::fetch(&client).await?);
+    let may_be_object = args.item.is_some() || (names.is_served() && !args.raw);
+    let looks_stored = key.starts_with(&[0]) || names.protocol.decode(&key).is_some();
+    let (is_key, limit, at) = (args.item.is_none(), args.limit, args.at.map_or(now, |at| at.min(now)));
+    let mut history = History { global, client, key, now, at, limit, printed: 0, output };
+    if is_key && (looks_stored || !may_be_object) {
+        history.of_row().await?;
     }
-    if printed == 0 {
+    if may_be_object
+        && history.printed == 0
+        && let Err(error) = history.of_object(args.item).await
+    {
+        // A detached keyspace and a node of release 0.4 have only rows.
+        let has_no_view = |error: &Error| error.reason == Reason::FailedPrecondition && !error.is_denial();
+        if !(is_key && history.printed == 0 && error.downcast_ref().is_some_and(has_no_view)) {
+            return Err(error);
+        }
+        notice(&format!("warning: only stored rows can be shown: {error}"));
+        history.of_row().await?;
+        return Ok(if history.printed == 0 { Exit::No } else { Exit::Done });
+    }
+    if history.printed == 0 {
         notice(
             "the key has no retained version: it was never written in this keyspace, or has been gone for longer than \
              storage.gc_retention_ms (10 minutes by default)",
@@ -40,6 +62,77 @@ pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -
         return Ok(Exit::No);
     }
     Ok(Exit::Done)
+}
+
+struct History<'a> {
+    global: &'a Global,
+    client: Client,
+    key: Bytes,
+    now: Timestamp,
+    at: Timestamp,
+    limit: Option<u64>,
+    printed: u64,
+    output: &'a mut Output,
+}
+
+impl History<'_> {
+    fn left(&self) -> usize {
+        self.limit.map_or(usize::MAX, |limit| (limit - self.printed) as usize)
+    }
+
+    async fn of_row(&mut self) -> anyhow::Result<()> {
+        let (client, key, limit) = (self.client.clone(), self.key.clone(), self.limit);
+        let mut versions = Versions { client, key, oldest: Timestamp::from_raw(1), newest: Some(self.at), limit };
+        while self.left() > 0
+            && let Some(page) = versions.next_page().await?
+        {
+            page.iter().take(self.left()).try_for_each(|version| self.print(version, None))?;
+        }
+        Ok(())
+    }
+
+    async fn of_object(&mut self, item: Option<Bytes>) -> anyhow::Result<()> {
+        let (keyspace, name, item) = (self.client.keyspace_name().into(), self.key.clone(), item.unwrap_or_default());
+        let mut request = ObjectHistoryRequest { keyspace, name, item, at: self.at.raw(), limit: 0 };
+        while self.left() > 0 && request.at != 0 {
+            request.limit = self.left().min(100) as u32;
+            let page = objects::history(&self.client, &request).await?;
+            for ObjectVersion { commit_ts, object, value } in page.versions {
+                let expiry = object.as_ref().and_then(objects::expiry);
+                let version = Change::new(self.key.clone(), Timestamp::from_raw(commit_ts), value, expiry);
+                // An item's object is its table.
+                self.print(&version, object.as_ref().filter(|_| request.item.is_empty()))?;
+            }
+            request.at = page.next;
+        }
+        Ok(())
+    }
+
+    fn print(&mut self, version: &Change, object: Option<&Object>) -> std::io::Result<()> {
+        self.printed += 1;
+        let (Change { key, commit_ts, value, expire_at, .. }, notation) = (version, self.global.notation());
+        let time = |at: &Timestamp| format_time(at.physical().unix_ms());
+        let is_deleted = value.is_none() && object.is_none();
+        if self.global.json {
+            let mut fields = object.map(objects::json).unwrap_or_default();
+            notation.add_json(&mut fields, "key", key);
+            if let Some(value) = value {
+                notation.add_json(&mut fields, "value", value);
+            }
+            fields.insert("deleted".to_owned(), is_deleted.into());
+            fields.insert("commit_ts".to_owned(), commit_ts.to_string().into());
+            fields.insert("time".to_owned(), time(commit_ts).into());
+            fields.extend(expire_at.map(|at| ("expire_at".to_owned(), Value::from(at.to_string()))));
+            return self.output.json(&fields);
+        }
+        let mut line = format!("{commit_ts}\t{}\t{}", time(commit_ts), if is_deleted { "delete" } else { "put\t" });
+        line.extend(value.as_ref().map(|value| notation.format(value)));
+        line.extend(
+            expire_at.map(|at| format!("\t{} {}", if at > self.now { "expires" } else { "expired" }, time(&at))),
+        );
+        line.extend(object.map(|object| format!("\t{}", objects::text(object))));
+        self.output.line(&line)
+    }
 }
 
 /// The versions that remain to be read: those in `(oldest, newest]`, then the one that is live at `oldest`.
@@ -94,24 +187,4 @@ impl Versions {
         }
         Ok(Timestamp::from_raw(readable))
     }
-}
-
-fn print(global: &Global, version: &Change, now: Timestamp, output: &mut Output) -> std::io::Result<()> {
-    let (Change { key, commit_ts, value, expire_at, .. }, notation) = (version, global.notation());
-    let time = |at: &Timestamp| format_time(at.physical().unix_ms());
-    if global.json {
-        let mut object = Map::new();
-        notation.add_json(&mut object, "key", key);
-        if let Some(value) = value {
-            notation.add_json(&mut object, "value", value);
-        }
-        object.insert("deleted".to_owned(), value.is_none().into());
-        object.insert("commit_ts".to_owned(), commit_ts.to_string().into());
-        object.insert("time".to_owned(), time(commit_ts).into());
-        object.extend(expire_at.map(|at| ("expire_at".to_owned(), Value::from(at.to_string()))));
-        return output.json(&object);
-    }
-    let event = value.as_ref().map_or_else(|| "delete".to_owned(), |value| format!("put\t{}", notation.format(value)));
-    let expiry = expire_at.map(|at| format!("\t{} {}", if at > now { "expires" } else { "expired" }, time(&at)));
-    output.line(&format!("{commit_ts}\t{}\t{event}{}", time(commit_ts), expiry.unwrap_or_default()))
 }

@@ -24,13 +24,20 @@ impl KeyNames {
         }
     }
 
-    pub fn format(self, notation: Notation, key: &[u8]) -> String {
-        match self.protocol.decode(key) {
-            Some((name, [])) => notation.format(&name),
-            Some((name, rest)) => format!("{} (row {})", notation.format(&name), notation.format(rest)),
-            None if self.protocol.is_unnamed(key) => format!("{} (internal)", notation.format(key)),
-            None => notation.format(key),
+    pub fn is_served(self) -> bool {
+        self.protocol != Protocol::of(None)
+    }
+
+    /// Explains encoded rows. It must neither delay nor fail a read.
+    pub async fn hint(client: &Client) {
+        let names = Self::fetch(&client.with_deadline(std::time::Duration::from_secs(1))).await;
+        if let Ok(Some(hint)) = names.map(|names| names.protocol.hint()) {
+            super::notice(hint);
         }
+    }
+
+    pub fn format(self, notation: Notation, key: &[u8]) -> String {
+        self.protocol.label(key, |bytes| notation.format(bytes))
     }
 
     /// Adds the name that the row belongs to, if any.
@@ -51,6 +58,7 @@ mod tests {
         let keys: [&[u8]; 4] = [b"a\0\xffb\0\x01", b"jobs\0\x01\x07f", b"\0\0m", b"jo"];
         let texts = keys.map(|key| redis.format(Notation::Escaped, key));
         assert_eq!(texts, [r"a\x00b", r"jobs (row \x07f)", r"\x00\x00m (internal)", "jo"]);
+        assert_eq!(redis.format(Notation::Escaped, b"jobs\0\x02"), "jobs (end)");
         assert_eq!(native.format(Notation::Escaped, b"a\0\x01"), r"a\x00\x01");
     }
 }

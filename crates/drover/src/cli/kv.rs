@@ -261,11 +261,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             if found.is_none() {
                 wildcard::check_key(&text);
-                // Only a hint, so it must not delay or fail the read.
-                let names = KeyNames::fetch(&client.with_deadline(Duration::from_secs(1))).await;
-                if let Ok(Some(hint)) = names.map(|names| names.protocol.hint()) {
-                    notice(hint);
-                }
+                KeyNames::hint(&client).await;
             }
             print_found(global, output, &key, found)
         }
@@ -432,7 +428,8 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
         limit: args.limit,
         ..ScanQuery::new(range.interval(notation)?)
     };
-    let mut scan = global.connect().await?.scan(query);
+    let client = global.connect().await?;
+    let mut scan = client.scan(query);
     // On a terminal, the rows themselves show progress.
     let (spinner, mut rows) =
         (if std::io::stdout().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new_spinner() }, 0);
@@ -452,6 +449,9 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
         output.flush()?;
     }
     spinner.finish_and_clear();
+    if std::io::stdout().is_terminal() {
+        KeyNames::hint(&client).await;
+    }
     Ok(Exit::Done)
 }
 

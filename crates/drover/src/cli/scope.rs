@@ -17,6 +17,7 @@ const COMMANDS: &[&str] = &[
     "touch",
     "history",
     "revert",
+    "objects",
     "kv",
     "txn run",
     "txn list",

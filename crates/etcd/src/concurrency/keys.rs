@@ -9,7 +9,7 @@ use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::{Call, Error, Result, pb};
 
 /// The key of a lease. Go writes a negative number with a sign.
-pub(super) fn key_of(name: &[u8], lease: i64) -> Bytes {
+pub(crate) fn key_of(name: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }

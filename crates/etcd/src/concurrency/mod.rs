@@ -19,5 +19,6 @@ mod observer;
 mod queue;
 
 pub(crate) use election::{campaign, leader, proclaim, resign};
+pub(crate) use keys::key_of;
 pub(crate) use lock::{lock, unlock};
 pub(crate) use observer::observe;

@@ -20,7 +20,7 @@ use super::cluster_id::check_cluster;
 use super::command::{actor, request_id};
 use super::jobs::filter::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
-use super::{auth, history, jobs, merge, txn};
+use super::{auth, history, jobs, last_backups, merge, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -229,6 +229,22 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         53 => is_request::<v1::IncrementRequest>(bytes),
         54 => is_request::<v1::AppendValueRequest>(bytes),
         55 => is_request::<v1::SwapRequest>(bytes),
+        56 => read(bytes, |request: v1::ExtendTokenRequest| {
+            is_change(&request.request_id, String::new(), auth::extension(&request).map(CatalogCommandKind::Access))
+        }),
+        57 => read(bytes, |request: v1::ImportTokensRequest| {
+            is_change(&request.request_id, String::new(), auth::import(request.tokens).map(CatalogCommandKind::Access))
+        }),
+        58 => read(bytes, |request: v1::RecordBackupRequest| {
+            let kind = last_backups::record_command(request, Timestamp::MAX).map(CatalogCommandKind::Hold);
+            is_change(&Bytes::from_static(&[0; 16]), String::new(), kind)
+        }),
+        59 => read(bytes, |request: v1::RetireRepositoryRequest| {
+            let kind = CatalogCommandKind::Hold(HoldCommand::RetireRepository(request.repository));
+            is_change(&request.request_id, request.actor, Ok(kind))
+        }),
+        60 => read(bytes, |request| super::objects::request::reverted_names(&request).is_ok()),
+        61 => is_keyspace_change::<v1::SetKeyspaceQuotaRequest>(bytes),
         _ => false,
     }
 }
@@ -428,6 +444,25 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::IncrementRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
         v1::AppendValueRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
         v1::SwapRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
+        v1::ExtendTokenRequest { id: "0".repeat(16), ttl_ms: 1_000, request_id: id(), ..Default::default() }
+            .encode_to_vec(),
+        v1::ImportTokensRequest {
+            tokens: vec![v1::ExportedToken {
+                info: Some(v1::TokenInfo { id: "0".repeat(16), user: actor(), created_unix_ms: 1, expires_unix_ms: 2 }),
+                hash: vec![7; 32].into(),
+            }],
+            request_id: id(),
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::RecordBackupRequest {
+            backup: Some(v1::LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7 }),
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::RetireRepositoryRequest { repository: "r".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::RevertObjectsRequest { start: key(), to: 1, until: 2, ..Default::default() }.encode_to_vec(),
+        v1::SetKeyspaceQuotaRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

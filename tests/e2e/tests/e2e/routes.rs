@@ -316,6 +316,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Balance",
     "drover.v1.Cluster",
     "drover.v1.Compat",
+    "drover.v1.Diagnostics",
     "drover.v1.Distribution",
     "drover.v1.History",
     "drover.v1.Init",

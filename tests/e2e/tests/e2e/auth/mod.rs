@@ -5,7 +5,9 @@ mod etcd;
 mod isolation;
 mod keyspaces;
 mod lifecycle;
+mod objects;
 mod redis;
+mod tokens;
 mod walk;
 mod watch;
 

@@ -83,7 +83,7 @@ async fn a_revert_asks_keeps_writes_made_meanwhile_and_says_how_to_undo_it() {
 
     site.client.create_served_keyspace("cache", ServedOptions::new("redis"), "test").await.unwrap();
     for (line, code, part) in [
-        ("--all --to 1ms --keyspace cache", 4, "serves redis"),
+        ("--all --to 1ms --keyspace cache", 4, "cache"),
         ("--prefix= --to 1ms", 2, "--all"),
         ("--all --to yesterday", 2, "such as 5m"),
         ("--all --to 300", 2, "a bare number"),

@@ -11,6 +11,7 @@ mod import;
 mod keys_only;
 mod large;
 mod leases;
+pub mod objects;
 mod outage;
 mod port;
 mod programs;

@@ -153,6 +153,29 @@ async fn an_import_keeps_the_objects_and_their_resource_versions() {
     workload.round(&server).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_running_api_server_sees_a_deleted_prefix_return() {
+    let etcd = Etcd::single().await;
+    let server = ApiServer::on_drover(&etcd, &["--etcd-compaction-interval=1s"]).await;
+    let map = json!({ "metadata": { "name": "settings" }, "data": { "color": "green" } });
+    server.send("POST", MAPS, Some(&map)).await;
+    // The watch cache serves this path.
+    let cached = format!("{MAPS}/settings?resourceVersion=0");
+    wait_field(&server, &cached, "data", map["data"].clone()).await;
+    let (old, to) = (server.get(&cached).await, etcd.native().await.now().await.unwrap());
+    let (key, range_end) = ("/registry/".into(), "/registry0".into());
+    etcd.client(1).call(pb::DeleteRangeRequest { key, range_end, prev_kv: false }).await.unwrap();
+    wait_field(&server, &cached, "reason", json!("NotFound")).await;
+
+    Cli::of(&etcd.cluster).json(&format!("revert --keyspace etcd --prefix /registry/ --to {to} --yes")).await;
+    wait_field(&server, &cached, "data", map["data"].clone()).await;
+    let mut new = server.get(&cached).await;
+    assert!(new["metadata"]["uid"] == old["metadata"]["uid"] && version(&new) > version(&old), "{new}");
+    new["data"]["color"] = "blue".into();
+    assert_eq!(server.send("PUT", &format!("{MAPS}/settings"), Some(&new)).await.status, 200);
+}
+
 /// A server fills its cache in pages of 10,000 objects, whatever their size.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]

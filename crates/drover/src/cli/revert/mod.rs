@@ -1,6 +1,11 @@
 //! `drover revert`: holds the history, shows what would change, asks, and runs a [`Revert`].
 //!
 //! A revert's whole state is its arguments and the time at which it began, so the printed commands resume and undo it.
+//! A served keyspace has its own job, in `served`.
+
+mod outcomes;
+mod plan;
+mod served;
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -9,22 +14,28 @@ use bytes::Bytes;
 use drover_backup::{Existing, Progress, Revert, Tally};
 use drover_client::{Client, Error, HoldKeeper, Interval, Reason, Timestamp};
 use indicatif::{ProgressBar, ProgressFinish};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::backup::{classify, moment, parse_lease};
 use super::exit::{Exit, UsageError};
 use super::interrupt::{Signals, interrupted_error};
+use super::key_names::KeyNames;
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
 use super::output::Output;
-use super::{Global, notice, tally};
+use super::{Global, notice, objects, scope, tally};
 
 /// The lease until the first write, which is all that a killed preview leaves behind.
 const PREVIEW_LEASE: Duration = Duration::from_secs(300);
 /// The default of `--hold`, which printed commands leave out.
 const DEFAULT_HOLD: &str = "1h";
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+const NO_HOLD: &str = "warning: holds need the backup grant, so --to must stay within storage.gc_retention_ms";
+const SERVED: &str = "For a served keyspace";
 
 #[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "drover revert [OPTIONS] --to <TIME>\n       drover revert [OPTIONS] --from-keyspace <NAME>"
+)]
 pub struct Args {
     #[command(flatten)]
     range: RangeArgs,
@@ -35,9 +46,11 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["start", "end", "prefix", "key"])]
     all: bool,
     /// The moment to return to: a timestamp, an RFC 3339 time, or an age such as 5m
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    to: Moment,
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, required_unless_present = "from_keyspace")]
+    to: Option<Moment>,
     /// Skip the keys that have changed after this moment [default: now]
+    ///
+    /// Without it, a revert of a served keyspace only puts missing objects back.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     until: Option<Moment>,
     /// Only put deleted keys back
@@ -58,6 +71,21 @@ pub struct Args {
     /// Take back the writes of a revert; its output has the whole command
     #[arg(long, value_name = "ID", requires = "until", conflicts_with = "resume")]
     undo: Option<Timestamp>,
+    /// Take the old state from this keyspace, such as a restored backup
+    #[arg(long, value_name = "NAME", value_parser = scope::parse_name, help_heading = SERVED)]
+    from_keyspace: Option<String>,
+    /// Copy the old state to this name or prefix, which replaces --key or --prefix
+    #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["start", "end", "all"], help_heading = SERVED)]
+    rename: Option<String>,
+    /// Only the item with this key, in DynamoDB's JSON; --key names its table
+    #[arg(long, value_name = "KEY", value_parser = objects::parse_item, requires = "key", help_heading = SERVED)]
+    item: Option<Bytes>,
+    /// Also revert the keyspaces NAME-1, NAME-2 and so on, as after FLUSHALL
+    #[arg(long, help_heading = SERVED)]
+    all_databases: bool,
+    /// Print each object that differs from its old state, with its outcome
+    #[arg(long, help_heading = SERVED)]
+    list: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +117,26 @@ impl Moment {
 }
 
 impl Args {
+    /// Each run sets the hold again, so the default would cut a longer one short.
+    fn hold_flag(&self) -> String {
+        match parse_lease(DEFAULT_HOLD) == Ok(self.hold) {
+            true => String::new(),
+            false => format!(" --hold {}s", self.hold.as_secs()),
+        }
+    }
+
+    fn check_native(&self) -> Result<(), UsageError> {
+        let why = if self.from_keyspace.is_some() || self.rename.is_some() {
+            "--from-keyspace and --as need a served keyspace; nothing was changed; to take native keys from a backup, use \
+             `drover restore REPO --missing-only` with the range"
+        } else if self.item.is_some() || self.all_databases || self.list {
+            "--item, --all-databases and --list need a served keyspace; nothing was changed; name one in --keyspace"
+        } else {
+            return Ok(());
+        };
+        Err(UsageError(why.to_owned()))
+    }
+
     fn interval(&self, global: &Global) -> Result<Interval, UsageError> {
         if let Some(key) = &self.key {
             return global.notation().parse_key(key).map(Interval::point);
@@ -106,14 +154,13 @@ impl Args {
 
 /// A revert of `interval` in the same cluster and keyspace, for a POSIX shell. It asks only where this process could.
 pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
-    let quoted = |name: &str, key: &Bytes| {
-        format!(" --{name}='{}'", drover_keys::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
-    };
     let start = interval.start();
     let range = if *interval == Interval::all() {
         " --all".to_owned()
     } else if *interval == Interval::prefix(start.clone()) {
         quoted("prefix", start)
+    } else if !start.is_empty() && *interval == Interval::point(start.clone()) {
+        quoted("key", start)
     } else {
         let start = (!start.is_empty()).then(|| quoted("start", start));
         start.into_iter().chain(interval.end().as_key().map(|end| quoted("end", end))).collect()
@@ -126,6 +173,43 @@ pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
 
 fn can_ask() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+fn quoted(name: &str, key: &Bytes) -> String {
+    format!(" --{name}='{}'", drover_keys::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
+}
+
+/// Returns an exit code if the user declines.
+async fn ask(preview: Vec<String>) -> anyhow::Result<Option<Exit>> {
+    preview.iter().for_each(|line| notice(line));
+    write!(std::io::stderr(), "Continue? [y/N] ")?;
+    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
+    if answer.is_some_and(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
+        return Ok(None);
+    }
+    notice("nothing was changed");
+    Ok(Some(Exit::No))
+}
+
+fn hold_name(id: Timestamp) -> String {
+    format!("revert/{id}")
+}
+
+async fn release_hold(global: &Global, client: &Client, id: Timestamp) {
+    if let Err(error) = client.release_hold(&hold_name(id), &global.actor()).await {
+        notice(&format!("warning: the hold {} may remain until its lease ends: {error}", hold_name(id)));
+    }
+}
+
+/// The result as JSON.
+fn summary(counts: Map<String, Value>, [id, to, until]: [Timestamp; 3], dry_run: bool, undo: Option<&str>) -> Value {
+    let mut object = Value::Object(counts);
+    for (name, at) in [("id", id), ("to", to), ("until", until)] {
+        object[name] = at.to_string().into();
+    }
+    object["dry_run"] = dry_run.into();
+    object["undo"] = undo.into();
+    object
 }
 
 struct Job<'a> {
@@ -149,8 +233,13 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         .into());
     }
     let client = global.connect().await?;
+    let names = KeyNames::fetch(&client).await?;
+    if names.is_served() {
+        return served::run(global, args, (client, names.protocol), interval, output).await;
+    }
+    args.check_native()?;
     let now = client.now().await?;
-    let (to, until) = (args.to.resolve(now), args.until.map_or(now, |until| until.resolve(now)));
+    let [to, until] = [args.to, args.until].map(|moment| moment.map_or(now, |moment| moment.resolve(now)));
     let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };
     let revert =
         Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(|error| explain(to, error))?;
@@ -167,7 +256,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
 
 impl Job<'_> {
     fn hold(&self) -> String {
-        format!("revert/{}", self.began)
+        hold_name(self.began)
     }
 
     /// Whether no earlier run has written under this id.
@@ -181,7 +270,7 @@ impl Job<'_> {
         match self.client.set_hold(&self.hold(), Some(self.to), lease, &self.global.actor()).await {
             Ok(_) => Ok(Some(self.client.keep_hold(&self.hold(), lease))),
             Err(error) if error.is_permission_denied() => {
-                notice("warning: holds need the backup grant, so --to must stay within storage.gc_retention_ms");
+                notice(NO_HOLD);
                 Ok(None)
             }
             Err(error) => Err(explain(self.to, error.for_read().into())),
@@ -201,28 +290,15 @@ impl Job<'_> {
         if self.args.yes {
             return Ok(None);
         }
-        self.lines(&preview, true).iter().for_each(|line| notice(line));
-        write!(std::io::stderr(), "Continue? [y/N] ")?;
-        let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
-        if answer.is_some_and(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
-            return Ok(None);
-        }
-        notice("nothing was changed");
-        Ok(Some(Exit::No))
+        ask(self.lines(&preview, true)).await
     }
 
     /// Ends a run that wrote nothing. An earlier run still needs its hold.
     async fn stop(&self, keeper: Option<HoldKeeper>, result: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
         if keeper.is_some() && self.is_new() {
-            self.release_hold().await;
+            release_hold(self.global, &self.client, self.began).await;
         }
         result
-    }
-
-    async fn release_hold(&self) {
-        if let Err(error) = self.client.release_hold(&self.hold(), &self.global.actor()).await {
-            notice(&format!("warning: the hold {} may remain until its lease ends: {error}", self.hold()));
-        }
     }
 
     async fn write(&self, keeper: Option<HoldKeeper>, output: &mut Output) -> anyhow::Result<Exit> {
@@ -249,7 +325,7 @@ impl Job<'_> {
             _ => None,
         };
         if is_held && undo.is_none() {
-            self.release_hold().await;
+            release_hold(self.global, &self.client, self.began).await;
         }
         let printed = self.report(&tally, undo.as_deref(), output).and_then(|()| output.flush());
         if let Some(undo) = undo.filter(|_| !self.global.json) {
@@ -265,11 +341,7 @@ impl Job<'_> {
     fn command(&self, flag: &str) -> String {
         let Self { to, until, began, .. } = self;
         let missing_only = if self.args.missing_only { " --missing-only" } else { "" };
-        // Each run sets the hold again, so the default would cut a longer one short.
-        let hold = match parse_lease(DEFAULT_HOLD) == Ok(self.args.hold) {
-            true => String::new(),
-            false => format!(" --hold {}s", self.args.hold.as_secs()),
-        };
+        let hold = self.args.hold_flag();
         let rest = format!("--to {to} --until {until}{missing_only}{hold} --{flag} {began}");
         command(self.global, &self.interval, &rest)
     }
@@ -286,13 +358,7 @@ impl Job<'_> {
         if !self.global.json {
             return self.lines(tally, self.args.dry_run).iter().try_for_each(|line| output.line(line));
         }
-        let mut object = Value::Object(tally::fields(tally));
-        for (name, at) in [("id", self.began), ("to", self.to), ("until", self.until)] {
-            object[name] = at.to_string().into();
-        }
-        object["dry_run"] = self.args.dry_run.into();
-        object["undo"] = undo.into();
-        output.json(&object)
+        output.json(&summary(tally::fields(tally), [self.began, self.to, self.until], self.args.dry_run, undo))
     }
 }
 

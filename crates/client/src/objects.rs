@@ -1,0 +1,43 @@
+//! The objects of a served keyspace. `proto/drover/v1/objects.proto` describes the calls, which name their keyspace.
+
+use drover_kv::Error;
+use drover_wire::proto::v1;
+
+use crate::Client;
+
+/// These serve the CLI, and are not part of the stable API.
+#[doc(hidden)]
+impl Client {
+    pub async fn list_objects(&self, request: &v1::ListObjectsRequest) -> Result<v1::ListObjectsResponse, Error> {
+        let call = self.read_any_node(|node, _| {
+            let (mut service, request) = (node.objects(), request.clone());
+            async move { service.list_objects(request).await }
+        });
+        call.await
+    }
+
+    pub async fn read_object(&self, request: &v1::ReadObjectRequest) -> Result<v1::ReadObjectResponse, Error> {
+        let call = self.read_any_node(|node, _| {
+            let (mut service, request) = (node.objects(), request.clone());
+            async move { service.read_object(request).await }
+        });
+        call.await
+    }
+
+    pub async fn object_history(&self, request: &v1::ObjectHistoryRequest) -> Result<v1::ObjectHistoryResponse, Error> {
+        let call = self.read_any_node(|node, _| {
+            let (mut service, request) = (node.objects(), request.clone());
+            async move { service.object_history(request).await }
+        });
+        call.await
+    }
+
+    /// After any error, a part of the step may be written. Repeating it is safe.
+    pub async fn revert_objects(&self, request: &v1::RevertObjectsRequest) -> Result<v1::RevertObjectsResponse, Error> {
+        let call = self.call_any_node(|node, _| {
+            let (mut service, request) = (node.objects(), request.clone());
+            async move { service.revert_objects(request).await }
+        });
+        call.await
+    }
+}
