@@ -129,7 +129,7 @@ pub trait Cluster: Send + Sync {
     async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
         Ok(self.route_starts().await?.into_iter().map(|start| (start, GroupId::DEFAULT)).collect())
     }
-    /// The connection through which a restore may create groups and move ranges. By default, it does neither.
+    /// The connection for placing the target of a restore, for tokens and for monitoring. By default, there is none.
     fn connection(&self) -> Option<&Connection> {
         None
     }
@@ -150,6 +150,21 @@ impl Connection {
     /// `client` is in `default`. `actor` is the name for the audit log.
     pub fn new(client: Client, actor: String) -> Self {
         Self { client, actor }
+    }
+
+    pub(crate) async fn set_policies(&self, settings: &Settings) -> Result<(), Error> {
+        let Settings { balance: current, adopt, .. } = self.settings().await?;
+        if adopt != settings.adopt {
+            retry!(self.client.set_keyspace_policy(settings.adopt, &self.actor))?;
+        }
+        let mut changes: Vec<_> =
+            settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
+        // The mode starts the planner, which should see the other values by then.
+        changes.sort_by_key(|(name, _)| *name == "mode");
+        for (name, value) in changes {
+            retry!(self.client.set_balance_policy(name, value, &self.actor))?;
+        }
+        Ok(())
     }
 
     async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
@@ -321,17 +336,7 @@ impl Cluster for Connection {
     }
 
     async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error> {
-        let Settings { balance: current, adopt, .. } = self.settings().await?;
-        if adopt != settings.adopt {
-            retry!(self.client.set_keyspace_policy(settings.adopt, &self.actor))?;
-        }
-        let mut changes: Vec<_> =
-            settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
-        // The mode starts the planner, which should see the other values by then.
-        changes.sort_by_key(|(name, _)| *name == "mode");
-        for (name, value) in changes {
-            retry!(self.client.set_balance_policy(name, value, &self.actor))?;
-        }
+        self.set_policies(settings).await?;
         // Last, because it may replace the caller's own roles.
         Ok(retry!(self.client.import_access(&settings.access))?.missing_keyspaces)
     }

@@ -30,6 +30,7 @@
 //! - A served keyspace is restored whole, never below its recorded cluster version, and attached only after its rows
 //!   are counted.
 
+mod announce;
 mod catalog;
 mod chain;
 mod cluster;
@@ -51,6 +52,7 @@ mod restore;
 mod revert;
 mod runner;
 mod schedule;
+mod settings;
 #[cfg(test)]
 mod tests;
 

@@ -61,6 +61,12 @@ impl Repository {
         Ok(Self { is_remote: directory.is_none(), directory, ..opened })
     }
 
+    /// The location, however a command spelled it.
+    pub(crate) fn canonical_name(&self) -> String {
+        let path = self.directory.as_ref().and_then(|path| path.canonicalize().ok());
+        path.map_or_else(|| self.name.clone(), |path| path.display().to_string())
+    }
+
     pub(crate) async fn on(store: Store, name: String, access: Access, options: Options) -> Result<Self> {
         let (objects, action) = (Arc::clone(store.objects()), format!("open {name}"));
         let has = |prefix: &str| {

@@ -23,6 +23,7 @@ pub struct Runner {
     pub(crate) recipients: Recipients,
     pub(crate) existing: Option<Existing>,
     pub(crate) is_dry_run: bool,
+    pub(crate) with_tokens: bool,
     bytes_per_second: u64,
     /// When the bytes so far are paid for.
     paced_until: Arc<Mutex<Instant>>,
@@ -41,6 +42,7 @@ impl Runner {
             recipients: Recipients::default(),
             existing: None,
             is_dry_run: false,
+            with_tokens: false,
             bytes_per_second: 0,
             paced_until: Arc::new(Mutex::new(Instant::now())),
         }
@@ -62,6 +64,12 @@ impl Runner {
     #[must_use]
     pub fn encrypt_to(self, recipients: Recipients) -> Self {
         Self { recipients, ..self }
+    }
+
+    /// Includes the hashes of the tokens in a backup, or restores them with the other settings.
+    #[must_use]
+    pub fn with_tokens(self, with_tokens: bool) -> Self {
+        Self { with_tokens, ..self }
     }
 
     /// Lets a restore write into a range that is in use. With `None`, the target must be empty.

@@ -10,6 +10,7 @@ use crate::{BackupJob, Created, Due, Error, Pruned, Result, Retention, Runner, S
 impl Runner {
     /// Returns the next step of a schedule.
     pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
+        self.check_token_backup(&schedule.full()).await?;
         let catalog = self.repository.catalog().await?;
         let (holds, keyspaces) = (self.cluster.holds().await?, self.cluster.keyspaces().await?);
         schedule.due(&catalog, &self.cluster.id().await?, &holds, &keyspaces, &self.recipients.names())

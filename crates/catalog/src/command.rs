@@ -7,13 +7,13 @@ use bytes::Bytes;
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
-use crate::access::{ACCESS_SINCE, AccessCommand};
+use crate::access::AccessCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
-use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, SERVED_SINCE, STEP_SINCE};
+use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
-    CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE,
-    PlacementCommand, Planned, Route, Version,
+    CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, LAST_BACKUPS_SINCE, MAX_PLAN_REASON_BYTES,
+    PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
 };
 
 /// Maximum length of an actor name.
@@ -313,6 +313,7 @@ impl CatalogCommandKind {
     /// Whether the reply is recorded for retries. Periodic commands are safe to repeat, and would displace the others.
     pub(crate) fn is_recorded(&self) -> bool {
         !matches!(self, Self::Heartbeat(_) | Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. }))
+            && !matches!(self, Self::Hold(HoldCommand::RecordBackup(_)))
             && !matches!(self, Self::Keyspace(command) if command.is_internal())
     }
 
@@ -393,8 +394,14 @@ impl CatalogCommandKind {
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
             CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
-            CatalogCommandKind::Access(_) => Some(ACCESS_SINCE),
+            CatalogCommandKind::Access(command) => Some(command.required_version()),
+            CatalogCommandKind::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => {
+                Some(LAST_BACKUPS_SINCE)
+            }
             CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(
+                ServedCommand::SetQuota { .. } | ServedCommand::Measured { .. },
+            )) => Some(QUOTAS_SINCE),
             CatalogCommandKind::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
             CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),
             CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),

@@ -135,6 +135,14 @@ impl Canonical {
                 self.tag(43);
                 self.numbers([id.0]);
             }
+            Kind::Access(AccessCommand::ExtendToken { id, ttl_ms }) => {
+                self.tag(44);
+                self.numbers([id.0, ttl_ms.unwrap_or(u64::MAX)]);
+            }
+            Kind::Access(AccessCommand::ImportTokens(tokens)) => {
+                self.tag(45);
+                tokens.iter().for_each(|token| self.field(&token.hash.0));
+            }
             Kind::Placement(command) => {
                 self.tag(17);
                 self.placement(command);
@@ -190,8 +198,12 @@ impl Canonical {
                 self.numbers([3]);
                 self.field(name.as_bytes());
             }
+            HoldCommand::RetireRepository(label) => {
+                self.numbers([4]);
+                self.field(label.as_bytes());
+            }
             // Their replies are not recorded.
-            HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
+            HoldCommand::RecordBackup(_) | HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
         }
     }
 
@@ -246,7 +258,11 @@ impl Canonical {
                 self.numbers([9, *history_ms]);
                 self.field(name.as_bytes());
             }
-            ServedCommand::Compacted { .. } => {}
+            ServedCommand::SetQuota { name, bytes } => {
+                self.numbers([10, bytes.unwrap_or(0)]);
+                self.field(name.as_bytes());
+            }
+            ServedCommand::Compacted { .. } | ServedCommand::Measured { .. } => {}
         }
     }
 

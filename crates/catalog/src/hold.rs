@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use drover_hlc::{PhysicalMs, Timestamp};
 
-use crate::{Catalog, CatalogRefusal, CatalogRow, Version};
+use crate::access::check_name;
+use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, Version};
 
 /// The version that added holds, reads of changes, and absolute expiry.
 pub const HISTORY_SINCE: Version = Version::new(0, 3);
@@ -43,8 +44,8 @@ impl Hold {
     }
 }
 
-/// Changes a hold or the floor. The sender must have seen the cluster version reach [`HISTORY_SINCE`], and every
-/// timestamp must have been issued.
+/// Changes a hold, the floor or the record of a backup. The sender must have seen the cluster version that the command
+/// requires, and every timestamp must have been issued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HoldCommand {
     /// Creates or replaces a hold. With `or_later`, it starts at the floor if that has passed `at`.
@@ -55,14 +56,23 @@ pub enum HoldCommand {
     Release { name: String },
     /// Raises the floor towards `to`, as far as the holds allow.
     AdvanceFloor { to: Timestamp },
+    /// Records a backup, unless its repository has a newer one.
+    RecordBackup(LastBackup),
+    /// Deletes the record of the repository with this label.
+    RetireRepository(String),
 }
 
 impl HoldCommand {
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
+        let bad = |why| CatalogRefusal::BadCommand { why };
         let (name, lease_ms) = match self {
             Self::Set { name, lease_ms, .. } | Self::Renew { name, lease_ms, .. } => (name, Some(lease_ms)),
             Self::Release { name } => (name, None),
             Self::AdvanceFloor { .. } => return Ok(()),
+            Self::RecordBackup(last) => {
+                return LastBackup::check_label(&last.repository).and(check_name("backup", &last.id)).map_err(bad);
+            }
+            Self::RetireRepository(label) => return LastBackup::check_label(label).map_err(bad),
         };
         let why = if name.is_empty() || name.len() > MAX_NAME_BYTES {
             format!("the hold's name has {} bytes; 1 to {MAX_NAME_BYTES} are allowed", name.len())
@@ -73,17 +83,19 @@ impl HoldCommand {
         } else {
             return Ok(());
         };
-        Err(CatalogRefusal::BadCommand { why })
+        Err(bad(why))
     }
 }
 
-/// The holds and the floor.
+/// The holds, the floor and the last backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Holds {
     /// Includes those that expired after the last [`HoldCommand`].
     pub(crate) by_name: BTreeMap<String, Arc<Hold>>,
     /// Absent until the first [`HoldCommand`].
     pub(crate) floor: Option<Timestamp>,
+    /// By the label of the repository.
+    pub(crate) backups: BTreeMap<String, LastBackup>,
 }
 
 impl Holds {
@@ -92,7 +104,8 @@ impl Holds {
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = CatalogRow> {
-        self.by_name.values().cloned().map(CatalogRow::Hold).chain(self.floor.map(CatalogRow::GcFloor))
+        let backups = self.backups.values().cloned().map(CatalogRow::LastBackup);
+        self.by_name.values().cloned().map(CatalogRow::Hold).chain(self.floor.map(CatalogRow::GcFloor)).chain(backups)
     }
 }
 

@@ -41,6 +41,7 @@ mod group;
 mod hold;
 pub mod job;
 pub mod keyspace;
+mod last_backup;
 mod load;
 mod membership;
 mod node;
@@ -63,6 +64,7 @@ pub use command::{
 };
 pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
 pub use hold::{HISTORY_SINCE, Hold, HoldCommand, MAX_HOLDS};
+pub use last_backup::{LAST_BACKUPS_SINCE, LastBackup};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
 pub use node::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};

@@ -10,8 +10,8 @@ use crate::access::{AccessKey, AccessRow};
 use crate::job::SplitJob;
 use crate::keyspace::{KeyspaceRecord, Registry};
 use crate::{
-    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, Hold, NodeEntry, Policy, RemovedNode,
-    RequestId, Route, RouteDelta, Version,
+    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, Hold, LastBackup, NodeEntry, Policy,
+    RemovedNode, RequestId, Route, RouteDelta, Version,
 };
 
 /// One row to write or to delete.
@@ -60,6 +60,8 @@ pub enum CatalogRow {
     Hold(Arc<Hold>),
     /// The timestamp up to which groups may collect garbage.
     GcFloor(Timestamp),
+    /// The last backup in a repository.
+    LastBackup(LastBackup),
     /// The state that all keyspaces share.
     Registry(Arc<Registry>),
     /// A keyspace.
@@ -103,6 +105,8 @@ pub enum RowKey {
     Hold(String),
     /// The single garbage collection floor.
     GcFloor,
+    /// A last backup, by the label of its repository.
+    LastBackup(String),
     /// The single keyspace registry.
     Registry,
     /// A keyspace, by id.
@@ -195,6 +199,7 @@ impl CatalogRow {
             CatalogRow::Access(row) => RowKey::Access(row.key()),
             CatalogRow::Hold(hold) => RowKey::Hold(hold.name.clone()),
             CatalogRow::GcFloor(_) => RowKey::GcFloor,
+            CatalogRow::LastBackup(last) => RowKey::LastBackup(last.repository.clone()),
             CatalogRow::Registry(_) => RowKey::Registry,
             CatalogRow::Keyspace(record) => RowKey::Keyspace(record.keyspace.id),
         }

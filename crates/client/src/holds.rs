@@ -190,7 +190,7 @@ fn decode(v1::Hold { name, at, expires_at, actor }: v1::Hold) -> Hold {
     Hold { name, at: Timestamp::from_raw(at), expires_at: Timestamp::from_raw(expires_at), actor }
 }
 
-fn millis(lease: Duration) -> u64 {
+pub(crate) fn millis(lease: Duration) -> u64 {
     u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -1,14 +1,16 @@
 use drover_catalog::Catalog;
-use prometheus::IntGauge;
+use prometheus::{IntGauge, IntGaugeVec};
 
 use super::{Families, gauge_value};
 
-/// What holds back garbage collection. Zero except on the leader of the default group.
+/// What holds back garbage collection, and the last backups. Zero or absent except on the leader of the default group.
 pub struct HoldMetrics {
     count: IntGauge,
     oldest_age: IntGauge,
     adoptions: IntGauge,
     stalled_adoptions: IntGauge,
+    last_backup: IntGaugeVec,
+    backup_period: IntGaugeVec,
 }
 
 impl HoldMetrics {
@@ -18,10 +20,29 @@ impl HoldMetrics {
             oldest_age: families.gauge("drover_gc_oldest_hold_age_seconds", "Age of the oldest held snapshot"),
             adoptions: families.gauge("drover_adoptions_running", "Adoptions that hold back garbage collection"),
             stalled_adoptions: families.gauge("drover_adoptions_stalled", "Running adoptions that make no progress"),
+            last_backup: families.gauges(
+                "drover_backup_last_success_timestamp_seconds",
+                "Time of the snapshot of the last complete backup",
+                &["repository"],
+            ),
+            backup_period: families.gauges(
+                "drover_backup_period_seconds",
+                "Time between scheduled backups",
+                &["repository"],
+            ),
         }
     }
 
     pub fn observe(&self, catalog: &Catalog) {
+        self.last_backup.reset();
+        self.backup_period.reset();
+        for last in catalog.last_backups() {
+            let label = [&last.repository];
+            self.last_backup.with_label_values(&label).set(gauge_value(last.at.physical().unix_ms() / 1_000));
+            if last.period_ms > 0 {
+                self.backup_period.with_label_values(&label).set(gauge_value(last.period_ms / 1_000));
+            }
+        }
         let ages_ms =
             catalog.holds().map(|hold| catalog.clock().unix_ms().saturating_sub(hold.at.physical().unix_ms()));
         self.oldest_age.set(gauge_value(ages_ms.max().unwrap_or(0) / 1_000));
@@ -32,6 +53,8 @@ impl HoldMetrics {
     }
 
     pub fn forget(&self) {
+        self.last_backup.reset();
+        self.backup_period.reset();
         self.oldest_age.set(0);
         self.count.set(0);
         self.adoptions.set(0);

@@ -61,6 +61,8 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
         CatalogRow::Job(_) | CatalogRow::Request(_) | CatalogRow::Decommission(_) => false,
         // History may have gaps now, so no backup may continue from a hold.
         CatalogRow::Hold(_) | CatalogRow::GcFloor(_) => false,
+        // A schedule that does not follow to the new cluster must raise its alert.
+        CatalogRow::LastBackup(_) => true,
         CatalogRow::Access(_) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
         CatalogRow::RemovedNode(removed) => plan.survivors.iter().all(|survivor| survivor.node != removed.id),
         CatalogRow::Audit(event) => event.seq + u64::from(meta.settings.audit_log) >= meta.next_audit,

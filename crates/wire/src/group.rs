@@ -85,6 +85,8 @@ pub enum CatalogPart {
     Groups,
     /// The garbage collection floor, then the holds, oldest first. Since cluster version 0.3.
     Holds,
+    /// The last backup in each repository. Needs cluster version 0.5.
+    LastBackups,
     /// The keyspace registry, then the keyspaces. Since cluster version 0.3.
     Keyspaces,
     /// The access revision, then the users, roles and tokens. Since cluster version 0.3.
@@ -206,6 +208,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
                 CatalogPart::Nodes => (v1::group_read_catalog::Part::Nodes, 0),
                 CatalogPart::Groups => (v1::group_read_catalog::Part::Groups, 0),
                 CatalogPart::Holds => (v1::group_read_catalog::Part::Holds, 0),
+                CatalogPart::LastBackups => (v1::group_read_catalog::Part::LastBackups, 0),
                 CatalogPart::Keyspaces => (v1::group_read_catalog::Part::Keyspaces, 0),
                 CatalogPart::Access => (v1::group_read_catalog::Part::Access, 0),
                 CatalogPart::Audit => (v1::group_read_catalog::Part::Audit, 0),
@@ -285,6 +288,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
                 Ok(v1::group_read_catalog::Part::Nodes) => CatalogPart::Nodes,
                 Ok(v1::group_read_catalog::Part::Groups) => CatalogPart::Groups,
                 Ok(v1::group_read_catalog::Part::Holds) => CatalogPart::Holds,
+                Ok(v1::group_read_catalog::Part::LastBackups) => CatalogPart::LastBackups,
                 Ok(v1::group_read_catalog::Part::Keyspaces) => CatalogPart::Keyspaces,
                 Ok(v1::group_read_catalog::Part::Access) => CatalogPart::Access,
                 Ok(v1::group_read_catalog::Part::Audit) => CatalogPart::Audit,

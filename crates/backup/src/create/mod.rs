@@ -63,6 +63,7 @@ pub struct Created {
 impl Runner {
     /// Takes a new backup.
     pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
+        self.check_token_backup(options).await?;
         let (catalog, range) = (self.repository.catalog().await?, options.range.clone());
         let (cluster, holds) = (self.cluster.id().await?, self.cluster.holds().await?);
         let now = self.cluster.now().await?;
@@ -97,6 +98,7 @@ impl Runner {
             keyspaces: Vec::new(),
             legacy_changes: 0,
             recipients,
+            tokens: self.with_tokens,
         };
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
@@ -232,7 +234,7 @@ impl Runner {
         let hold = job.id.hold();
         self.check_hold(job, lease).await?;
         self.check_keyspaces(job).await?;
-        let settings = if job.is_whole() { Some(self.cluster.settings().await?) } else { None };
+        let settings = if job.is_whole() { Some(self.read_settings(job).await?) } else { None };
         tokio::select! {
             copied = self.copy(job, parent.map(|parent| parent.job.at), settings) => copied,
             () = self.cluster.keep_hold(&hold, lease) => Err(lost_hold()),

@@ -57,6 +57,9 @@ pub struct BackupJob {
     /// The age recipients that can decrypt it, ascending. Empty for plaintext. A chain has one set.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recipients: Vec<String>,
+    /// Whether its settings include the hashes of the tokens.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tokens: bool,
 }
 
 /// The cluster, keyspace and range that the backups of a series share.
@@ -142,6 +145,9 @@ pub struct RestoreJob {
     pub at: Timestamp,
     /// Whether to restore users, roles and the balance policy.
     pub settings: bool,
+    /// Whether to restore the tokens too.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tokens: bool,
     /// The keyspace in the backup, unless it is `default`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub keyspace: Option<String>,

@@ -47,7 +47,7 @@ pub struct PartEntry {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Users and roles, as the cluster exports them. There are no tokens.
+    /// Users and roles, as the cluster exports them. Tokens too, if [`BackupJob::tokens`] is set.
     #[serde(with = "text")]
     pub access: Bytes,
     /// The balance policy.

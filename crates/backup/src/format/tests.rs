@@ -57,6 +57,7 @@ fn version_1_has_its_golden_bytes() {
         keyspaces: Vec::new(),
         legacy_changes: 0,
         recipients: Vec::new(),
+        tokens: false,
     };
     let settings =
         Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into(), adopt: false });
@@ -75,6 +76,7 @@ fn version_1_has_its_golden_bytes() {
             target,
             at,
             settings: true,
+            tokens: false,
             keyspace: None,
             to_keyspace: None,
             creates_keyspace: false,

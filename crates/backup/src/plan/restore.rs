@@ -56,6 +56,7 @@ pub fn new_job(
         target,
         at,
         settings,
+        tokens: false,
         keyspace: keyspace.and_then(named),
         creates_keyspace: to_keyspace.as_ref().is_some_and(|name| found.get(name).is_none()),
         to_keyspace,
@@ -100,6 +101,26 @@ fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result
             "backup {} has no keyspace {name}; nothing was changed; choose a --keyspace that `drover backup show` \
              lists, or an earlier backup or time",
             link.id
+        );
+    }
+    Ok(())
+}
+
+/// Checks that a restore can bring back tokens. They come from the last backup up to its time, as all settings do.
+pub fn check_tokens(catalog: &Catalog, job: &RestoreJob) -> Result<()> {
+    if !job.tokens {
+        refuse!(
+            "restore {} began without --with-tokens; nothing was changed; finish it without the flag, then restore an \
+             unused --prefix with it",
+            job.id
+        );
+    }
+    let source = catalog.chain_to(&job.backup, job.at)?.into_iter().rfind(|link| link.job.at <= job.at);
+    if let Some(Backup { job, .. }) = source.filter(|source| !source.job.tokens) {
+        refuse!(
+            "backup {} was taken without --with-tokens; nothing was changed; choose another, or use --with-settings \
+             and create new tokens",
+            job.id
         );
     }
     Ok(())

@@ -78,6 +78,7 @@ impl Runner {
     /// Restores a backup into an empty range, or as [`Runner::existing`] allows. With read access to the repository, it
     /// records nothing.
     pub async fn restore(&self, options: &RestoreOptions) -> Result<Restored> {
+        let options = &RestoreOptions { settings: options.settings || self.with_tokens, ..options.clone() };
         let (job, pieces) = self.define_restore(options).await?;
         match job.in_place.as_ref().map(|how| how.began) {
             Some(began) => self.restore_in_place(options, job, pieces, began).await,
@@ -141,9 +142,7 @@ impl Runner {
             self.end_served(&job, served).await?;
         }
         if let Some(settings) = settings {
-            for name in self.cluster.set_settings(&settings).await? {
-                warnings.push(format!("the cluster has no keyspace {name}, so the grants on it were not restored"));
-            }
+            warnings.extend(self.write_settings(&job, &settings).await?);
         }
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
@@ -162,6 +161,7 @@ impl Runner {
                 let keyspaces = found.named.iter().map(|one| one.name.clone()).collect();
                 RestoreJob {
                     in_place: self.existing.map(|existing| InPlace { existing, began: now, keyspaces }),
+                    tokens: self.with_tokens,
                     ..job
                 }
             }
@@ -172,6 +172,11 @@ impl Runner {
                  it with `drover backup prune REPO --abandon {0}` and start a new one",
                 job.id
             );
+        }
+        if self.with_tokens || job.tokens {
+            plan::check_tokens(&catalog, &job)?;
+            // A missing role or an old cluster must show before the rows are written.
+            self.export_tokens().await?;
         }
         self.repository.identities.check(&catalog.backup(&job.backup)?.job)?;
         if now <= job.at && guards::on(Guard::RestoreAfterItsTime) {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    BUILT_IN_ROLES, Grant, MAX_GRANTS_PER_ROLE, MAX_NAME_BYTES, MAX_PREFIX_BYTES, MAX_ROLES_PER_USER, NODE, ROOT,
-    Token, TokenId,
+    ACCESS_SINCE, BUILT_IN_ROLES, Grant, LASTING_TOKENS_SINCE, MAX_GRANTS_PER_ROLE, MAX_IMPORTED_TOKENS,
+    MAX_NAME_BYTES, MAX_PREFIX_BYTES, MAX_ROLES_PER_USER, NEVER_UNIX_MS, NODE, ROOT, Token, TokenId,
 };
-use crate::{PLANNER_ACTOR, keyspace};
+use crate::{PLANNER_ACTOR, Version, keyspace};
 
 const MIN_TOKEN_TTL_MS: u64 = 1_000;
 const MAX_TOKEN_TTL_MS: u64 = 366 * 24 * 3_600_000;
@@ -62,13 +62,26 @@ pub enum AccessCommand {
     User(String, Edit<String>),
     /// Changes the custom role of this name.
     Role(String, Edit<Grant>),
-    /// Records a token, and drops the expired ones.
+    /// Records a token, and drops expired ones.
     CreateToken(Token),
     /// Deletes a token.
     RevokeToken(TokenId),
+    /// Makes an unexpired token last for at least `ttl_ms` from now, or else for ever.
+    ExtendToken { id: TokenId, ttl_ms: Option<u64> },
+    /// Records the tokens of a backup, except those that exist or have expired.
+    ImportTokens(Vec<Token>),
 }
 
 impl AccessCommand {
+    /// The cluster version that introduced the command.
+    pub fn required_version(&self) -> Version {
+        match self {
+            Self::CreateToken(token) if token.expires.unix_ms() == NEVER_UNIX_MS => LASTING_TOKENS_SINCE,
+            Self::ExtendToken { .. } | Self::ImportTokens(_) => LASTING_TOKENS_SINCE,
+            Self::User(..) | Self::Role(..) | Self::CreateToken(_) | Self::RevokeToken(_) => ACCESS_SINCE,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
         match self {
             AccessCommand::User(name, edit) => {
@@ -91,13 +104,30 @@ impl AccessCommand {
             }
             AccessCommand::CreateToken(token) => {
                 check_user_name(&token.user)?;
-                match token.expires.unix_ms().saturating_sub(token.created.unix_ms()) {
-                    MIN_TOKEN_TTL_MS..=MAX_TOKEN_TTL_MS => Ok(()),
-                    _ => Err("a token must last from one second to 366 days".to_owned()),
+                match token.expires.unix_ms() {
+                    NEVER_UNIX_MS => Ok(()),
+                    expires => check_ttl(expires.saturating_sub(token.created.unix_ms())),
                 }
             }
             AccessCommand::RevokeToken(_) => Ok(()),
+            AccessCommand::ExtendToken { ttl_ms, .. } => ttl_ms.map_or(Ok(()), check_ttl),
+            AccessCommand::ImportTokens(tokens) if tokens.len() > MAX_IMPORTED_TOKENS => {
+                Err(format!("{} tokens were specified, and the limit is {MAX_IMPORTED_TOKENS}", tokens.len()))
+            }
+            AccessCommand::ImportTokens(tokens) => tokens.iter().try_for_each(|token| {
+                match token.created < token.expires && token.expires.unix_ms() <= NEVER_UNIX_MS {
+                    true => check_user_name(&token.user),
+                    false => Err(format!("token {} must expire after its creation, and by the year 2200", token.id)),
+                }
+            }),
         }
+    }
+}
+
+fn check_ttl(ttl_ms: u64) -> Result<(), String> {
+    match ttl_ms {
+        MIN_TOKEN_TTL_MS..=MAX_TOKEN_TTL_MS => Ok(()),
+        _ => Err("a token must last from one second to 366 days".to_owned()),
     }
 }
 
@@ -114,7 +144,7 @@ pub fn check_user_name(name: &str) -> Result<(), String> {
 }
 
 /// The error leaves the name out, because it may be a token that was pasted in the wrong place.
-fn check_name(what: &str, name: &str) -> Result<(), String> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.@-".contains(c);
     let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     match starts_well && name.len() <= MAX_NAME_BYTES && name.chars().all(is_allowed) {

@@ -10,6 +10,7 @@ mod grant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+pub(crate) use command::check_name;
 pub use command::{AccessCommand, Edit, check_user_name};
 use drover_hlc::PhysicalMs;
 pub use grant::{ALL_KEYSPACES, Grant};
@@ -18,6 +19,12 @@ use crate::{Catalog, Version};
 
 /// The cluster version that added users, roles and tokens.
 pub const ACCESS_SINCE: Version = Version::new(0, 3);
+/// The cluster version that added tokens without an expiry, and extending and importing tokens.
+pub const LASTING_TOKENS_SINCE: Version = Version::new(0, 5);
+/// The expiry that stands for "never": the start of the year 2200, which fits even in 64-bit nanoseconds.
+pub const NEVER_UNIX_MS: u64 = 7_258_118_400_000;
+/// The most tokens in one [`AccessCommand::ImportTokens`].
+pub const MAX_IMPORTED_TOKENS: usize = 256;
 
 /// The first administrator, which has a certificate and no row.
 pub const ROOT: &str = "root";
@@ -83,6 +90,11 @@ pub struct Token {
     pub expires: PhysicalMs,
 }
 
+/// When a credential expires if it lasts for `ttl_ms` from `now`, or else for ever.
+pub fn expiry(now: PhysicalMs, ttl_ms: Option<u64>) -> PhysicalMs {
+    ttl_ms.map_or(PhysicalMs::default().saturating_add_ms(NEVER_UNIX_MS), |ttl_ms| now.saturating_add_ms(ttl_ms))
+}
+
 /// One row of [`Access`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessRow {
@@ -131,7 +143,7 @@ pub struct Access {
     pub users: BTreeMap<String, BTreeSet<String>>,
     /// The grants of each custom role.
     pub roles: BTreeMap<String, BTreeSet<Grant>>,
-    /// The tokens. Expired ones stay until the next token is created.
+    /// The tokens. Expired ones are dropped only when others are added.
     pub tokens: BTreeMap<TokenId, Token>,
 }
 

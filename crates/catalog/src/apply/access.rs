@@ -6,12 +6,12 @@ use std::fmt::Display;
 use super::{AuditNote, Decision, Evaluator, PendingReply};
 use crate::access::{
     Access, AccessCommand, AccessKey, AccessRow, Edit, Grant, MAX_GRANTS_PER_ROLE, MAX_ROLES, MAX_ROLES_PER_USER,
-    MAX_TOKENS, MAX_USERS, Token, TokenId,
+    MAX_USERS,
 };
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
 /// The rows to write and their audit event, or why the command is refused.
-type Outcome = Result<(Vec<CatalogChange>, AuditNote), String>;
+pub(super) type Outcome = Result<(Vec<CatalogChange>, AuditNote), String>;
 
 /// What differs between editing a user and editing a role.
 struct Table {
@@ -46,8 +46,10 @@ impl Evaluator<'_> {
             AccessCommand::Role(name, edit) => {
                 self.locate_grants(name, edit).and_then(|edit| edit_role(access, name, &edit))
             }
-            AccessCommand::CreateToken(token) => create_token(access, token),
-            AccessCommand::RevokeToken(id) => revoke_token(access, *id),
+            AccessCommand::CreateToken(token) => self.create_token(token),
+            AccessCommand::RevokeToken(id) => self.revoke_token(*id),
+            AccessCommand::ExtendToken { id, ttl_ms } => self.extend_token(*id, *ttl_ms),
+            AccessCommand::ImportTokens(tokens) => self.import_tokens(tokens),
         };
         let (rows, note) = outcome.map_err(|why| CatalogRefusal::Access { why })?;
         // The reply to a no-op is recorded too, or a late retry of a grant could undo a revocation.
@@ -124,30 +126,6 @@ fn edit_role(access: &Access, name: &str, edit: &Edit<Grant>) -> Outcome {
     Ok((rows, note))
 }
 
-fn create_token(access: &Access, token: &Token) -> Outcome {
-    if !access.users.contains_key(&token.user) {
-        return Err(unknown("user", &token.user));
-    }
-    if access.tokens.contains_key(&token.id) {
-        return Err(format!("token {} already exists: try again", token.id));
-    }
-    let expired = access.tokens.values().filter(|other| other.expires <= token.created);
-    let mut rows: Vec<_> = expired.map(|other| delete(AccessKey::Token(other.id))).collect();
-    if access.tokens.len() - rows.len() >= MAX_TOKENS {
-        return Err(format!("there are {MAX_TOKENS} tokens, which is the limit: revoke one first"));
-    }
-    rows.push(put(AccessRow::Token(token.clone())));
-    let seconds = (token.expires.unix_ms() - token.created.unix_ms()) / 1_000;
-    let details = format!("for user {}, valid for {seconds} s", token.user);
-    Ok((rows, AuditNote { action: "create-token", subject: format!("token {}", token.id), details }))
-}
-
-fn revoke_token(access: &Access, id: TokenId) -> Outcome {
-    let token = access.tokens.get(&id).ok_or_else(|| unknown("token", id))?;
-    let (subject, details) = (format!("token {id}"), format!("of user {}", token.user));
-    Ok((vec![delete(AccessKey::Token(id))], AuditNote { action: "revoke-token", subject, details }))
-}
-
 pub(super) fn unknown(noun: &str, name: impl Display) -> String {
     format!("there is no {noun} {name}: see `drover {noun} list`")
 }
@@ -156,6 +134,6 @@ pub(super) fn put(row: AccessRow) -> CatalogChange {
     CatalogChange::Put(CatalogRow::Access(row))
 }
 
-fn delete(key: AccessKey) -> CatalogChange {
+pub(super) fn delete(key: AccessKey) -> CatalogChange {
     CatalogChange::Delete(RowKey::Access(key))
 }

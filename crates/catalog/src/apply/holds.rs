@@ -21,6 +21,8 @@ impl Evaluator<'_> {
             HoldCommand::Renew { name, raise_to, lease_ms } => self.renew_hold(name, *raise_to, *lease_ms),
             HoldCommand::Release { name } => self.release_hold(name),
             HoldCommand::AdvanceFloor { to } => self.advance_floor(*to),
+            HoldCommand::RecordBackup(backup) => self.record_backup(backup)?,
+            HoldCommand::RetireRepository(label) => self.retire_repository(label),
         }
         .decided()
     }

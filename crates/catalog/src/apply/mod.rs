@@ -4,6 +4,7 @@
 //! or a [`Plan`]. Executing a plan cannot fail, so a refusal never changes anything.
 
 mod access;
+mod backups;
 mod bootstrap;
 mod compat;
 mod grants;
@@ -19,6 +20,7 @@ mod routes;
 mod served;
 #[cfg(test)]
 pub(crate) mod tests;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -17,8 +17,12 @@ use prost::Message;
 pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 
 use crate::drive::malformed;
+use crate::holds::millis;
 use crate::membership::request_id;
 use crate::{Class, Client, KeyspaceState};
+
+/// The most tokens that a node imports in one call.
+const IMPORT_BATCH: usize = 256;
 
 impl Client {
     /// Returns this client's user and rights.
@@ -127,15 +131,42 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` if there is no such user. Unknown if a response was lost.
     pub async fn create_token(&self, user: &str, ttl: Duration) -> Result<NewToken, Error> {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        self.issue_token(user, Some(ttl)).await
+    }
+
+    /// Like [`Client::create_token`], for a token that lasts until it is revoked. Its expiry reads as the year 2200.
+    ///
+    /// # Errors
+    /// Also `FAILED_PRECONDITION` below cluster version 0.5.
+    pub async fn create_permanent_token(&self, user: &str) -> Result<NewToken, Error> {
+        self.issue_token(user, None).await
+    }
+
+    async fn issue_token(&self, user: &str, ttl: Option<Duration>) -> Result<NewToken, Error> {
+        let (ttl_ms, never_expires) = (ttl.map_or(0, millis), ttl.is_none());
         let call = self.call_any_node(|node, timeout_ms| {
             let (mut auth, request) =
-                (node.auth(), v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, timeout_ms });
+                (node.auth(), v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms });
             async move { auth.create_token(request).await }
         });
         let v1::CreateTokenResponse { token, info } = call.await?;
         let info = info.ok_or_else(|| malformed(Class::NamedWrite, "a token without an id"))?;
         Ok(NewToken { id: info.id, token, expires_unix_ms: info.expires_unix_ms })
+    }
+
+    /// Makes a token last for at least `ttl` from now, or else until it is revoked. Returns false if it already did.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the token is unknown or has expired, and below cluster version 0.5. Unknown if a response
+    /// was lost.
+    pub async fn extend_token(&self, id: &str, ttl: Option<Duration>) -> Result<bool, Error> {
+        let (ttl_ms, never_expires, request_id) = (ttl.map_or(0, millis), ttl.is_none(), request_id());
+        let call = self.call_any_node(|node, timeout_ms| {
+            let (mut auth, request_id) = (node.auth(), request_id.clone());
+            let request = v1::ExtendTokenRequest { id: id.to_owned(), ttl_ms, never_expires, request_id, timeout_ms };
+            async move { auth.extend_token(request).await }
+        });
+        Ok(call.await?.changed)
     }
 
     /// Lists the tokens that have not expired, oldest first.
@@ -172,19 +203,44 @@ impl Client {
         Ok(self.list_access().await?.encode_to_vec().into())
     }
 
+    /// Like [`Client::export_access`], with the hashes of the tokens. Needs role `admin` and cluster version 0.5.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn export_access_with_tokens(&self) -> Result<Bytes, Error> {
+        let call = self.read_any_node(|node, timeout_ms| {
+            let (mut auth, request) = (node.auth(), v1::ListAccessRequest { timeout_ms });
+            async move { auth.export_tokens(request).await }
+        });
+        Ok(call.await?.encode_to_vec().into())
+    }
+
     /// Creates or replaces the users and roles of [`Client::export_access`], one at a time, and keeps all others.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for other bytes. After any other error some may have been imported; repeating is safe.
     pub async fn import_access(&self, exported: &[u8]) -> Result<ImportedAccess, Error> {
-        let v1::ListAccessResponse { mut users, mut roles } = Message::decode(exported).map_err(|error| {
+        self.import(exported, false).await
+    }
+
+    /// Like [`Client::import_access`], but also adds the tokens that the cluster lacks, even those revoked since.
+    ///
+    /// # Errors
+    /// As for [`Client::import_access`].
+    pub async fn import_access_with_tokens(&self, exported: &[u8]) -> Result<ImportedAccess, Error> {
+        self.import(exported, true).await
+    }
+
+    async fn import(&self, exported: &[u8], with_tokens: bool) -> Result<ImportedAccess, Error> {
+        let v1::ListAccessResponse { users, mut roles, tokens } = Message::decode(exported).map_err(|error| {
             let message = format!("the exported users and roles are damaged ({error}); nothing was changed");
             Error::definite(Reason::InvalidArgument, message)
         })?;
         let missing_keyspaces = self.remove_unusable_grants(&mut roles).await?;
         // The caller may lose its role admin, so it comes last.
-        let me = self.who_am_i().await?.user;
-        users.sort_by_key(|user| Some(&user.name) == me.as_ref());
+        let me = self.who_am_i().await?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            users.iter().partition(|user| me.enforced && Some(&user.name) == me.user.as_ref());
         let partial = |error: Error| Error {
             message: format!("{}; earlier users and roles may have been imported", error.message),
             ..error
@@ -192,10 +248,29 @@ impl Client {
         for role in &roles {
             self.change_role(AccessEdit::Put, role).await.map_err(partial)?;
         }
-        for user in &users {
+        for user in others {
             self.change_user(AccessEdit::Put, user).await.map_err(partial)?;
         }
-        Ok(ImportedAccess { users: users.len(), roles: roles.len(), missing_keyspaces })
+        let expired_tokens = if with_tokens { self.import_tokens(tokens).await.map_err(partial)? } else { Vec::new() };
+        for user in own {
+            self.change_user(AccessEdit::Put, user).await.map_err(partial)?;
+        }
+        Ok(ImportedAccess { users: users.len(), roles: roles.len(), missing_keyspaces, expired_tokens })
+    }
+
+    /// Returns the tokens that the cluster lacks afterwards.
+    async fn import_tokens(&self, tokens: Vec<v1::ExportedToken>) -> Result<Vec<v1::TokenInfo>, Error> {
+        for batch in tokens.chunks(IMPORT_BATCH) {
+            let request_id = request_id();
+            let call = self.call_any_node(|node, timeout_ms| {
+                let (mut auth, request_id) = (node.auth(), request_id.clone());
+                let request = v1::ImportTokensRequest { tokens: batch.to_vec(), request_id, timeout_ms };
+                async move { auth.import_tokens(request).await }
+            });
+            call.await?;
+        }
+        let valid: BTreeSet<_> = self.tokens().await?.into_iter().map(|token| token.id).collect();
+        Ok(tokens.into_iter().filter_map(|token| token.info).filter(|token| !valid.contains(&token.id)).collect())
     }
 
     /// Removes the grants on keyspaces that do not exist, and returns their names.

@@ -135,4 +135,6 @@ pub struct ImportedAccess {
     pub roles: usize,
     /// The keyspaces whose grants were left out, because the cluster lacks them.
     pub missing_keyspaces: Vec<String>,
+    /// The tokens that were left out, because they have expired.
+    pub expired_tokens: Vec<v1::TokenInfo>,
 }

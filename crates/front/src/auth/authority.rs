@@ -6,6 +6,7 @@ use std::time::Duration;
 use drover_coordinator::Coordinator;
 use drover_kv::Error;
 use drover_metrics::{Metrics, gauge_value};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -15,11 +16,12 @@ use super::credentials::Credentials;
 use super::denials::Denials;
 use super::footprint::Footprint;
 use super::operation::Operation;
-use super::policy::{Policy, Proof};
+use super::policy::{Policy, Principal, Proof};
 use super::source::{self, Reading};
+use super::usage::Usage;
 
 /// The name that operators use in `log.filter`.
-const LOG_TARGET: &str = "drover_server::auth::authority";
+pub(super) const LOG_TARGET: &str = "drover_server::auth::authority";
 /// The time between polls of the catalog.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between polls while requests wait for one. It bounds the load that denied requests put on the catalog.
@@ -31,6 +33,7 @@ const MAX_UNREAD_CALLS: usize = 64;
 pub struct Authority {
     pub(super) policy: watch::Sender<Option<Policy>>,
     pub(super) denials: Denials,
+    pub(super) usage: Mutex<Usage>,
     pub(super) unread_calls: Semaphore,
     enforces: bool,
     /// Asks for an early poll. Unset while nothing polls.
@@ -41,8 +44,8 @@ impl Authority {
     /// Creates an authority. Unless it `enforces`, every caller may do everything. Until its node runs, it knows only
     /// nodes and `root`.
     pub fn new(enforces: bool) -> Arc<Self> {
-        let (policy, denials, wanted) = Default::default();
-        Arc::new(Self { policy, denials, unread_calls: Semaphore::new(MAX_UNREAD_CALLS), enforces, wanted })
+        let (policy, denials, usage, wanted) = Default::default();
+        Arc::new(Self { policy, denials, usage, unread_calls: Semaphore::new(MAX_UNREAD_CALLS), enforces, wanted })
     }
 
     /// Whether every caller must authenticate.
@@ -57,9 +60,10 @@ impl Authority {
         }
         self.denials.count_in(metrics.auth.denials.clone());
         self.wanted.get_or_init(Notify::new);
-        let (policy, started) = (self.policy.subscribe(), Instant::now());
+        let (authority, started) = (Arc::clone(self), Instant::now());
         metrics.on_scrape(move |metrics| {
-            let proven = policy.borrow().as_ref().map_or(started, |policy| policy.proof.at);
+            authority.sample_expiry(metrics);
+            let proven = authority.policy.borrow().as_ref().map_or(started, |policy| policy.proof.at);
             metrics.auth.policy_age_seconds.set(gauge_value(proven.elapsed().as_secs()));
         });
         let polling = Arc::clone(self).follow(move |known| source::poll(Arc::clone(&coordinator), known));
@@ -77,7 +81,9 @@ impl Authority {
         }
         let principal = credentials.required().inspect_err(|error| self.denials.record(error, remote))?;
         let caller = Caller::new(principal, Some(Arc::clone(self)), remote);
-        caller.authorize_unread(Footprint::Nothing).await.map(|()| caller)
+        caller.authorize_unread(Footprint::Nothing).await?;
+        caller.hold_token();
+        Ok(caller)
     }
 
     /// Checks that the caller may run `operation`, by the last known policy if there is no current one.
@@ -86,12 +92,12 @@ impl Authority {
         credentials: Credentials<'_>,
         operation: Operation,
     ) -> Result<(), Error> {
-        let allows = |policy: &Policy| {
-            credentials
-                .required()
-                .is_ok_and(|user| policy.allows(&user, Footprint::Operation(operation), Instant::now()))
+        let allows = |user: &Principal| {
+            let policy = self.policy.borrow();
+            policy.as_ref().is_some_and(|policy| policy.allows(user, Footprint::Operation(operation), Instant::now()))
         };
-        if self.policy.borrow().as_ref().is_some_and(allows) {
+        if let Some(user) = credentials.required().ok().filter(allows) {
+            self.note_use(&user);
             return Ok(());
         }
         self.authenticate(credentials).await?.require(operation).await
@@ -127,6 +133,7 @@ impl Authority {
                 _ => {}
             }
             was_stale = is_stale;
+            self.review_usage();
             // After a failure, requests may still be waiting.
             let interval = if polled.is_ok() { POLL_INTERVAL } else { POLL_INTERVAL / 10 };
             let _ = timeout_at(at + interval, wanted.notified()).await;

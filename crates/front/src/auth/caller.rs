@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_catalog::access::{ADMIN, Grant, TokenId};
@@ -16,6 +16,7 @@ use super::operation::Operation;
 use super::ownership::Owner;
 use super::permissions::{Permissions, UNLIMITED};
 use super::policy::{Principal, decide, unproven};
+use super::usage::Holder;
 use crate::served::Binding;
 
 /// How long a request that the policy does not allow waits for a newer one.
@@ -50,6 +51,7 @@ pub struct Identity {
 
 struct Known {
     principal: Principal,
+    holder: OnceLock<Option<Holder>>,
     /// `None` if the node does not enforce.
     authority: Option<Arc<Authority>>,
     remote: Option<SocketAddr>,
@@ -57,7 +59,7 @@ struct Known {
 
 impl Caller {
     pub(super) fn new(principal: Principal, authority: Option<Arc<Authority>>, remote: Option<SocketAddr>) -> Self {
-        Self { known: Some(Arc::new(Known { principal, authority, remote })), binding: None }
+        Self { known: Some(Arc::new(Known { principal, holder: OnceLock::new(), authority, remote })), binding: None }
     }
 
     /// A caller without credentials, on a node that does not enforce.
@@ -167,8 +169,16 @@ impl Caller {
         self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
     }
 
+    /// Counts the caller's token as in use for as long as the caller exists, even if its connection is idle.
+    pub(super) fn hold_token(&self) {
+        if let Some((known, authority)) = self.enforced() {
+            known.holder.get_or_init(|| authority.note_use(&known.principal));
+        }
+    }
+
     fn record(&self, error: &Error) {
         if let Some((known, authority)) = self.enforced() {
+            authority.note_use(&known.principal);
             authority.denials.record(error, known.remote);
         }
     }

@@ -20,6 +20,7 @@ mod caller;
 mod credentials;
 mod delegation;
 mod denials;
+mod expiry;
 mod footprint;
 mod key_set;
 mod operation;
@@ -31,6 +32,7 @@ pub mod source;
 #[cfg(test)]
 mod tests;
 pub mod token;
+mod usage;
 
 pub use authority::Authority;
 pub use caller::{Caller, Identity};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_catalog::access::{Access, NODE, ROOT};
+use drover_catalog::access::{Access, NODE, ROOT, Token};
 use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
@@ -91,12 +91,20 @@ impl Policy {
         Ok(permissions.get_or_init(|| Permissions::of_user(&self.access, &self.keyspaces, name)))
     }
 
-    fn bearer(&self, bearer: &Bearer, now: Instant) -> Result<&Arc<Permissions>, Error> {
+    pub(super) fn cluster_time(&self, now: Instant) -> PhysicalMs {
         let elapsed_ms = u64::try_from((now - self.proof.at).as_millis()).unwrap_or(u64::MAX);
-        let cluster_time = self.proof.cluster_time.saturating_add_ms(elapsed_ms);
+        self.proof.cluster_time.saturating_add_ms(elapsed_ms)
+    }
+
+    /// The record of a token, which may have expired. An import could pair a hash with another user than its text names.
+    pub(super) fn token(&self, bearer: &Bearer) -> Option<&Token> {
         // The time of this comparison can reveal only the hash, which is no credential.
-        let why = match self.access.tokens.get(&bearer.id).filter(|token| token.hash == bearer.hash) {
-            Some(token) if cluster_time < token.expires => return self.user(&token.user),
+        self.access.tokens.get(&bearer.id).filter(|token| token.hash == bearer.hash && token.user == bearer.user)
+    }
+
+    fn bearer(&self, bearer: &Bearer, now: Instant) -> Result<&Arc<Permissions>, Error> {
+        let why = match self.token(bearer) {
+            Some(token) if self.cluster_time(now) < token.expires => return self.user(&token.user),
             Some(_) => "has expired",
             None => "is unknown, revoked or expired",
         };

@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::access::{ACCESS_SINCE, AccessCommand, Token, TokenId};
-use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogReply, RequestId};
+use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
+use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_front::token::{self, Bearer};
 use drover_front::{Caller, Front, Identity, source};
+use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, auth_server::Auth};
-use drover_wire::{catalog_refusal_to_error, decode_role_change, decode_user_change, encode_grant};
+use drover_wire::{WireError, decode_role_change, decode_user_change, encode_grant};
 use tonic::Request;
 
 use super::call::{Reply, Sessions, respond};
-use super::command::{actor, deadline, request_id, unexpected_reply};
+use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
 
 /// `drover.v1.Auth`.
 pub(crate) struct AuthService(pub(crate) Arc<Front>);
@@ -37,14 +38,7 @@ impl AuthService {
         id: RequestId,
         deadline: Instant,
     ) -> Result<v1::AccessChanged, Error> {
-        // A leader that runs release 0.2 must not be sent the command.
-        let have = source::cluster_version(self.0.coordinator(), deadline).await?;
-        if have < Some(ACCESS_SINCE) {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow {
-                required: ACCESS_SINCE,
-                have,
-            }));
-        }
+        require_version(&self.0, command.required_version(), deadline).await?;
         let actor = actor(caller.name().unwrap_or_default().to_owned());
         match self.0.change_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
             CatalogReply::Done { changed } => Ok(v1::AccessChanged { changed }),
@@ -54,30 +48,50 @@ impl AuthService {
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
         let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
-        let users = access.users.into_iter().map(|(name, roles)| v1::UserInfo { name, roles: Vec::from_iter(roles) });
-        let roles = access.roles.into_iter();
-        let roles =
-            roles.map(|(name, grants)| v1::RoleInfo { name, grants: grants.iter().map(encode_grant).collect() });
-        Ok(v1::ListAccessResponse { users: users.collect(), roles: roles.collect() })
+        Ok(users_and_roles(access))
+    }
+
+    /// Reads once, so that the user of every token is listed.
+    async fn export(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
+        require_version(&self.0, LASTING_TOKENS_SINCE, deadline).await?;
+        let access = self.unexpired(deadline).await?;
+        let export =
+            |token: &Token| v1::ExportedToken { info: Some(token_info(token)), hash: token.hash.0.to_vec().into() };
+        let tokens = access.tokens.values().map(export).collect();
+        Ok(v1::ListAccessResponse { tokens, ..users_and_roles(access) })
     }
 
     async fn issue(&self, caller: Caller, request: v1::CreateTokenRequest) -> Result<v1::CreateTokenResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let created = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
         let (Bearer { id, user, hash, .. }, text) = token::generate(&request.user);
-        let token = Token { id, user, hash, created, expires: created.saturating_add_ms(request.ttl_ms) };
+        let token =
+            Token { id, user, hash, created, expires: expiry(created, ttl(request.ttl_ms, request.never_expires)?) };
         let info = Some(token_info(&token));
         self.propose(caller, AccessCommand::CreateToken(token), RequestId(rand::random()), deadline).await?;
         Ok(v1::CreateTokenResponse { token: text, info })
     }
 
     async fn tokens(&self, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
-        let now = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
-        let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
-        let mut tokens: Vec<_> = access.tokens.values().filter(|token| token.expires > now).map(token_info).collect();
+        let mut tokens: Vec<_> = self.unexpired(deadline).await?.tokens.values().map(token_info).collect();
         tokens.sort_by_key(|token| token.created_unix_ms);
         Ok(v1::ListTokensResponse { tokens })
     }
+
+    async fn unexpired(&self, deadline: Instant) -> Result<Access, Error> {
+        let now = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
+        let (mut access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        access.tokens.retain(|_, token| token.expires > now);
+        Ok(access)
+    }
+}
+
+fn users_and_roles(Access { users, roles, .. }: Access) -> v1::ListAccessResponse {
+    let users = users.into_iter().map(|(name, roles)| v1::UserInfo { name, roles: Vec::from_iter(roles) });
+    let roles = roles
+        .into_iter()
+        .map(|(name, grants)| v1::RoleInfo { name, grants: grants.iter().map(encode_grant).collect() });
+    v1::ListAccessResponse { users: users.collect(), roles: roles.collect(), tokens: Vec::new() }
 }
 
 fn token_info(token: &Token) -> v1::TokenInfo {
@@ -90,9 +104,37 @@ fn token_info(token: &Token) -> v1::TokenInfo {
 }
 
 /// The error leaves `id` out, because it may be a whole token.
-pub(super) fn revocation(id: &str) -> Result<AccessCommand, Error> {
+fn token_id(id: &str) -> Result<TokenId, Error> {
     let message = "a token's id is the 16 hexadecimal digits after \"drover_\"; nothing was changed";
-    TokenId::parse(id).map(AccessCommand::RevokeToken).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
+    TokenId::parse(id).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
+}
+
+fn ttl(ttl_ms: u64, never_expires: bool) -> Result<Option<u64>, WireError> {
+    match (ttl_ms, never_expires) {
+        (_, false) => Ok(Some(ttl_ms)),
+        (0, true) => Ok(None),
+        (_, true) => Err(WireError::Contradiction("a token that never expires has no ttl_ms")),
+    }
+}
+
+pub(super) fn revocation(id: &str) -> Result<AccessCommand, Error> {
+    token_id(id).map(AccessCommand::RevokeToken)
+}
+
+pub(super) fn extension(request: &v1::ExtendTokenRequest) -> Result<AccessCommand, Error> {
+    Ok(AccessCommand::ExtendToken { id: token_id(&request.id)?, ttl_ms: ttl(request.ttl_ms, request.never_expires)? })
+}
+
+pub(super) fn import(tokens: Vec<v1::ExportedToken>) -> Result<AccessCommand, Error> {
+    let decode = |v1::ExportedToken { info, hash }| {
+        let info = info.ok_or(WireError::Missing("tokens.info"))?;
+        let hash = hash[..].try_into().map_err(|_| WireError::Contradiction("a token's hash must have 32 bytes"))?;
+        // The catalog refuses a time that saturates.
+        let [created, expires] =
+            [info.created_unix_ms, info.expires_unix_ms].map(|ms| PhysicalMs::default().saturating_add_ms(ms));
+        Ok(Token { id: token_id(&info.id)?, user: info.user, hash: TokenHash(hash), created, expires })
+    };
+    tokens.into_iter().map(decode).collect::<Result<_, Error>>().map(AccessCommand::ImportTokens)
 }
 
 pub(crate) fn encode_identity(me: Identity) -> v1::WhoAmIResponse {
@@ -130,6 +172,20 @@ impl Auth for AuthService {
 
     async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
         respond(self.tokens(deadline(request.get_ref().timeout_ms)).await)
+    }
+
+    async fn extend_token(&self, request: Request<v1::ExtendTokenRequest>) -> Reply<v1::AccessChanged> {
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        respond(self.change(caller, extension(&request), &request.request_id, request.timeout_ms).await)
+    }
+
+    async fn export_tokens(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
+        respond(self.export(deadline(request.get_ref().timeout_ms)).await)
+    }
+
+    async fn import_tokens(&self, request: Request<v1::ImportTokensRequest>) -> Reply<v1::AccessChanged> {
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        respond(self.change(caller, import(request.tokens), &request.request_id, request.timeout_ms).await)
     }
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {

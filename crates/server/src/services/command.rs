@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::{CatalogReply, RequestId};
+use drover_catalog::{CatalogRefusal, CatalogReply, RequestId, Version};
+use drover_front::{Front, source};
 use drover_kv::{Error, Reason};
+use drover_wire::catalog_refusal_to_error;
 
 /// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,6 +28,14 @@ pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
 /// The caller's name for the audit log.
 pub(super) fn actor(named: String) -> String {
     if named.is_empty() { "unnamed".to_owned() } else { named }
+}
+
+/// Checks the cluster version first, because a leader that runs an older release must not be sent what it cannot decode.
+pub(super) async fn require_version(front: &Front, required: Version, deadline: Instant) -> Result<(), Error> {
+    match source::cluster_version(front.coordinator(), deadline).await? {
+        have if have >= Some(required) => Ok(()),
+        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have })),
+    }
 }
 
 pub(super) fn unexpected_reply(reply: &CatalogReply) -> Error {

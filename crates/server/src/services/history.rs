@@ -14,6 +14,7 @@ use tonic::Request;
 
 use super::call::{Reply, Sessions, grpc_timeout, respond};
 use super::command::{actor, request_id, unexpected_reply};
+use super::last_backups;
 
 /// `drover.v1.History`.
 pub(crate) struct HistoryService(pub(crate) Arc<Front>);
@@ -115,6 +116,21 @@ impl History for HistoryService {
     async fn list_holds(&self, request: Request<v1::ListHoldsRequest>) -> Reply<v1::ListHoldsResponse> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         respond(self.list(deadline).await)
+    }
+
+    async fn record_backup(&self, request: Request<v1::RecordBackupRequest>) -> Reply<v1::BackupsChanged> {
+        respond(last_backups::record(&self.0, request.into_inner()).await)
+    }
+
+    async fn retire_repository(&self, request: Request<v1::RetireRepositoryRequest>) -> Reply<v1::BackupsChanged> {
+        respond(last_backups::retire(&self.0, request.into_inner()).await)
+    }
+
+    async fn list_last_backups(
+        &self,
+        request: Request<v1::ListLastBackupsRequest>,
+    ) -> Reply<v1::ListLastBackupsResponse> {
+        respond(last_backups::list(&self.0, request.get_ref().timeout_ms).await)
     }
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {

@@ -2,8 +2,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::{
-    AccessCommand, AccessRow, Edit, Grant, MAX_GRANTS_PER_ROLE, MAX_ROLES, MAX_TOKENS, MAX_USERS, Token, TokenHash,
-    TokenId,
+    AccessCommand, AccessRow, Edit, Grant, MAX_GRANTS_PER_ROLE, MAX_ROLES, MAX_TOKENS, MAX_USERS, NEVER_UNIX_MS, Token,
+    TokenHash, TokenId,
 };
 
 fn user(name: &str, edit: fn(BTreeSet<String>) -> Edit<String>, roles: &[&str]) -> Kind {
@@ -24,6 +24,18 @@ fn token(id: u64, user: &str, created_ms: u64, ttl_ms: u64) -> Kind {
     Kind::Access(AccessCommand::CreateToken(record(id, user, created_ms, ttl_ms)))
 }
 
+fn extend(id: u64, ttl_ms: Option<u64>) -> Kind {
+    Kind::Access(AccessCommand::ExtendToken { id: TokenId(id), ttl_ms })
+}
+
+fn import(tokens: &[Token]) -> Kind {
+    Kind::Access(AccessCommand::ImportTokens(tokens.to_vec()))
+}
+
+fn expiries(world: &World) -> Vec<u64> {
+    world.catalog.access().unwrap().tokens.values().map(|token| token.expires.unix_ms()).collect()
+}
+
 fn grants(count: usize) -> BTreeSet<Grant> {
     (0..count).map(|n| Grant::Write(n.to_string().into())).collect()
 }
@@ -38,7 +50,7 @@ fn world() -> World {
 }
 
 pub(super) fn any_access() -> impl Strategy<Value = Kind> {
-    (0..8, "[ab]", "[ab]", 0..3u64).prop_map(|(kind, name, other, n)| match kind {
+    (0..10, "[ab]", "[ab]", 0..3u64).prop_map(|(kind, name, other, n)| match kind {
         0 => user(&name, Edit::Put, &[]),
         1 => user(&name, Edit::Add, &[&other]),
         2 => user(&name, Edit::Remove, &[&other]),
@@ -46,6 +58,8 @@ pub(super) fn any_access() -> impl Strategy<Value = Kind> {
         4 => role(&name, Edit::Create(grants(n as usize))),
         5 => role(&name, Edit::Delete),
         6 => token(n, &name, n * 1_000, 1_500),
+        7 => extend(n, n.checked_sub(1).map(|n| n * 90_000)),
+        8 => import(&[record(n, &name, 0, 90_000), record(1, &other, 0, 60_000)]),
         _ => Kind::Access(AccessCommand::RevokeToken(TokenId(n))),
     })
 }
@@ -115,6 +129,12 @@ fn bad_commands_are_refused_with_their_cause() {
         (token(2, "ada", 0, 999), "one second"),
         (token(2, "ada", 0, u64::MAX), "366 days"),
         (Kind::Access(AccessCommand::RevokeToken(TokenId(2))), "no token"),
+        (extend(2, None), "no token"),
+        (extend(1, Some(u64::MAX)), "366 days"),
+        (import(&[record(2, "bob", 0, NEVER_UNIX_MS)]), "no user bob"),
+        (import(&[record(2, "root", 0, NEVER_UNIX_MS)]), "built in"),
+        (import(&[record(2, "ada", 1, NEVER_UNIX_MS)]), "year 2200"),
+        (import(&vec![record(2, "ada", 0, 1); 257]), "257 tokens"),
     ] {
         let refusal = world.run(kind).unwrap_err().to_string();
         assert!(refusal.contains(cause), "{cause}: {refusal}");
@@ -143,4 +163,44 @@ fn changes_wait_for_the_cluster_version() {
     let kind = user("ada", Edit::Create, &[]);
     assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
     assert!(matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+}
+
+#[test]
+fn an_extension_neither_shortens_nor_revives_a_token() {
+    let mut world = world();
+    world.now = 100_000;
+    world.run(token(2, "ada", 100_000, 9_000)).unwrap();
+    assert!(world.run(extend(1, None)).unwrap_err().to_string().contains("has expired"));
+    for (ttl_ms, changed, expires) in
+        [(Some(8_000), false, 109_000), (Some(20_000), true, 120_000), (None, true, NEVER_UNIX_MS)]
+    {
+        assert_eq!(world.run(extend(2, ttl_ms)), Ok(CatalogReply::Done { changed }));
+        assert_eq!(expiries(&world), [5_000, expires]);
+    }
+    assert_eq!(world.audited(), "admin extend-token token 0000000000000002: for user ada, valid until revoked");
+}
+
+#[test]
+fn an_import_adds_only_unknown_tokens_that_have_not_expired() {
+    let mut world = world();
+    world.now = 100_000;
+    let tokens = [(1, 200_000), (2, 100_000), (3, NEVER_UNIX_MS)].map(|(id, ttl_ms)| record(id, "ada", 0, ttl_ms));
+    for changed in [true, false] {
+        assert_eq!(world.run(import(&tokens)), Ok(CatalogReply::Done { changed }));
+        assert_eq!(expiries(&world), [5_000, NEVER_UNIX_MS]);
+    }
+}
+
+#[test]
+fn at_version_0_4_tokens_behave_as_in_that_release() {
+    let mut world = World::new();
+    (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 4))).unwrap()));
+    world.stabilize();
+    for kind in [user("ada", Edit::Create, &[]), token(1, "ada", 0, 1_000), token(2, "ada", 1_000, 1_000)] {
+        world.run(kind).unwrap();
+    }
+    assert_eq!(expiries(&world), [2_000]);
+    for kind in [token(3, "ada", 0, NEVER_UNIX_MS), extend(2, None), import(&[])] {
+        assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+    }
 }

@@ -2,7 +2,8 @@ use drover_hlc::Timestamp;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{HISTORY_SINCE, Hold, HoldCommand, MAX_HOLDS, MOVES_SINCE};
+use crate::apply::backups::MAX_REPOSITORIES;
+use crate::{HISTORY_SINCE, Hold, HoldCommand, LastBackup, MAX_HOLDS, MOVES_SINCE};
 
 const ABSENT: Result<CatalogReply, CatalogRefusal> = Ok(CatalogReply::Done { changed: false });
 
@@ -26,12 +27,18 @@ fn advance(to: u64) -> HoldCommand {
     HoldCommand::AdvanceFloor { to: second(to) }
 }
 
+fn backup(label: &str, at: u64, period_ms: u64) -> HoldCommand {
+    HoldCommand::RecordBackup(LastBackup::new(label.to_owned(), "b".to_owned(), second(at), period_ms))
+}
+
 pub(super) fn any_command() -> impl Strategy<Value = HoldCommand> {
-    (0..5, prop::sample::select(vec!["a", "b"]), 0u64..100, 0u64..30).prop_map(|(n, name, at, lease_s)| match n {
+    (0..7, prop::sample::select(vec!["a", "b"]), 0u64..100, 0u64..30).prop_map(|(n, name, at, lease_s)| match n {
         0 => set(name, at, lease_s),
         1 => renew(name, None, lease_s),
         2 => renew(name, Some(at), lease_s),
         3 => release(name),
+        4 => backup(name, at, lease_s),
+        5 => HoldCommand::RetireRepository(name.to_owned()),
         _ => advance(at),
     })
 }
@@ -167,4 +174,21 @@ proptest! {
             prop_assert!(floor >= before && world.catalog.holds().all(|hold| Some(hold.at) >= floor));
         }
     }
+}
+
+#[test]
+fn the_last_backup_of_a_schedule_only_advances_and_stays_until_it_is_retired() {
+    let mut world = World::stable();
+    let others = (0..MAX_REPOSITORIES).map(|n| backup(&format!("once-{n}"), 50, 0));
+    for command in [backup("a", 10, 7), backup("a", 20, 0), backup("a", 15, 9)].into_iter().chain(others) {
+        world.hold(100, command).unwrap();
+    }
+    let kept: Vec<_> = world.catalog.last_backups().map(|last| (last.at, last.period_ms)).collect();
+    assert_eq!((kept.len(), kept[0]), (MAX_REPOSITORIES, (second(20), 7)));
+    for changed in [true, false] {
+        assert_eq!(world.hold(100, HoldCommand::RetireRepository("a".into())), Ok(CatalogReply::Done { changed }));
+    }
+    assert_eq!(world.audited(), "admin retire-repository repository a: its last backup was b");
+    assert!(world.hold(100, backup("s3://bucket", 1, 0)).is_err());
+    assert_eq!(Kind::Hold(backup("a", 1, 0)).required_version(), Some(Version::new(0, 5)));
 }

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Subcommand;
+use drover_catalog::access::NEVER_UNIX_MS;
 use drover_client::Client;
 use futures::TryFutureExt;
 use serde_json::json;
@@ -23,9 +24,17 @@ pub enum Command {
     Create {
         /// The user that the bearer acts as
         user: String,
-        /// How long the token lasts, from 1s to 366d
-        #[arg(long, default_value = "30d", value_parser = parse_duration, value_name = "DURATION")]
-        ttl: Duration,
+        /// How long the token lasts, from 1s to 366d, or `never` for no expiry
+        #[arg(long, default_value = "30d", value_parser = parse_ttl, value_name = "DURATION")]
+        ttl: Ttl,
+    },
+    /// Postpone a token's expiry; its clients need no change
+    Extend {
+        /// The 16 digits after drover_, as in `drover token list`
+        id: String,
+        /// How long it lasts from now, from 1s to 366d, or `never` for no expiry; a later expiry is kept
+        #[arg(long, default_value = "30d", value_parser = parse_ttl, value_name = "DURATION")]
+        ttl: Ttl,
     },
     /// List the tokens that have not expired
     List,
@@ -36,22 +45,41 @@ pub enum Command {
     },
 }
 
+/// `None` if the token never expires.
+#[derive(Debug, Clone, Copy)]
+pub struct Ttl(Option<Duration>);
+
+fn parse_ttl(text: &str) -> Result<Ttl, String> {
+    (text != "never").then(|| parse_duration(text)).transpose().map(Ttl)
+}
+
+pub(super) fn describe_expiry(unix_ms: u64) -> String {
+    if unix_ms == NEVER_UNIX_MS { "never expires".to_owned() } else { format!("expires at {}", format_time(unix_ms)) }
+}
+
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     match &command {
         Command::Create { user, ttl } => {
-            let new = change(Settle::Again, client.create_token(user, *ttl)).await?;
+            let new = match ttl.0 {
+                Some(ttl) => change(Settle::Again, client.create_token(user, ttl)).await?,
+                None => change(Settle::Again, client.create_permanent_token(user)).await?,
+            };
             if global.json {
                 let (id, token, expires) = (new.id, new.token, new.expires_unix_ms);
                 output.json(&json!({ "id": id, "user": user, "token": token, "expires_unix_ms": expires }))?;
                 return Ok(Exit::Done);
             }
             if std::io::stderr().is_terminal() {
-                let expires = format_time(new.expires_unix_ms);
-                notice(&format!("token {} expires at {expires}, and cannot be shown again", new.id));
+                let expires = describe_expiry(new.expires_unix_ms);
+                notice(&format!("token {} {expires}, and cannot be shown again", new.id));
             }
             output.line(&new.token)?;
             Ok(Exit::Done)
+        }
+        Command::Extend { id, ttl } => {
+            let outcome = |changed| if changed { "extended" } else { "unchanged" };
+            apply(global, output, ("token", id), client.extend_token(id, ttl.0).map_ok(outcome)).await
         }
         Command::List => list(global, &client, output).await,
         Command::Revoke { id } => {

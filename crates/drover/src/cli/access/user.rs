@@ -5,9 +5,9 @@ use drover_client::Client;
 use futures::TryFutureExt;
 use serde_json::json;
 
+use super::token::describe_expiry;
 use super::{apply, changed, format_grants, format_list, grants_json};
 use crate::cli::Global;
-use crate::cli::compat::format_time;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 
@@ -105,7 +105,7 @@ async fn whoami(global: &Global, client: &Client, output: &mut Output) -> anyhow
         output.line(&format!("grants: {}", format_grants(global.notation(), &me.grants)))?;
     }
     if let Some((id, expires)) = me.token_id.zip(me.expires_unix_ms) {
-        output.line(&format!("token: {id}, expires at {}", format_time(expires)))?;
+        output.line(&format!("token: {id}, {}", describe_expiry(expires)))?;
     }
     Ok(Exit::Done)
 }

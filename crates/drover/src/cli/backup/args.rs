@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use drover_backup::{Id, MAX_HOLD};
+use drover_catalog::LastBackup;
 use drover_client::Timestamp;
 
 use super::keys::{IdentityArgs, RecipientArgs};
@@ -32,6 +33,16 @@ pub enum Command {
     Prune(PruneArgs),
     /// Take and prune backups periodically, until stopped
     Schedule(ScheduleArgs),
+    /// Show the age of the last backup in each repository
+    ///
+    /// Asks the cluster, not the repositories. Exits with 1 if a schedule is overdue.
+    Status,
+    /// Stop monitoring a repository; its backups stay
+    Retire {
+        /// The repository's label, as in `drover backup status`
+        #[arg(value_parser = parse_label)]
+        label: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -52,6 +63,16 @@ pub struct SpeedArgs {
     /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit
     #[arg(long, value_name = "BYTES", default_value = "0", value_parser = crate::cli::notation::parse_rate)]
     pub max_rate: ByteSize,
+}
+
+#[derive(Debug, Args)]
+pub struct TakeArgs {
+    /// Include the hashes of the tokens; needs role admin and a --recipient
+    #[arg(long)]
+    pub with_tokens: bool,
+    /// The repository's name in metrics and `drover backup status` [default: a digest of its location and the range]
+    #[arg(long, value_name = "NAME", value_parser = parse_label)]
+    pub label: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -78,8 +99,10 @@ pub struct CreateArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lease)]
     pub hold: Duration,
     /// Finish an interrupted backup
-    #[arg(long, value_name = "ID", conflicts_with_all = ["start", "end", "prefix", "incremental", "at"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["start", "end", "prefix", "incremental", "at", "with_tokens"])]
     pub resume: Option<Id>,
+    #[command(flatten)]
+    pub take: TakeArgs,
     #[command(flatten)]
     pub recipients: RecipientArgs,
     #[command(flatten)]
@@ -124,6 +147,8 @@ pub struct ScheduleArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_period)]
     pub retry_for: Duration,
     #[command(flatten)]
+    pub take: TakeArgs,
+    #[command(flatten)]
     pub recipients: RecipientArgs,
     #[command(flatten)]
     pub speed: SpeedArgs,
@@ -160,6 +185,9 @@ pub struct RestoreArgs {
     /// Also restore users, roles, and the balance and keyspace policies
     #[arg(long)]
     pub with_settings: bool,
+    /// Like --with-settings, and also restore the tokens, even those revoked since the backup
+    #[arg(long)]
+    pub with_tokens: bool,
     /// Finish an interrupted restore
     #[arg(long)]
     pub resume: bool,
@@ -168,6 +196,10 @@ pub struct RestoreArgs {
     pub read_only: bool,
     #[command(flatten)]
     pub speed: SpeedArgs,
+}
+
+fn parse_label(text: &str) -> Result<String, String> {
+    LastBackup::check_label(text).map(|()| text.to_owned())
 }
 
 pub fn parse_lease(text: &str) -> Result<Duration, String> {

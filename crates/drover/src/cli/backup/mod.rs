@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! - `list`, `show`, `verify` and `repair` need only the repository.
+//! - `list`, `show`, `verify` and `repair` need only the repository, and `status` and `retire` only the cluster.
 //! - No repository is created unless the cluster responds.
 //! - A backup or restore that stops and can be resumed says how.
 
@@ -13,6 +13,7 @@ mod job;
 mod keys;
 mod report;
 mod schedule;
+mod status;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -49,6 +50,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Repair(repository) => return repair(global, repository, output).await,
         Command::Prune(args) => prune(global, args, output).await?,
         Command::Schedule(args) => schedule::run(global, args, output).await?,
+        Command::Status => return status::show(global, output).await,
+        Command::Retire { label } => return status::retire(global, &label, output).await,
     }
     output.flush()?;
     Ok(Exit::Done)
@@ -129,7 +132,7 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
     let keys: String = recipients.names().iter().map(|name| format!(" --recipient {name}")).collect();
     let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
     let (repository, cluster) = args.repository.connect(global, access).await?;
-    let runner = args.speed.runner(&repository, &cluster).encrypt_to(recipients);
+    let runner = args.speed.runner(&repository, &cluster).encrypt_to(recipients).with_tokens(args.take.with_tokens);
     let work = async {
         match &args.resume {
             Some(id) => runner.resume(id, args.hold).await,
@@ -137,11 +140,13 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
         }
     };
     let advice = |id: &Id| {
-        let rest = format!("--resume {id} --hold {}s{keys}", args.hold.as_secs());
+        let label = args.take.label.as_ref().map(|label| format!(" --label {label}")).unwrap_or_default();
+        let rest = format!("--resume {id} --hold {}s{keys}{label}", args.hold.as_secs());
         let command = job::command(global, "backup create", &args.repository, &args.speed, &rest);
         format!("backup {id} is unfinished; continue it with `{command}`")
     };
     let created = job::run(runner.progress(), Unit::Spans, work, advice).await?;
+    status::announce(&runner, &created, &args.take, None).await;
     close(repository).await;
     Ok(report::created(global, &created, output)?)
 }
@@ -175,7 +180,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     }
     let repository = repository.decrypt_with(identities);
     let existing = args.missing_only.then_some(Existing::Keep).or(args.overwrite.then_some(Existing::Overwrite));
-    let runner = args.speed.runner(&repository, &cluster).existing(existing);
+    let runner = args.speed.runner(&repository, &cluster).existing(existing).with_tokens(args.with_tokens);
     let advice = |id: &Id| match args.read_only {
         true if args.overwrite => {
             "the restore is unfinished, and some rows may be written; with --read-only, repeating \
@@ -210,6 +215,12 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         && !options.resume
     {
         notice(&format!("warning: backup {} has keyspaces that were not restored", other.job.id));
+    }
+    if restored.job.tokens {
+        notice(
+            "warning: this restore makes tokens that were revoked since the backup valid again; review `drover token \
+             list`, and revoke them again",
+        );
     }
     restored.warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
     if restored.tally == Tally::default() && restored.warnings.is_empty() {

@@ -14,7 +14,7 @@ use crate::cli::compat::format_time;
 use crate::cli::output::Output;
 use crate::cli::{Global, notice, tally};
 
-fn time(at: Timestamp) -> String {
+pub fn time(at: Timestamp) -> String {
     format_time(at.physical().unix_ms())
 }
 
@@ -74,6 +74,7 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "rows": summary.map(|summary| summary.rows),
         "bytes": summary.map(|summary| summary.bytes),
         "settings": summary.map(|summary| summary.settings),
+        "tokens": job.tokens,
         "recipients": job.recipients,
         "damage": damage_json(catalog.damage(&job.id)),
     })
@@ -93,6 +94,7 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "time": time(job.at),
         "rows": rows,
         "settings": job.settings,
+        "tokens": job.tokens,
         "existing": job.existing(),
     })
 }
@@ -168,6 +170,7 @@ pub fn show(
             if job.recipients.is_empty() { "not encrypted".to_owned() } else { job.recipients.join(", ") },
         ),
         ("settings", if has_settings { "users, roles and balance policy" } else { "none" }.to_owned()),
+        ("tokens", if job.tokens { "included" } else { "none" }.to_owned()),
     ];
     fields.iter().try_for_each(|(name, value)| output.line(&format!("{name:16} {value}")))?;
     output.line("")?;
@@ -218,8 +221,10 @@ pub fn restored(
     if *expired > 0 {
         output.line(&format!("{expired} more rows have expired since then"))?;
     }
-    if job.settings {
-        output.line(&format!("users, roles and balance policy {restored}; tokens are not backed up"))?;
+    if job.tokens {
+        output.line(&format!("users, roles, tokens and balance policy {restored}"))?;
+    } else if job.settings {
+        output.line(&format!("users, roles and balance policy {restored}; tokens need --with-tokens"))?;
     }
     Ok(())
 }

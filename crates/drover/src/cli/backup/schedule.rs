@@ -7,7 +7,7 @@ use drover_backup::{Access, Cluster, Due, Error, Failures, Recipients, Repositor
 
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
-use super::{classify, close, report};
+use super::{classify, close, report, status};
 use crate::cli::exit::UsageError;
 use crate::cli::interrupt::Signals;
 use crate::cli::output::Output;
@@ -49,6 +49,7 @@ impl Scheduler<'_> {
         let (mut failures, pause) = (Failures::default(), (self.args.every / 2).min(MAX_WAIT));
         loop {
             let runner = self.args.speed.runner(&self.repository, &self.cluster).encrypt_to(self.recipients.clone());
+            let runner = runner.with_tokens(self.args.take.with_tokens);
             let started = Instant::now();
             let wait = match self.step(&runner, &mut failures, output).await.map_err(anyhow::Error::downcast::<Error>) {
                 Ok(wait) => wait,
@@ -90,6 +91,7 @@ impl Scheduler<'_> {
         };
         // A prune that fails is no reason to stop taking backups.
         failures.clear();
+        status::announce(runner, &created, &self.args.take, Some(self.args.every)).await;
         report::created(self.global, &created, output)?;
         output.flush()?;
         if let Some(age) = self.args.keep_for {

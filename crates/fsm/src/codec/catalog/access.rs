@@ -65,6 +65,12 @@ pub(super) fn encode_command(command: &AccessCommand) -> pb::AccessCommand {
         },
         AccessCommand::CreateToken(token) => Command::CreateToken(encode_token(token)),
         AccessCommand::RevokeToken(id) => Command::RevokeToken(id.0),
+        AccessCommand::ExtendToken { id, ttl_ms } => {
+            Command::ExtendToken(pb::ExtendToken { id: id.0, ttl_ms: *ttl_ms })
+        }
+        AccessCommand::ImportTokens(tokens) => {
+            Command::ImportTokens(pb::ImportTokens { tokens: tokens.iter().map(encode_token).collect() })
+        }
     };
     pb::AccessCommand { command: Some(command) }
 }
@@ -89,6 +95,12 @@ pub(super) fn decode_command(message: pb::AccessCommand) -> Result<AccessCommand
         Command::DeleteRole(name) => Ok(AccessCommand::Role(name, Edit::Delete)),
         Command::CreateToken(token) => decode_token(token).map(AccessCommand::CreateToken),
         Command::RevokeToken(id) => Ok(AccessCommand::RevokeToken(TokenId(id))),
+        Command::ExtendToken(pb::ExtendToken { id, ttl_ms }) => {
+            Ok(AccessCommand::ExtendToken { id: TokenId(id), ttl_ms })
+        }
+        Command::ImportTokens(pb::ImportTokens { tokens }) => {
+            tokens.into_iter().map(decode_token).collect::<Result<_, _>>().map(AccessCommand::ImportTokens)
+        }
     }
 }
 
@@ -188,6 +200,9 @@ mod tests {
             (AccessCommand::Role("r".into(), Edit::Delete), field(10, b"r")),
             (AccessCommand::CreateToken(token().0), field(11, &token().1)),
             (AccessCommand::RevokeToken(TokenId(9)), vec![96, 9]),
+            (AccessCommand::ExtendToken { id: TokenId(9), ttl_ms: Some(5) }, field(13, &[8, 9, 16, 5])),
+            (AccessCommand::ExtendToken { id: TokenId(9), ttl_ms: None }, field(13, &[8, 9])),
+            (AccessCommand::ImportTokens(vec![token().0]), field(14, &field(1, &token().1))),
         ];
         for (command, bytes) in users.chain(roles).chain(others) {
             assert_eq!(encode_command(&command).encode_to_vec(), bytes);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_catalog::{Hold, HoldCommand};
+use drover_catalog::{Hold, HoldCommand, LastBackup};
 use drover_hlc::Timestamp;
 use drover_wire::proto::storage::v1 as pb;
 use pb::hold_command::Command;
@@ -19,6 +19,8 @@ pub(super) fn encode_command(command: &HoldCommand) -> pb::HoldCommand {
         }
         HoldCommand::Release { name } => Command::Release(name),
         HoldCommand::AdvanceFloor { to } => Command::AdvanceFloor(to.raw()),
+        HoldCommand::RecordBackup(last) => Command::RecordBackup(encode_backup(&last)),
+        HoldCommand::RetireRepository(label) => Command::RetireRepository(label),
     };
     pb::HoldCommand { command: Some(command) }
 }
@@ -33,6 +35,8 @@ pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, St
         }
         Command::Release(name) => HoldCommand::Release { name },
         Command::AdvanceFloor(to) => HoldCommand::AdvanceFloor { to: Timestamp::from_raw(to) },
+        Command::RecordBackup(last) => HoldCommand::RecordBackup(decode_backup(last)),
+        Command::RetireRepository(label) => HoldCommand::RetireRepository(label),
     })
 }
 
@@ -45,6 +49,15 @@ pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
     Ok(Arc::new(Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor)))
 }
 
+pub(super) fn encode_backup(last: &LastBackup) -> pb::LastBackup {
+    let LastBackup { repository, id, at, period_ms, .. } = last.clone();
+    pb::LastBackup { repository, id, at: at.raw(), period_ms }
+}
+
+pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
+    LastBackup::new(last.repository, last.id, Timestamp::from_raw(last.at), last.period_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use drover_catalog::{CatalogReply, CatalogRow};
@@ -54,10 +67,23 @@ mod tests {
     use super::*;
     use crate::state::tests::ts;
 
+    fn last_backup() -> LastBackup {
+        LastBackup::new("r".into(), "i".into(), ts(5), 7)
+    }
+
+    #[test]
+    fn golden_bytes_of_a_last_backup() {
+        let (stored, key) = (CatalogRow::LastBackup(last_backup()), [52, b'r']);
+        let bytes: &[u8] = &[162, 3, 10, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7];
+        assert_eq!(row::encode_key(&stored.key()), key);
+        assert_eq!(row::encode(&stored), bytes);
+        assert_eq!(row::decode(&key, bytes.into()).unwrap(), stored);
+    }
+
     #[test]
     fn golden_bytes_of_commands() {
         let name = || "h".to_owned();
-        let table: [(_, &[u8]); 4] = [
+        let table: [(_, &[u8]); 6] = [
             (
                 HoldCommand::Set { name: name(), at: ts(5), or_later: true, lease_ms: 7 },
                 &[10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7],
@@ -68,6 +94,8 @@ mod tests {
             ),
             (HoldCommand::Release { name: name() }, &[26, 1, b'h']),
             (HoldCommand::AdvanceFloor { to: ts(5) }, &[32, 5]),
+            (HoldCommand::RecordBackup(last_backup()), &[42, 10, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7]),
+            (HoldCommand::RetireRepository(name()), &[50, 1, b'h']),
         ];
         for (command, bytes) in table {
             assert_eq!(encode_command(&command).encode_to_vec(), bytes);

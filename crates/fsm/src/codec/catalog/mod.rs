@@ -73,6 +73,9 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
             floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
         }
+        CatalogPart::LastBackups => {
+            catalog.last_backups().cloned().map(CatalogRow::LastBackup).map(stored).take(limit).collect()
+        }
         CatalogPart::Keyspaces => {
             let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
             let records = catalog.keyspaces().cloned().map(CatalogRow::Keyspace);

@@ -29,6 +29,7 @@ pub fn cases() -> Vec<Case> {
         expires_unix_ms: 2,
     };
     let (edit, request_id) = (AccessEdit::Put.into(), "q".into());
+    let tokens = vec![ExportedToken { info: Some(token.clone()), hash: "h".into() }];
     vec![
         case("WhoAmIResponse/all", me),
         case("ChangeUserRequest/create", change(AccessEdit::Create)),
@@ -39,11 +40,34 @@ pub fn cases() -> Vec<Case> {
         case("Grant/keyspace", Grant { keyspace: "s".into(), ..grant(grant::Kind::Read, "a") }),
         case("AccessChanged/all", AccessChanged { changed: true }),
         case("ListAccessRequest/all", ListAccessRequest { timeout_ms: 5 }),
-        case("ListAccessResponse/all", ListAccessResponse { users: vec![user], roles: vec![role] }),
-        case("CreateTokenRequest/all", CreateTokenRequest { user: "u".into(), ttl_ms: 1, timeout_ms: 5 }),
+        case("ListAccessResponse/all", ListAccessResponse { users: vec![user], roles: vec![role], tokens: vec![] }),
+        case(
+            "CreateTokenRequest/all",
+            CreateTokenRequest { user: "u".into(), ttl_ms: 1, never_expires: false, timeout_ms: 5 },
+        ),
         case("CreateTokenResponse/all", CreateTokenResponse { token: "t".into(), info: Some(token.clone()) }),
         case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),
         case("ListTokensResponse/all", ListTokensResponse { tokens: vec![token] }),
+        case("CreateTokenRequest/never", CreateTokenRequest { never_expires: true, ..Default::default() }),
+        case(
+            "ExtendTokenRequest/all",
+            ExtendTokenRequest {
+                id: "i".into(),
+                ttl_ms: 1,
+                never_expires: true,
+                request_id: "q".into(),
+                timeout_ms: 5,
+            },
+        ),
+        case("ListAccessResponse/tokens", ListAccessResponse { tokens: tokens.clone(), ..Default::default() }),
+        case("ImportTokensRequest/all", ImportTokensRequest { tokens, request_id: "q".into(), timeout_ms: 5 }),
+        case(
+            "NodeStatus/expiring_tokens",
+            NodeStatus {
+                expiring_tokens: vec![ExpiringToken { id: "i".into(), user: "u".into(), remaining_ms: -1 }],
+                ..Default::default()
+            },
+        ),
         case("RevokeTokenRequest/all", RevokeTokenRequest { id: "i".into(), request_id: "q".into(), timeout_ms: 5 }),
     ]
 }

@@ -12,6 +12,7 @@ use super::{Case, case};
 pub fn cases() -> Vec<Case> {
     let ts = Timestamp::from_raw;
     let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into() };
+    let last = || LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7 };
     let cursor = || kv::ChangesCursor::new("k", ts(4));
     let query = kv::ChangesQuery::new(Interval::point("k"), ts(1), ts(5)).resume(cursor()).page(7, 8);
     let mut page = kv::ChangesPage::default();
@@ -57,6 +58,20 @@ pub fn cases() -> Vec<Case> {
         case("ReleaseHoldResponse/all", ReleaseHoldResponse { released: true }),
         case("ListHoldsRequest/all", ListHoldsRequest { timeout_ms: 8 }),
         case("ListHoldsResponse/all", ListHoldsResponse { holds: vec![hold()], gc_floor: 4, now: 6 }),
+        case("RecordBackupRequest/all", RecordBackupRequest { backup: Some(last()), timeout_ms: 8 }),
+        case(
+            "RetireRepositoryRequest/all",
+            RetireRepositoryRequest {
+                repository: "r".into(),
+                request_id: "id".into(),
+                actor: "me".into(),
+                timeout_ms: 8,
+            },
+        ),
+        case("BackupsChanged/all", BackupsChanged { changed: true }),
+        case("ListLastBackupsRequest/all", ListLastBackupsRequest { timeout_ms: 8 }),
+        case("ListLastBackupsResponse/all", ListLastBackupsResponse { backups: vec![last()], now: 6 }),
+        call("GroupRequest/catalog_last_backups", GroupOp::ReadCatalog { part: CatalogPart::LastBackups, limit: 2 }),
         case("ChangesRequest/timeout", ChangesRequest { read_ts: 5, timeout_ms: 8, ..Default::default() }),
         case("Mutation/put_until", Mutation { key: "k".into(), update: Some(put) }),
         call("GroupRequest/put_until", commit(kv::Update::until("v".into(), ts(9)).unwrap())),

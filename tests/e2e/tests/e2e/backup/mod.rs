@@ -5,6 +5,7 @@ mod keyspaces;
 mod pairs;
 mod placement;
 mod schedule;
+mod status;
 mod stores;
 mod undo;
 mod workload;

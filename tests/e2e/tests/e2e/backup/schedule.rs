@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::*;
 
 /// Reads up to a line that contains `part`, and no further.
-async fn read_until(stream: &mut Option<impl AsyncRead + Unpin>, part: &str) {
+pub(super) async fn read_until(stream: &mut Option<impl AsyncRead + Unpin>, part: &str) {
     let mut lines = BufReader::with_capacity(1, stream.as_mut().unwrap()).lines();
     let found = async { while !lines.next_line().await.unwrap().expect("the schedule runs").contains(part) {} };
     timeout(TIMEOUT, found).await.expect(part);

@@ -11,6 +11,7 @@
 //!     | 40 | …                  users, roles and tokens: see `access.rs`
 //!     | 50 | name               a hold
 //!     | 51                      the garbage collection floor
+//!     | 52 | label              the last backup in a repository
 //!     | 80                      the keyspace registry
 //!     | 81 | id (8, BE)         a keyspace
 //! ```
@@ -57,6 +58,7 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::Access(key) => access::encode_key(key),
         RowKey::Hold(name) => [&[50][..], name.as_bytes()].concat(),
         RowKey::GcFloor => vec![51],
+        RowKey::LastBackup(label) => [&[52][..], label.as_bytes()].concat(),
         RowKey::Registry => vec![80],
         RowKey::Keyspace(id) => numbered(81, (*id).into()),
     }
@@ -102,6 +104,7 @@ pub fn encode(row: &CatalogRow) -> Bytes {
         CatalogRow::Access(row) => Row::Access(access::encode_row(row)),
         CatalogRow::Hold(row) => Row::Hold(hold::encode(row)),
         CatalogRow::GcFloor(floor) => Row::GcFloor(floor.raw()),
+        CatalogRow::LastBackup(row) => Row::LastBackup(hold::encode_backup(row)),
         CatalogRow::Registry(registry) => Row::Registry(keyspace::encode_registry(registry)),
         CatalogRow::Keyspace(record) => Row::Keyspace(keyspace::encode(record)),
     };
@@ -164,6 +167,7 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         Row::Access(row) => CatalogRow::Access(access::decode_row(row)?),
         Row::Hold(row) => CatalogRow::Hold(hold::decode(row)?),
         Row::GcFloor(floor) => CatalogRow::GcFloor(Timestamp::from_raw(floor)),
+        Row::LastBackup(row) => CatalogRow::LastBackup(hold::decode_backup(row)),
         Row::Registry(registry) => CatalogRow::Registry(keyspace::decode_registry(registry)?),
         Row::Keyspace(record) => CatalogRow::Keyspace(keyspace::decode(record)?),
     })

@@ -1,0 +1,32 @@
+//! Tells the cluster of a complete backup, so that its metrics show when backups stop.
+
+use std::time::Duration;
+
+use drover_client::Reason;
+
+use crate::cluster::{is_temporary, retry};
+use crate::format::checksum;
+use crate::{BackupJob, Connection, Result, Runner};
+
+impl Runner {
+    /// Records a complete backup in the cluster, with the `period` of its schedule if it has one. Without a `label`, it
+    /// does nothing if the cluster's version is too low for such records.
+    pub async fn announce(&self, job: &BackupJob, label: Option<&str>, period: Option<Duration>) -> Result<()> {
+        let Some(Connection { client, .. }) = self.cluster.connection() else { return Ok(()) };
+        let (chosen, id) = (label.map_or_else(|| self.default_label(job), str::to_owned), job.id.to_string());
+        match retry!(client.record_backup(&chosen, &id, job.at, period)) {
+            Ok(()) => Ok(()),
+            Err(error) if error.is_unauthenticated() || error.is_permission_denied() => Err(error.into()),
+            Err(error) if error.reason == Reason::FailedPrecondition && label.is_none() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// A digest, so that nodes learn no path. It covers the keys, or a backup of a few would hide the lack of the others.
+    fn default_label(&self, BackupJob { keyspace, range, .. }: &BackupJob) -> String {
+        let (location, keyspace) = (self.repository.canonical_name(), keyspace.as_deref().unwrap_or_default());
+        let end = range.end().as_key().cloned().unwrap_or_default();
+        let parts = [location.as_bytes(), keyspace.as_bytes(), &range.start()[..], &end[..]];
+        format!("repo-{:08x}", checksum(&parts.join(&0)) >> 32)
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads and writes a cluster's settings, with or without the hashes of its tokens.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_client::Interval;
+
+use crate::cluster::{is_temporary, retry};
+use crate::error::refuse;
+use crate::{BackupJob, Connection, CreateOptions, RestoreJob, Result, Runner, Settings};
+
+impl Runner {
+    /// Checks that a backup can include the tokens, if it should.
+    pub(crate) async fn check_token_backup(&self, options: &CreateOptions) -> Result<()> {
+        if !self.with_tokens {
+            return Ok(());
+        }
+        if self.recipients.is_empty() {
+            refuse!("only an encrypted backup can include tokens; nothing was changed; pass --recipient");
+        }
+        if options.keyspace.is_some() || options.range != Interval::all() {
+            refuse!("only a backup of all keys can include tokens; nothing was changed; omit --keyspace and the range");
+        }
+        self.export_tokens().await.map(drop)
+    }
+
+    /// Needs the same role and cluster version as an import.
+    pub(crate) async fn export_tokens(&self) -> Result<Bytes> {
+        let client = &self.token_connection()?.client;
+        Ok(retry!(client.export_access_with_tokens())?)
+    }
+
+    pub(crate) async fn read_settings(&self, job: &BackupJob) -> Result<Settings> {
+        let mut settings = self.cluster.settings().await?;
+        if job.tokens {
+            // A resumed job comes from the repository, which others may have changed.
+            if self.recipients.is_empty() {
+                refuse!("it would store tokens without encryption");
+            }
+            settings.access = self.export_tokens().await?;
+        }
+        Ok(settings)
+    }
+
+    /// Returns warnings about what was left out.
+    pub(crate) async fn write_settings(&self, job: &RestoreJob, settings: &Settings) -> Result<Vec<String>> {
+        let (missing, expired) = if job.tokens {
+            let connection = self.token_connection()?;
+            connection.set_policies(settings).await?;
+            let imported = retry!(connection.client.import_access_with_tokens(&settings.access))?;
+            (imported.missing_keyspaces, imported.expired_tokens.into_iter().map(|token| token.user).collect())
+        } else {
+            (self.cluster.set_settings(settings).await?, BTreeSet::new())
+        };
+        let grants = |name| format!("the cluster has no keyspace {name}, so the grants on it were not restored");
+        let tokens = |user| format!("a token of user {user} has expired since the backup, so it was not restored");
+        Ok(missing.iter().map(grants).chain(expired.iter().map(tokens)).collect())
+    }
+
+    fn token_connection(&self) -> Result<&Connection> {
+        let Some(connection) = self.cluster.connection() else {
+            refuse!("this cluster cannot export or import tokens; nothing was changed");
+        };
+        Ok(connection)
+    }
+}

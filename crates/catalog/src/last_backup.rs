@@ -1,0 +1,44 @@
+//! The last backup in each repository, as its runner reported it. Only monitoring reads these records.
+
+use drover_hlc::Timestamp;
+
+use crate::{Catalog, Version};
+
+/// The cluster version that added [`LastBackup`].
+pub const LAST_BACKUPS_SINCE: Version = Version::new(0, 5);
+
+/// The newest complete backup in a repository. The record outlasts the backup's hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastBackup {
+    /// The repository's label, which cannot be a path or a URL.
+    pub repository: String,
+    /// The backup's id.
+    pub id: String,
+    /// The backup's snapshot.
+    pub at: Timestamp,
+    /// The time between scheduled backups. Zero if no schedule has reported one.
+    pub period_ms: u64,
+}
+
+impl LastBackup {
+    /// Creates a record.
+    pub fn new(repository: String, id: String, at: Timestamp, period_ms: u64) -> Self {
+        Self { repository, id, at, period_ms }
+    }
+
+    /// Checks the label of a repository.
+    ///
+    /// # Errors
+    /// What a label must look like.
+    pub fn check_label(label: &str) -> Result<(), String> {
+        crate::access::check_name("repository", label)
+    }
+}
+
+impl Catalog {
+    /// The last backup in each repository, ordered by label.
+    pub fn last_backups(&self) -> impl Iterator<Item = &LastBackup> {
+        self.contents.iter().flat_map(|contents| contents.holds.backups.values())
+    }
+}

@@ -1,0 +1,85 @@
+//! The cluster's record of the last backup in each repository, for monitoring. It needs cluster version 0.5.
+
+use std::time::Duration;
+
+use drover_hlc::Timestamp;
+use drover_kv::Error;
+use drover_wire::proto::v1;
+
+use crate::Client;
+use crate::holds::millis;
+use crate::membership::request_id;
+
+/// The newest complete backup in a repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastBackup {
+    /// The repository's label.
+    pub repository: String,
+    /// The backup's id.
+    pub id: String,
+    /// The backup's snapshot.
+    pub at: Timestamp,
+    /// The age of that snapshot by the cluster's time.
+    pub age: Duration,
+    /// The time between backups, if a schedule takes them.
+    pub period: Option<Duration>,
+}
+
+impl Client {
+    /// Records that the backup `id` of the snapshot `at` is complete, unless a newer one is recorded under this label.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` or `TIMESTAMP_IN_FUTURE`. Unknown if a response was lost; the call is safe to repeat.
+    pub async fn record_backup(
+        &self,
+        label: &str,
+        id: &str,
+        at: Timestamp,
+        period: Option<Duration>,
+    ) -> Result<(), Error> {
+        let (at, period_ms) = (at.raw(), period.map_or(0, millis));
+        let call = self.call_any_node(|node, timeout_ms| {
+            let backup = Some(v1::LastBackup { repository: label.to_owned(), id: id.to_owned(), at, period_ms });
+            let mut history = node.history();
+            async move { history.record_backup(v1::RecordBackupRequest { backup, timeout_ms }).await }
+        });
+        call.await.map(drop)
+    }
+
+    /// Stops monitoring a repository until its next backup, and returns whether it was monitored.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`. Unknown if a response was lost.
+    pub async fn retire_repository(&self, label: &str, actor: &str) -> Result<bool, Error> {
+        let request_id = request_id();
+        let call = self.call_any_node(|node, timeout_ms| {
+            let (repository, request_id, actor) = (label.to_owned(), request_id.clone(), actor.to_owned());
+            let request = v1::RetireRepositoryRequest { repository, request_id, actor, timeout_ms };
+            let mut history = node.history();
+            async move { history.retire_repository(request).await }
+        });
+        Ok(call.await?.changed)
+    }
+
+    /// Lists the last backup in each repository, by label.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn last_backups(&self) -> Result<Vec<LastBackup>, Error> {
+        let call = self.read_any_node(|node, timeout_ms| {
+            let mut history = node.history();
+            async move { history.list_last_backups(v1::ListLastBackupsRequest { timeout_ms }).await }
+        });
+        let v1::ListLastBackupsResponse { backups, now } = call.await?;
+        let unix_ms = |raw| Timestamp::from_raw(raw).physical().unix_ms();
+        let decode = |v1::LastBackup { repository, id, at, period_ms }| LastBackup {
+            repository,
+            id,
+            at: Timestamp::from_raw(at),
+            age: Duration::from_millis(unix_ms(now).saturating_sub(unix_ms(at))),
+            period: (period_ms > 0).then(|| Duration::from_millis(period_ms)),
+        };
+        Ok(backups.into_iter().map(decode).collect())
+    }
+}

@@ -1,0 +1,32 @@
+//! Warns of the tokens in use that expire soon or have expired.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drover_wire::proto::v1::ExpiringToken;
+
+use super::cluster::Cluster;
+
+/// One warning for each token, however many nodes see it. The earliest comes first.
+pub fn warnings(cluster: &Cluster) -> Vec<String> {
+    let all = cluster.up.values().flat_map(|node| &node.expiring_tokens).map(|token| (&token.id, token));
+    let mut tokens: Vec<_> = all.collect::<BTreeMap<_, _>>().into_values().collect();
+    tokens.sort_by_key(|token| token.remaining_ms);
+    tokens.into_iter().map(warning).collect()
+}
+
+fn warning(ExpiringToken { id, user, remaining_ms }: &ExpiringToken) -> String {
+    let seconds = remaining_ms.unsigned_abs() / 1_000;
+    let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
+    let time = humantime::format_duration(Duration::from_secs(seconds / unit * unit));
+    match remaining_ms {
+        1.. => format!(
+            "token {id} of user {user} is in use and expires in {time}; run `drover token extend {id}`, or replace and \
+             revoke it"
+        ),
+        _ => format!(
+            "token {id} of user {user} is in use but expired {time} ago; give its clients a new one from `drover token \
+             create {user}`, then run `drover token revoke {id}`"
+        ),
+    }
+}

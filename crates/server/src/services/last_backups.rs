@@ -1,0 +1,62 @@
+//! The calls of `drover.v1.History` on the last backup in each repository.
+
+use std::time::Instant;
+
+use drover_catalog::{
+    CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup, RequestId,
+};
+use drover_front::Front;
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1;
+use drover_wire::{CatalogPart, WireError};
+
+use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
+
+pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
+    let deadline = deadline(request.timeout_ms);
+    let command = record_command(request, front.coordinator().fresh_timestamp(deadline).await?)?;
+    propose(front, RequestId::default(), String::new(), command, deadline).await
+}
+
+/// Refuses a time in the future, which would hide a stopped schedule.
+pub(super) fn record_command(request: v1::RecordBackupRequest, now: Timestamp) -> Result<HoldCommand, Error> {
+    let v1::LastBackup { repository, id, at, period_ms } = request.backup.ok_or(WireError::Missing("backup"))?;
+    let at = Timestamp::from_raw(at);
+    if at > now {
+        let message = format!("{at} is after the cluster's time, {now}; nothing was changed; send the snapshot's time");
+        return Err(Error::definite(Reason::TimestampInFuture, message));
+    }
+    Ok(HoldCommand::RecordBackup(LastBackup::new(repository, id, at, period_ms)))
+}
+
+pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) -> Result<v1::BackupsChanged, Error> {
+    let (id, command) = (request_id(&request.request_id)?, HoldCommand::RetireRepository(request.repository));
+    propose(front, id, request.actor, command, deadline(request.timeout_ms)).await
+}
+
+pub(super) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {
+    let deadline = deadline(timeout_ms);
+    require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
+    let mut backups = Vec::new();
+    for row in front.coordinator().read_catalog(CatalogPart::LastBackups, u32::MAX, deadline).await? {
+        if let CatalogRow::LastBackup(LastBackup { repository, id, at, period_ms, .. }) = row {
+            backups.push(v1::LastBackup { repository, id, at: at.raw(), period_ms });
+        }
+    }
+    Ok(v1::ListLastBackupsResponse { backups, now: front.coordinator().fresh_timestamp(deadline).await?.raw() })
+}
+
+async fn propose(
+    front: &Front,
+    id: RequestId,
+    named: String,
+    command: HoldCommand,
+    deadline: Instant,
+) -> Result<v1::BackupsChanged, Error> {
+    require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
+    match front.change_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await? {
+        CatalogReply::Done { changed } => Ok(v1::BackupsChanged { changed }),
+        other => Err(unexpected_reply(&other)),
+    }
+}
