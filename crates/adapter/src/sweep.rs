@@ -67,6 +67,16 @@ pub trait Layout: Sync {
 }
 
 impl Store {
+    /// Sweeps only what its transactions have discarded so far. Use it instead of [`Store::sweep`].
+    pub fn sweep_discarded<'a>(&'a self, layout: &'a dyn Layout) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut hints = self.discarded.lock().await;
+            while let Ok(range) = hints.try_recv() {
+                Sweeper { store: self, layout }.follow(range).await;
+            }
+        })
+    }
+
     /// Deletes dead generations until the attachment ends.
     pub fn sweep<'a>(&'a self, layout: &'a dyn Layout) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -88,9 +98,13 @@ struct Sweeper<'a> {
 impl Sweeper<'_> {
     async fn follow_hints(&self) {
         loop {
-            if let Err(error) = self.sweep(self.store.discarded().await, usize::MAX).await {
-                tracing::debug!(%error, "failed to sweep a discarded range; leaving it to the walk");
-            }
+            self.follow(self.store.discarded().await).await;
+        }
+    }
+
+    async fn follow(&self, hint: Interval) {
+        if let Err(error) = self.sweep(hint, usize::MAX).await {
+            tracing::debug!(%error, "failed to sweep a discarded range; leaving it to the walk");
         }
     }
 

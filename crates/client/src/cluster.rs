@@ -5,8 +5,8 @@ use std::time::Duration;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{
-    CompareDigestsRequest, GetNodeStatusRequest, GetStatusRequest, GetStatusResponse, GroupTopology, NodeStatus,
-    ReplicaDigest, TransferLeaderRequest, WatchTopologyRequest,
+    CollectDiagnosticsRequest, CompareDigestsRequest, GetNodeStatusRequest, GetStatusRequest, GetStatusResponse,
+    GroupTopology, NodeDiagnostics, NodeStatus, ReplicaDigest, TransferLeaderRequest, WatchTopologyRequest,
 };
 use drover_wire::status_to_error;
 use tokio::time::Instant;
@@ -73,6 +73,29 @@ impl Client {
             .map_err(|_| timeout_error(&node, self.deadline()).for_read())?
             .map_err(|status| node_error(&node, &status).for_read())?;
         response.into_inner().node.ok_or_else(|| Error::definite(Reason::Internal, "the response contains no node"))
+    }
+
+    /// Returns each node's settings, metrics and recent warnings, or why they are missing. Needs no majority. One node
+    /// asks the others, and the client then tries those that it could not reach.
+    ///
+    /// # Errors
+    /// If no node responds. Always definite.
+    pub async fn diagnostics(&self) -> Result<Vec<NodeDiagnostics>, Error> {
+        let all = self.read_any_node(|node, timeout_ms| {
+            let mut service = node.diagnostics();
+            async move { service.collect(CollectDiagnosticsRequest { only_local: false, timeout_ms }).await }
+        });
+        let completed = all.await?.nodes.into_iter().map(|report| async move {
+            if report.error.is_empty() { report } else { self.ask_directly(&report).await.unwrap_or(report) }
+        });
+        Ok(futures::future::join_all(completed).await)
+    }
+
+    async fn ask_directly(&self, silent: &NodeDiagnostics) -> Option<NodeDiagnostics> {
+        let node = Node::new(&silent.grpc_address, None, MIN_NODE_TIMEOUT, &self.inner.caller).ok()?;
+        let request = CollectDiagnosticsRequest { only_local: true, timeout_ms: 0 };
+        let response = tokio::time::timeout(MIN_NODE_TIMEOUT, node.diagnostics().collect(request)).await.ok()?.ok()?;
+        response.into_inner().nodes.pop().filter(|found| found.node_id == silent.node_id)
     }
 
     /// Returns the running groups and their replicas from one node's cache. Unlike [`Client::groups`], this works while

@@ -1,11 +1,11 @@
 //! Generates the example file and the reference page from the table of settings.
 
-use std::fmt::Write;
+use std::fmt::{Debug, Write};
 
 use super::read::range_text;
 use super::startup::IDS;
 use super::table::{SECTIONS, Section, Setting};
-use super::value::Kind;
+use super::value::{Kind, SettingValue};
 
 const EXAMPLE_HEAD: &str = "\
 # Configuration of one node: drover server --config drover.toml
@@ -108,6 +108,23 @@ fn reference_section(out: &mut String, section: &Section) {
         );
         line(out, &row);
     }
+}
+
+/// The value of every setting, one per line, for people to read. No setting holds a secret.
+pub fn values(config: &crate::Config) -> String {
+    let mut out = String::new();
+    config.list(&mut out);
+    out
+}
+
+pub(super) fn value<T: SettingValue + Debug>(out: &mut String, path: &str, value: &T) {
+    let text = value.magnitude().map_or_else(|| format!("{value:?}"), |number| number.to_string());
+    let mut text = text.as_str();
+    // Omit the wrappers of `Some(Zone("a"))`.
+    while let Some((_, inner)) = text.strip_suffix(')').and_then(|text| text.split_once('(')) {
+        text = inner;
+    }
+    line(out, &format!("{path} = {text}"));
 }
 
 /// Formats a value as a TOML literal.

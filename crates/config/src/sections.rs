@@ -21,6 +21,11 @@ macro_rules! sections {
             pub(super) fn read(reader: &mut Reader<'_>) -> Self {
                 Self { $( $section: crate::table::$Section::read(reader), )+ }
             }
+
+            /// Appends a line for each setting.
+            pub(super) fn list(&self, out: &mut String) {
+                $( self.$section.list(out); )+
+            }
         }
     };
 }

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use drover_catalog::keyspace::{KeyspaceCommand, SERVED_SINCE, ServedCommand};
-use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId};
+use drover_catalog::keyspace::{KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, ServedCommand};
+use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId, Version};
 use drover_keys::KeyspaceId;
 use drover_kv::{Error, Reason};
 use drover_wire::CatalogPart;
@@ -37,7 +37,11 @@ impl Coordinator {
         let kind = |command| CatalogCommandKind::Keyspace(KeyspaceCommand::Served(command));
         async move {
             // A leader of an earlier release could not decode the command, and so could not explain its refusal.
-            self.check_served_version("served keyspaces", deadline).await?;
+            let (features, since) = match command {
+                ServedCommand::SetQuota { .. } => ("quotas", QUOTAS_SINCE),
+                _ => ("served keyspaces", SERVED_SINCE),
+            };
+            self.check_features(features, since, deadline).await?;
             let unprepared = kind(command.clone());
             match &mut command {
                 ServedCommand::Create { clock: Some(clock), .. } => {
@@ -56,15 +60,19 @@ impl Coordinator {
 
     /// Checks that the cluster version allows served keyspaces, or other `features` of the same release.
     pub(crate) async fn check_served_version(&self, features: &str, deadline: Instant) -> Result<(), Error> {
+        self.check_features(features, SERVED_SINCE, deadline).await
+    }
+
+    async fn check_features(&self, features: &str, since: Version, deadline: Instant) -> Result<(), Error> {
         let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) => meta.cluster_version,
             _ => None,
         };
         match version {
-            Some(version) if version >= SERVED_SINCE => Ok(()),
+            Some(version) if version >= since => Ok(()),
             Some(version) => {
                 let message = format!(
-                    "{features} need cluster version {SERVED_SINCE}, but it is {version}; nothing was changed; \
+                    "{features} need cluster version {since}, but it is {version}; nothing was changed; \
                      upgrade all nodes, and run `drover compat unfreeze` if the version is frozen"
                 );
                 Err(Error::definite(Reason::FailedPrecondition, message))

@@ -15,6 +15,8 @@ use super::{
 use crate::durable;
 
 const PENDING: &str = "identity.pending";
+/// What a directory may hold while it waits for a cluster.
+pub(super) const FILES: [&str; 4] = [PENDING, "identity.pending.tmp", "start.toml", "start.toml.tmp"];
 
 /// A locked data directory.
 #[derive(Debug)]
@@ -43,7 +45,7 @@ impl Opened {
         if let Some(identity) = read_identity(root)? {
             return owned(root, identity, false, lock).map(Self::Owned);
         }
-        refuse_foreign(root, &[PENDING, "identity.pending.tmp", "start.toml", "start.toml.tmp"])?;
+        refuse_foreign(root, &FILES)?;
         let store = read_first_identity(root, &[PENDING])?.map_or_else(|| StoreId(rand::random()), |found| found.store);
         let pending = Identity { format: DIRECTORY_FORMAT, cluster: ClusterId([0; 16]), node: NodeId(0), store };
         // Write it again even if it exists, because a killed process may not have synced it.

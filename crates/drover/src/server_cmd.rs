@@ -1,6 +1,7 @@
 //! `drover server`: one node in the foreground.
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -25,6 +26,7 @@ const DRAIN_TIMED_OUT: u8 = 124;
 /// Below this open file limit, the stores of even a few groups are likely to run out of descriptors.
 const FEW_OPEN_FILES: u64 = 4096;
 
+const CHECK: &str = "check";
 const CONFIG: &str = "config";
 const FOUND: &str = "found";
 const INSECURE: &str = "insecure";
@@ -37,6 +39,8 @@ pub struct ServerArgs {
     file: Option<PathBuf>,
     /// Whether the node is a founding member of a new cluster.
     found: bool,
+    /// Whether only to validate the start.
+    check: bool,
     /// The node exits when this process does.
     parent: Option<u32>,
     /// Clock offset in milliseconds, for testing.
@@ -65,6 +69,10 @@ impl Args for ServerArgs {
             .long(FOUND)
             .action(ArgAction::SetTrue)
             .help("Create the cluster that [bootstrap] describes; use on the first start only");
+        let check = Arg::new(CHECK)
+            .long(CHECK)
+            .action(ArgAction::SetTrue)
+            .help("Validate the settings, certificates and data directory, and exit; changes nothing");
         let insecure = Arg::new(INSECURE)
             .long(INSECURE)
             .action(ArgAction::SetTrue)
@@ -88,7 +96,7 @@ impl Args for ServerArgs {
                  docs/reference/configuration.md.",
             )
             .args(SHORT_FLAGS.iter().map(short_arg))
-            .args([insecure, file, found, parent, shift])
+            .args([insecure, file, check, found, parent, shift])
             .args(drover_config::all().map(setting_arg))
     }
 
@@ -107,6 +115,7 @@ impl FromArgMatches for ServerArgs {
         Ok(Self {
             file: matches.get_one::<PathBuf>(CONFIG).cloned(),
             found: matches.get_flag(FOUND),
+            check: matches.get_flag(CHECK),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
             flags: drover_config::all().filter_map(given).chain(insecure).collect(),
@@ -182,6 +191,11 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
             return Ok(ExitCode::from(USAGE));
         }
     };
+    let mut options = StartOptions::default();
+    (options.found, options.expect_cluster) = (args.found, expect_cluster);
+    if args.check {
+        return check(startup, options);
+    }
     init_logging(startup.log())?;
     abort_on_panic();
     match raise_open_files() {
@@ -199,8 +213,6 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         tracing::warn!(ms, "the clock of this node is shifted; for testing only");
         node::shift_clock(ms);
     }
-    let mut options = StartOptions::default();
-    (options.found, options.expect_cluster) = (args.found, expect_cluster);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
     let ended = runtime.block_on(async {
         let shutdown = Shutdown::on_signals(startup.server().drain_timeout).context("cannot listen for signals")?;
@@ -212,6 +224,16 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         Stopped::Drained => Ok(ExitCode::SUCCESS),
         Stopped::CutOff => Ok(ExitCode::from(DRAIN_TIMED_OUT)),
     }
+}
+
+fn check(startup: Startup, options: StartOptions) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Runtime::new().context("cannot start threads")?;
+    let checked = runtime.block_on(start::check(startup, options))?;
+    checked.warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
+    let listens = checked.listens.iter().map(|(setting, address)| format!("\n{setting} = {address}"));
+    // A closed pipe must not change the verdict.
+    let _ = writeln!(std::io::stdout(), "valid; the node would {}{}", checked.action, String::from_iter(listens));
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Collects the `DROVER_*` environment variables.

@@ -60,12 +60,12 @@ pub(crate) async fn status(node: &Node, deadline: Instant, _: pb::StatusRequest)
         raft_index: revision.unsigned_abs(),
         raft_applied_index: revision.unsigned_abs(),
         raft_term: RAFT_TERM,
-        errors: problem.map(String::from).into_iter().chain(alarms).collect(),
+        errors: problem.map(String::from).into_iter().chain(alarms).chain(node.stores.quota_refusal()).collect(),
         is_learner: false,
     })
 }
 
-/// The only alarm is `NOSPACE`, which lasts exactly while disks are full. Disarming therefore lists none as cleared.
+/// The only alarm is `NOSPACE`, which lasts exactly while puts are refused. Disarming therefore lists none as cleared.
 pub(crate) async fn alarm(node: &Node, deadline: Instant, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
     let (alarm, mut alarms) = (i32::from(pb::AlarmType::Nospace), Vec::new());
     match AlarmAction::try_from(request.action) {

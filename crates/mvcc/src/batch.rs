@@ -514,6 +514,7 @@ impl<'a> Batch<'a> {
             }
         }
         let mut derived = self.store.derived();
+        derived.usage.writing(&self.base, &self.data);
         self.store.write(batch)?;
         if let Some(kept) = &self.kept {
             self.store.publish_kept(Arc::clone(kept));

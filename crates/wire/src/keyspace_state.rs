@@ -1,7 +1,7 @@
 //! Converts the keyspaces of a route map, and a group's keyspace steps, to and from storage messages.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces, Revisions, Served};
+use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces, Quota, Revisions, Served};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{Change, KeyspaceStep};
@@ -76,6 +76,11 @@ pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
         switch_ts: keyspace.switch_ts.map(Timestamp::raw),
         records_until: keyspace.records_until.raw(),
         served: keyspace.served.as_ref().map(encode_served),
+        quota: keyspace.quota.map(|Quota { bytes, exceeded_with, is_overrun, .. }| pb::KeyspaceQuota {
+            bytes,
+            exceeded_with,
+            is_overrun,
+        }),
     }
 }
 
@@ -101,6 +106,11 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
     keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);
     keyspace.records_until = Timestamp::from_raw(message.records_until);
     keyspace.served = message.served.map(decode_served);
+    keyspace.quota = message.quota.map(|stored| {
+        let mut quota = Quota::new(stored.bytes);
+        (quota.exceeded_with, quota.is_overrun) = (stored.exceeded_with, stored.is_overrun);
+        quota
+    });
     Ok(keyspace)
 }
 

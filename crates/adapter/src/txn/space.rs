@@ -29,6 +29,12 @@ impl Txn {
         self.check_space(purpose).is_ok()
     }
 
+    /// Whether the keyspace has kept growing since it exceeded its quota. Only proven consumers should then add to it.
+    pub fn is_quota_overrun(&self) -> bool {
+        let store = self.snapshot.as_ref().map(|snapshot| &snapshot.store);
+        store.is_some_and(|store| store.background.is_quota_overrun(store.attachment().id()))
+    }
+
     pub(super) fn admit_job(&self) -> Result<()> {
         let only_deletes = || self.writes.since(0).all(|key| self.writes.rows()[key].is_none());
         self.check_space(self.purpose.unwrap_or(Purpose::Adds)).or_else(|error| match self.purpose {

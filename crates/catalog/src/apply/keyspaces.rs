@@ -167,6 +167,7 @@ impl Evaluator<'_> {
             }
         }
         (record.keyspace.state, record.progressed_at) = (KeyspaceState::Dropping, self.now);
+        record.keyspace.quota = None;
         let note = note("drop-keyspace", &record, &format!("was {}", state.name()));
         Ok(match state {
             KeyspaceState::Alias => self.remove_keyspace(registry, record, note),
@@ -238,7 +239,11 @@ impl Evaluator<'_> {
     ) -> Plan {
         let before = self.contents.keyspaces.records.get(&record.keyspace.id);
         if before.is_none_or(|before| before.keyspace != record.keyspace) {
-            (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
+            registry.version = self.next_version();
+        }
+        // A quota must not interrupt the driver's step.
+        if before.is_none_or(|before| before.keyspace.without_quota() != record.keyspace.without_quota()) {
+            record.keyspace.version = self.next_version();
         }
         let record = Arc::new(record);
         let note = note.filter(|_| before != Some(&record));

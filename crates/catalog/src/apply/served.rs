@@ -1,10 +1,10 @@
-//! Commands on served keyspaces.
+//! Commands on served keyspaces, and on quotas.
 
 use drover_hlc::Timestamp;
 
 use super::Evaluator;
 use super::keyspaces::{Evaluated, check_not_dropping, note, refuse, stale};
-use crate::keyspace::{KeyspaceRecord, Registry, Revisions, Served, ServedCommand};
+use crate::keyspace::{KeyspaceRecord, Quota, Registry, Revisions, Served, ServedCommand};
 use crate::{CatalogRefusal, Version};
 
 /// From this version on, a new keyspace with revisions keeps its own history.
@@ -28,12 +28,31 @@ impl Evaluator<'_> {
                 let (history_ms, has_own_history) = (*history_ms, served.has_own_history && *history_ms > 0);
                 self.put_served(registry, record, Served { history_ms, has_own_history, ..served }, "keyspace-history")
             }
+            ServedCommand::SetQuota { name, bytes } => self.set_quota(registry, name, *bytes),
+            ServedCommand::Measured { id, used_bytes } => {
+                let mut record = KeyspaceRecord::clone(self.contents.keyspaces.records.get(id).ok_or_else(stale)?);
+                record.keyspace.quota = record.keyspace.quota.map(|quota| quota.after(*used_bytes));
+                Ok(self.put_keyspace(registry, record, None))
+            }
             ServedCommand::Compacted { id, before } => {
                 let mut record = KeyspaceRecord::clone(self.contents.keyspaces.records.get(id).ok_or_else(stale)?);
                 record.compacted_before = record.compacted_before.max(*before);
                 Ok(self.put_keyspace(registry, record, None))
             }
         }
+    }
+
+    /// A higher limit admits writes at once, until the next count.
+    fn set_quota(&self, registry: Registry, name: &str, bytes: Option<u64>) -> Evaluated {
+        let mut record = self.named_keyspace(name)?;
+        check_not_dropping(&record)?;
+        record.keyspace.quota = bytes.map(|bytes| match record.keyspace.quota {
+            Some(old) if bytes <= old.bytes => Quota { bytes, ..old },
+            Some(_) | None => Quota::new(bytes),
+        });
+        let details = bytes.map_or("no quota".to_owned(), |bytes| format!("a quota of {bytes} bytes"));
+        let note = note("keyspace-quota", &record, &details);
+        Ok(self.put_keyspace(registry, record, note))
     }
 
     fn create_served(&self, mut registry: Registry, name: &str, mut wanted: Served) -> Evaluated {

@@ -8,7 +8,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, KeyspaceId, Marker};
 
 use super::command::{check_name, check_prefix};
-use super::{FreedPrefix, Served};
+use super::{FreedPrefix, Quota, Served};
 
 /// Where the keys of a keyspace are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -72,6 +72,8 @@ pub struct Keyspace {
     pub records_until: Timestamp,
     /// The protocol that serves it, if any.
     pub served: Option<Served>,
+    /// The limit on its live data. Changing it leaves `version` as it is, because no key moves.
+    pub quota: Option<Quota>,
 }
 
 impl Keyspace {
@@ -89,6 +91,7 @@ impl Keyspace {
             switch_ts: None,
             records_until: Timestamp::ZERO,
             served: None,
+            quota: None,
         }
     }
 
@@ -100,6 +103,10 @@ impl Keyspace {
     /// Whether a node may still follow the previous value of `refuse` or [`Served::attached`].
     pub fn is_legacy_pending(&self) -> bool {
         self.legacy_since == Timestamp::MAX
+    }
+
+    pub(crate) fn without_quota(&self) -> Self {
+        Self { quota: None, ..self.clone() }
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -161,6 +168,13 @@ impl Keyspaces {
     /// The map version of the last change, or zero if there never was a keyspace.
     pub fn version(&self) -> CatalogVersion {
         self.version
+    }
+
+    /// Whether nothing but quotas differs, so that both translate every key alike.
+    pub fn translates_like(&self, other: &Self) -> bool {
+        self.version == other.version
+            || (&self.marker, self.is_reserved, &self.freed) == (&other.marker, other.is_reserved, &other.freed)
+                && self.iter().map(Keyspace::without_quota).eq(other.iter().map(Keyspace::without_quota))
     }
 
     /// The bytes of the [`Marker`], once it is drawn.

@@ -18,6 +18,7 @@
 mod command;
 mod freed;
 mod map;
+mod quota;
 mod record;
 mod revisions;
 mod served;
@@ -33,6 +34,7 @@ use drover_keys::CatalogVersion;
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
 pub use self::freed::FreedPrefix;
 pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
+pub use self::quota::{QUOTAS_SINCE, Quota};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
 pub use self::served::{SERVED_SINCE, Served, ServedCommand};

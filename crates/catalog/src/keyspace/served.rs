@@ -47,6 +47,9 @@ impl Served {
 }
 
 /// Changes a served keyspace. The sender must have seen the cluster version reach [`SERVED_SINCE`].
+///
+/// The commands on quotas apply to any named keyspace. They are here because the released [`super::KeyspaceCommand`]
+/// is exhaustive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServedCommand {
@@ -64,12 +67,16 @@ pub enum ServedCommand {
     SetHistory { name: String, history_ms: u64 },
     /// Records that the protocol reads no snapshot below `before`.
     Compacted { id: u32, before: Timestamp },
+    /// Sets or removes a quota. Needs [`super::QUOTAS_SINCE`].
+    SetQuota { name: String, bytes: Option<u64> },
+    /// Compares a count of the keyspace's live data with its quota. Needs [`super::QUOTAS_SINCE`].
+    Measured { id: u32, used_bytes: u64 },
 }
 
 impl ServedCommand {
     /// Whether a node sends the command. It is idempotent, so its reply is not recorded.
     pub(super) fn is_internal(&self) -> bool {
-        matches!(self, Self::Create { importing: false, .. } | Self::Compacted { .. })
+        matches!(self, Self::Create { importing: false, .. } | Self::Compacted { .. } | Self::Measured { .. })
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
@@ -83,7 +90,9 @@ impl ServedCommand {
                 Err(format!("the revision is {last}; 0 to {MAX_IMPORTED_REVISION} are allowed"))
             }
             Self::Attach { name, .. } | Self::Detach { name } | Self::SetHistory { name, .. } => check_name(name),
-            Self::Compacted { .. } => Ok(()),
+            Self::SetQuota { bytes: Some(0), .. } => Err("a quota must be at least 1 byte".to_owned()),
+            Self::SetQuota { name, .. } => check_name(name),
+            Self::Compacted { .. } | Self::Measured { .. } => Ok(()),
         }
     }
 }

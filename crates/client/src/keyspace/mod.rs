@@ -5,6 +5,7 @@
 
 mod admin;
 mod locations;
+mod quota;
 mod served;
 
 use std::sync::Arc;

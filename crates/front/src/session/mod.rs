@@ -18,6 +18,7 @@
 mod access;
 mod backend;
 mod execute;
+mod quota;
 mod reader;
 mod served;
 mod space;

@@ -36,7 +36,7 @@ impl Session {
     }
 
     /// Checks that the groups of `keys` have space for this session's puts, even after `bytes` more. Iterates only while
-    /// some disk is full.
+    /// some disk is full. New data also needs a keyspace that is within its quota.
     ///
     /// # Errors
     /// A definite `DISK_FULL`.
@@ -58,6 +58,10 @@ impl Session {
     ) -> Result<(), Error> {
         let front = self.front()?;
         front.check_own_disk_until_peers_are_known(disk_use)?;
+        let mut keys = keys.peekable();
+        if disk_use == DiskUse::Permanent && keys.peek().is_some() {
+            self.check_quota(keyspace)?;
+        }
         let groups = keys.filter_map(|key| front.coordinator().group_in(keyspace, key));
         refusing_nodes(front, groups, disk_use, bytes).first().map_or(Ok(()), |node| Err(no_space(*node, disk_use)))
     }
@@ -71,7 +75,16 @@ impl Session {
     }
 
     /// Checks the groups that a request writes, and returns the use for which this node's own disk must have space.
-    pub(super) fn admit_to_groups(&self, keyspace: KeyspaceId, keys: Keys<'_>, own: DiskUse) -> Result<DiskUse, Error> {
+    pub(super) fn admit_to_groups(
+        &self,
+        keyspace: KeyspaceId,
+        keys: Keys<'_>,
+        own: DiskUse,
+        is_renewal: bool,
+    ) -> Result<DiskUse, Error> {
+        if own == DiskUse::Permanent && self.caller.binding().is_none() && !is_renewal {
+            self.check_native_quota(keyspace, keys)?;
+        }
         if own == DiskUse::Negligible || self.caller.binding().is_none() {
             return Ok(own);
         }

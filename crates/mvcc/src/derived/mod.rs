@@ -4,11 +4,12 @@
 //! |---|---|---|
 //! | `recent` | the keys and timestamps of the last writes | a watch after a change of leader or owner |
 //! | `cache` | the *head* of each key's newest version, in ranges of large values | scans that need no whole values |
+//! | `usage` | the live bytes of chosen ranges | quotas |
 //!
 //! # Invariants
 //!
 //! - Nothing here is stored or sent, and apply never reads it. Losing any of it costs only time.
-//! - A batch is written and recorded under one lock. So both parts know every batch that a snapshot contains, and
+//! - A batch is written and recorded under one lock. So all parts know every batch that a snapshot contains, and
 //!   RocksDB's sequence numbers identify those that it lacks.
 
 mod cache;
@@ -17,6 +18,7 @@ mod head;
 mod pool;
 mod recent;
 mod scan;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +29,7 @@ pub use self::head::{Head, HeadKey, VisitHead};
 pub(crate) use self::pool::Pools;
 use self::recent::RecentWrites;
 pub(crate) use self::scan::HeadScan;
+use self::usage::Usage;
 use crate::bounds::PhysicalRange;
 use crate::gc::EffectiveRules;
 
@@ -38,11 +41,16 @@ pub(crate) struct Sequence(pub u64);
 pub(crate) struct Derived {
     pub recent: RecentWrites,
     heads: HeadCache,
+    pub usage: Usage,
 }
 
 impl Derived {
     pub fn new(pools: &Pools) -> Self {
-        Self { recent: RecentWrites::new(pools.recent.share()), heads: HeadCache::new(pools.heads.share()) }
+        Self {
+            recent: RecentWrites::new(pools.recent.share()),
+            heads: HeadCache::new(pools.heads.share()),
+            usage: Usage::default(),
+        }
     }
 
     /// Records the versions of a batch, by physical key.
@@ -57,11 +65,13 @@ impl Derived {
     pub fn deleted(&mut self, range: &PhysicalRange, sequence: Sequence) {
         self.recent.remove(range, sequence);
         self.heads.remove(range);
+        self.usage.restart(range);
     }
 
     /// Records a table file, whose versions lie in `range` and at or below `highest`.
     pub fn ingested(&mut self, range: PhysicalRange, highest: Timestamp, sequence: Sequence) {
         self.heads.remove(&range);
+        self.usage.restart(&range);
         self.recent.skip(range, highest, sequence);
     }
 

@@ -228,6 +228,10 @@ impl Admission {
             if let Some(reply) = reply.filter(|_| tally.pops) {
                 SHARED.taken.lock().remember(reply);
             }
+            // A quota has no last level that stops all writes, and each new connection would bring a new allowance.
+            if tally.added_bytes > 0 && txn.is_quota_overrun() {
+                balance.updated = ALLOWANCE_BYTES;
+            }
             let has_space = || txn.has_space(Purpose::Adds);
             let purpose = self.decide(&std::mem::take(tally), balance, &SHARED, has_space);
             txn.admit_as(purpose);

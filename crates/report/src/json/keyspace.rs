@@ -31,6 +31,23 @@ impl Legacy {
     }
 }
 
+/// The limit on a keyspace's live keys and values.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Quota {
+    bytes: u64,
+    /// Unknown until the first count is complete.
+    used_bytes: Option<u64>,
+    /// Whether new data is refused.
+    exceeded: bool,
+}
+
+impl From<v1::Quota> for Quota {
+    fn from(v1::Quota { bytes, used_bytes, exceeded }: v1::Quota) -> Self {
+        Self { bytes, used_bytes, exceeded }
+    }
+}
+
 /// The protocol whose ports serve a keyspace.
 #[derive(Debug, Serialize, ToSchema)]
 #[non_exhaustive]

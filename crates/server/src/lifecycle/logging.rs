@@ -11,6 +11,7 @@ use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{EnvFilter, Layer, Registry, layer::SubscriberExt, util::SubscriberInitExt};
 
 use super::stderr::{self, Stderr};
+use super::warnings::KeepWarnings;
 
 /// A failure to initialize logging.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +25,7 @@ pub struct LoggingError(#[from] TryInitError);
 /// If logging is already initialized.
 pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
-    let layer = layer(&log.format, io::stderr().is_terminal(), || Stderr);
+    let layer = layer(&log.format, io::stderr().is_terminal(), || Stderr).and_then(KeepWarnings);
     // Without a hint, the combined filter would lose the maximum level of the configured one.
     tracing_subscriber::registry()
         .with(layer.with_filter(filter.and(filter_fn(is_informative).with_max_level_hint(Level::TRACE))))

@@ -10,6 +10,7 @@ mod panic;
 mod rlimit;
 mod shutdown;
 mod stderr;
+mod warnings;
 
 pub use drain::{Event, Phase, step};
 pub use logging::{LoggingError, init_logging};
@@ -18,6 +19,7 @@ pub use rlimit::raise_open_files;
 pub use shutdown::{Drain, Ended, Shutdown, ShutdownTrigger};
 pub(crate) use stderr::dropped_log_lines;
 pub use stderr::finish_log;
+pub(crate) use warnings::recent_warnings;
 
 /// The exit status when a second signal terminates the process without draining.
 pub const FORCED_EXIT_STATUS: i32 = 130;

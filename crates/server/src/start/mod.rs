@@ -13,6 +13,7 @@
 //! - Only a node on loopback without a join list founds a cluster without `drover init`.
 //! - Of the nodes that share a join list, only the one whose address sorts first can found.
 
+mod check;
 mod decide;
 mod error;
 mod join;
@@ -23,13 +24,14 @@ mod waiting;
 use std::sync::Arc;
 
 use drover_config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
-use drover_datadir::{DataDir, NewDataDir, Opened, Role, StartRecord, require_hard_links};
+use drover_datadir::{DataDir, Inspected, NewDataDir, Opened, Role, StartRecord, require_hard_links};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+pub use check::{Checked, check};
 pub use error::StartError;
 
 use crate::lifecycle::Shutdown;
@@ -82,17 +84,8 @@ async fn without_ids(
     let root = given.config.node.data_dir.clone();
     let owned = blocking::here(|| Opened::open(&root))?.owned();
     blocking::here(|| require_hard_links(&root))?;
-    let saved = blocking::here(|| StartRecord::load(&root))?;
-    let mut config = given.config.clone();
-    if let Some(saved) = saved.clone() {
-        saved.restore(&mut config, given.has_addresses);
-    }
-    check_security(&config)?;
-    let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
-    match &owned {
-        Ok(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
-        Err(_empty) => check_empty(&given, saved.as_ref(), expected)?,
-    }
+    let found = blocking::here(|| Inspected::read(&root, None))?;
+    let (mut config, saved, tls) = resolve(&given, found.as_ref(), expected).await?;
     // Bind first, so that an unusable address is never saved.
     let mut ports = Ports::open(&config, tls).await?;
     let (data, record) = match owned {
@@ -120,6 +113,26 @@ async fn without_ids(
     Ok(node::run_node(config, data, record, ports, shutdown, Environment::machine()).await?)
 }
 
+/// Completes a configuration from the directory's record, and checks the result. Writes nothing.
+async fn resolve(
+    given: &WithoutIds,
+    found: Option<&Inspected>,
+    expected: Option<ClusterId>,
+) -> Result<(Config, Option<StartRecord>, Arc<NodeTls>), StartError> {
+    let mut config = given.config.clone();
+    let saved = blocking::here(|| StartRecord::load(&config.node.data_dir))?;
+    if let Some(saved) = saved.clone() {
+        saved.restore(&mut config, given.has_addresses);
+    }
+    check_security(&config)?;
+    let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
+    match found {
+        Some(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
+        None => check_empty(given, saved.as_ref(), expected)?,
+    }
+    Ok((config, saved, tls))
+}
+
 fn check_expected(found: ClusterId, expected: Option<ClusterId>) -> Result<(), StartError> {
     match expected {
         Some(expected) if expected != found => Err(StartError::UnexpectedCluster { found, expected }),
@@ -140,17 +153,17 @@ fn check_security(config: &Config) -> Result<(), StartError> {
 async fn check_owned(
     tls: &NodeTls,
     join: &[Address],
-    data: &DataDir,
+    data: &Inspected,
     saved: Option<&StartRecord>,
     expected: Option<ClusterId>,
 ) -> Result<(), StartError> {
-    let (own, known_nodes) = (data.identity().cluster, data.known_nodes().len());
+    let (own, known_nodes) = (data.identity.cluster, data.known_nodes);
     check_expected(own, expected)?;
     if saved.is_none() && known_nodes == 0 && join.is_empty() {
         return Err(StartError::NeedsConfiguration);
     }
     // A node that first ran without `--join` has its own cluster, and would seem to have joined the other.
-    if (known_nodes <= 1 && !data.was_recovered()) || saved.is_some_and(|saved| saved.join != join) {
+    if (known_nodes <= 1 && !data.was_recovered) || saved.is_some_and(|saved| saved.join != join) {
         let clusters = decide::clusters(&probe::all(tls.dialer(), join).await);
         if let Some(&other) = clusters.first().filter(|_| !clusters.contains(&own)) {
             return Err(StartError::JoinsOtherCluster { own, other });

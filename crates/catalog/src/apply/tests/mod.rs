@@ -11,6 +11,7 @@ mod merge;
 mod nodes;
 mod placement;
 mod properties;
+mod quotas;
 mod requests;
 mod routes;
 mod served;

@@ -100,7 +100,7 @@ impl CommitAttempt<'_> {
     /// map that may be its own earlier attempt.
     async fn reused(&self, error: Error) -> Ended {
         match self.coordinator.current_routes(self.deadline).await {
-            Ok(routes) if routes.keyspaces().version() != self.origin.keyspaces_version => Ended::Again,
+            Ok(routes) if !routes.keyspaces().translates_like(&self.origin.keyspaces) => Ended::Again,
             // A different transaction committed under this id, and stays committed.
             Ok(_) => Error { certainty: Certainty::Definite, ..error }.into(),
             Err(error) => Attempts::after(true).failed_before_sending(error).into(),

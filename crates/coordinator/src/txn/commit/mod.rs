@@ -27,10 +27,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
+use drover_catalog::keyspace::Keyspaces;
 use drover_fsm::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, KeyspaceId};
+use drover_keys::KeyspaceId;
 use drover_kv::named_key::name_key;
 use drover_kv::{
     Attempt, Error, Idempotency, Limits, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite,
@@ -108,7 +109,7 @@ struct Origin {
     keyspace: KeyspaceId,
     /// The primary as a user key.
     primary: Bytes,
-    keyspaces_version: CatalogVersion,
+    keyspaces: Arc<Keyspaces>,
 }
 
 /// One attempt to commit a transaction.
@@ -225,7 +226,7 @@ impl Coordinator {
                 .translate((sender, keyspace), request, is_chunked, &mut park_state, &mut attempts, deadline)
                 .await?;
             let primary = request.mutations[0].key.clone();
-            let origin = Origin { sender, keyspace, primary, keyspaces_version: routes.keyspaces().version() };
+            let origin = Origin { sender, keyspace, primary, keyspaces: Arc::clone(routes.keyspaces()) };
             let request = &*stored.request;
             let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
             let plan = Plan::new(&routes, &request.mutations, &request.reads);

@@ -36,7 +36,7 @@ impl CommitAttempt<'_> {
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
             // The route keys may be outdated, and the newer version would hide that from the groups.
-            if routes.keyspaces().version() != self.origin.keyspaces_version {
+            if !routes.keyspaces().translates_like(&self.origin.keyspaces) {
                 return Err(Ended::Again);
             }
             let version = routes.version();

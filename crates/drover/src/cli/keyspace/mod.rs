@@ -91,6 +91,20 @@ pub enum Command {
         #[arg(value_parser = parse_history, value_name = "DURATION")]
         max_age: Duration,
     },
+    /// Limit a keyspace's live data, or remove the limit
+    ///
+    /// Above it, the keyspace refuses new data as on a full disk. Consumers and deletes continue.
+    Quota {
+        /// The keyspace; each of Redis's numbered databases is one
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// The limit on the keys and values of one replica, without old versions, such as 10GiB
+        #[arg(long, value_name = "SIZE", value_parser = parse_quota, required_unless_present = "remove")]
+        bytes: Option<u64>,
+        /// Remove the limit
+        #[arg(long, conflicts_with = "bytes")]
+        remove: bool,
+    },
     /// List the keyspaces with their states and sizes
     List,
     /// Show the policy and the progress of adoptions, or one keyspace
@@ -169,6 +183,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let changed = change(check, connect.await?.set_keyspace_history(&name, max_age, actor)).await?;
             report::one(global, output, &changed)?;
         }
+        Command::Quota { name, bytes, remove: _ } => {
+            let changed = change(Settle::Again, connect.await?.set_keyspace_quota(&name, bytes, actor)).await?;
+            report::one(global, output, &changed)?;
+        }
         Command::List => report::list(global, output, &connect.await?.keyspaces(true).await?.keyspaces)?,
         Command::Status { name: None } => report::status(global, output, &connect.await?.keyspaces(true).await?)?,
         Command::Status { name: Some(name) } => {
@@ -193,6 +211,11 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
     }
     Ok(Exit::Done)
+}
+
+fn parse_quota(text: &str) -> Result<u64, &'static str> {
+    let bytes = text.parse::<ByteSize>().ok().map(|size| size.0).filter(|bytes| *bytes > 0);
+    bytes.ok_or("expected a size above zero, such as 10GiB; --remove removes a quota")
 }
 
 fn parse_history(text: &str) -> Result<Duration, String> {

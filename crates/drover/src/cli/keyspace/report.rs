@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Timestamp, Tries};
+use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Quota, Timestamp, Tries};
 use drover_report::json::{self, Bootstrap, Legacy, ServedState, variant};
 use serde_json::{Value, json};
 
@@ -26,8 +26,9 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
         let keyspaces: Vec<_> = keyspaces.iter().map(|keyspace| to_json(notation, keyspace)).collect();
         return output.json(&json!({ "keyspaces": keyspaces }));
     }
+    let has_quotas = keyspaces.iter().any(|keyspace| keyspace.quota.is_some());
     let row = |keyspace: &Keyspace| {
-        vec![
+        let mut row = vec![
             keyspace.name.clone(),
             keyspace.id.to_string(),
             state(keyspace),
@@ -37,9 +38,13 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
                 .row_bytes
                 .or(keyspace.approximate_bytes)
                 .map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
-        ]
+        ];
+        row.extend(has_quotas.then(|| keyspace.quota.map_or("-".to_owned(), quota)));
+        row
     };
-    output.table(&["name", "id", "state", "prefix", "legacy", "size"], keyspaces.iter().map(row).collect())
+    let mut head = vec!["name", "id", "state", "prefix", "legacy", "size"];
+    head.extend(has_quotas.then_some("quota"));
+    output.table(&head, keyspaces.iter().map(row).collect())
 }
 
 pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) -> io::Result<()> {
@@ -82,6 +87,7 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     parts.extend((served.history_ms > 0).then(|| format!("history of up to {history}")));
     parts.extend((served.history_ms == 0 && served.has_own_history).then(|| "history of up to a day".into()));
     parts.extend(keyspace.row_bytes.or(keyspace.approximate_bytes).map(|bytes| format!("about {}", ByteSize(bytes))));
+    parts.extend(keyspace.quota.map(|limit| format!("quota {}", quota(limit))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
         KeyspaceState::Switching => parts.push(format!("pausing for up to {} ms", keyspace.max_pause_ms)),
@@ -96,6 +102,11 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let is_running = keyspace.holds_gc || served.pending || keyspace.state() == KeyspaceState::Dropping;
     let tries = keyspace.tries.as_ref().filter(|_| is_running).map(attempts).unwrap_or_default();
     format!("{}: {}{tries}", keyspace.name, parts.join(", "))
+}
+
+fn quota(Quota { bytes, used_bytes, exceeded }: Quota) -> String {
+    let used = used_bytes.map_or("counting".to_owned(), |used| format!("{} used", ByteSize(used)));
+    format!("{} ({used}{})", ByteSize(bytes), if exceeded { ", exceeded" } else { "" })
 }
 
 fn state(keyspace: &Keyspace) -> String {
@@ -122,6 +133,7 @@ fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
         "legacy": Legacy::of(keyspace),
         "served": keyspace.served.as_ref().map(json::Served::from),
         "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
+        "quota": keyspace.quota.map(json::Quota::from),
         "rows": keyspace.rows,
         "tries": keyspace.tries.clone().map(json::Tries::from),
         "max_pause_ms": keyspace.max_pause_ms,

@@ -3,7 +3,7 @@
 use drover_catalog::keyspace::ServedCommand;
 use drover_hlc::Timestamp;
 use drover_wire::proto::storage::v1 as pb;
-use pb::served_command::{Attach, Command, Compacted, Create, SetHistory};
+use pb::served_command::{Attach, Command, Compacted, Create, Measured, SetHistory, SetQuota};
 
 use super::parts::missing;
 
@@ -21,6 +21,8 @@ pub(super) fn encode_command(command: ServedCommand) -> pb::ServedCommand {
         ServedCommand::Detach { name } => Command::Detach(name),
         ServedCommand::SetHistory { name, history_ms } => Command::SetHistory(SetHistory { name, history_ms }),
         ServedCommand::Compacted { id, before } => Command::Compacted(Compacted { id, before: before.raw() }),
+        ServedCommand::SetQuota { name, bytes } => Command::SetQuota(SetQuota { name, bytes }),
+        ServedCommand::Measured { id, used_bytes } => Command::Measured(Measured { id, used_bytes }),
         other => unreachable!("{other:?} has no encoding"),
     };
     pb::ServedCommand { command: Some(command) }
@@ -38,6 +40,8 @@ pub(super) fn decode_command(command: pb::ServedCommand) -> Result<ServedCommand
         }
         Command::Detach(name) => ServedCommand::Detach { name },
         Command::SetHistory(SetHistory { name, history_ms }) => ServedCommand::SetHistory { name, history_ms },
+        Command::SetQuota(SetQuota { name, bytes }) => ServedCommand::SetQuota { name, bytes },
+        Command::Measured(Measured { id, used_bytes }) => ServedCommand::Measured { id, used_bytes },
         Command::Compacted(Compacted { id, before }) => {
             ServedCommand::Compacted { id, before: Timestamp::from_raw(before) }
         }

@@ -9,8 +9,8 @@ use drover_catalog::job::{
     JobPause, JobPhase, SplitJob,
 };
 use drover_catalog::keyspace::{
-    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry, Revisions, Served,
-    ServedCommand,
+    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Quota, Registry, Revisions,
+    Served, ServedCommand,
 };
 use drover_catalog::*;
 use drover_hlc::{PhysicalMs, Timestamp};
@@ -171,6 +171,8 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             ServedCommand::Detach { name: name.clone() },
             ServedCommand::SetHistory { name: name.clone(), history_ms: n },
             ServedCommand::Compacted { id, before: at },
+            ServedCommand::SetQuota { name: name.clone(), bytes: on.then_some(n) },
+            ServedCommand::Measured { id, used_bytes: n },
         ];
         let mut all = vec![
             Command::Create { name: name.clone(), prefix: on.then(|| key.clone()), adopt: Some(on) },
@@ -207,6 +209,7 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         (served.importing, served.epoch, served.history_ms) = (flags[1], n[1], n[3]);
         served.has_own_history = n[3] % 2 == 1;
         (record.keyspace.served, record.compacted_before) = (flags[2].then_some(served), until);
+        record.keyspace.quota = flags[0].then(|| Quota::new(n[0]).after(n[1]).after(n[2]));
         registry.last_revision = n[2].cast_signed();
         registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));
         vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]

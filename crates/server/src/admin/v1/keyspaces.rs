@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
-use drover_report::json::{Bootstrap, Legacy, Served, Tries, present, variant};
+use drover_report::json::{Bootstrap, Legacy, Quota, Served, Tries, present, variant};
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -34,6 +34,7 @@ pub struct Keyspace {
     prefix: Option<Key>,
     legacy: Option<Legacy>,
     served: Option<Served>,
+    quota: Option<Quota>,
     /// The start of its route keys, once it has switched.
     route_prefix: Option<Key>,
     /// The estimated size of what has been flushed to disk. Only GET reports it.
@@ -67,6 +68,7 @@ impl From<v1::Keyspace> for Keyspace {
             state: variant(keyspace.state().as_str_name()),
             legacy: Legacy::of(&keyspace),
             served: keyspace.served.as_ref().map(Served::from),
+            quota: keyspace.quota.map(Quota::from),
             name: keyspace.name,
             prefix: present(Key(keyspace.prefix)),
             route_prefix: present(Key(keyspace.route_prefix)),
@@ -255,6 +257,34 @@ pub async fn set_keyspace_history(
     let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
     let request =
         v1::SetKeyspaceHistoryRequest { name, request_id, actor, history_ms: body?.0.history_ms.0, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetQuota {
+    /// The limit on the live keys and values. `null` removes it.
+    #[schema(value_type = Option<u64>, required, minimum = 1)]
+    #[serde(deserialize_with = "Option::deserialize")]
+    bytes: Option<Whole>,
+}
+
+/// Set or remove a keyspace's quota
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/quota",
+    params(KeyspacePath),
+    request_body = SetQuota,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_quota(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetQuota>,
+) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let bytes = body?.0.bytes.map(|bytes| bytes.0);
+    let request = v1::SetKeyspaceQuotaRequest { name, bytes, request_id, actor, timeout_ms: 0 };
     change(&call, request.name.clone(), request.into()).await
 }
 

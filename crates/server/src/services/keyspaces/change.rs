@@ -91,3 +91,10 @@ impl From<v1::SetKeyspaceHistoryRequest> for Change {
         Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
     }
 }
+
+impl From<v1::SetKeyspaceQuotaRequest> for Change {
+    fn from(request: v1::SetKeyspaceQuotaRequest) -> Self {
+        let command = ServedCommand::SetQuota { name: request.name, bytes: request.bytes };
+        Self { request_id: request.request_id, actor: request.actor, command: KeyspaceCommand::Served(command) }
+    }
+}

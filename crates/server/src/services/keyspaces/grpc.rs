@@ -49,6 +49,11 @@ impl Keyspaces for KeyspacesService {
         respond(self.change(request.into_inner().into(), deadline).await)
     }
 
+    async fn set_quota(&self, request: Request<v1::SetKeyspaceQuotaRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
     async fn set_policy(&self, request: Request<v1::SetKeyspacePolicyRequest>) -> Reply<v1::KeyspacesStatus> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         respond(self.change_policy(request.into_inner().into(), deadline).await)

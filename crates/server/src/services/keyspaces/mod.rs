@@ -10,7 +10,7 @@
 //!
 //! - A change to a keyspace returns only once this node routes by it, so the caller can use it at once.
 //! - Any failure after the catalog has recorded a change has an unknown outcome.
-//! - Only a caller who sees all keys receives cursors, row counts, attempts and sizes.
+//! - Only a caller who sees all keys receives cursors, row counts, attempts, sizes and quotas.
 
 pub(crate) mod change;
 mod grpc;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use change::Change;
-use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, check_name};
+use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, ServedCommand, check_name};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
 use drover_front::{Caller, Front};
 use drover_kv::{Error, Reason};
@@ -48,18 +48,32 @@ impl KeyspacesService {
     }
 
     pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
-        let awaits_all = matches!(change.command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
+        let sets_quota = matches!(change.command, KeyspaceCommand::Served(ServedCommand::SetQuota { .. }));
+        let awaits_all =
+            !sets_quota && matches!(change.command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
         let record = match self.propose(change, deadline).await? {
             CatalogReply::Keyspace(record) => record,
             other => return Err(unexpected_reply(&other)),
         };
+        // The record's version does not show that change.
+        if sets_quota {
+            self.0.coordinator().current_routes(deadline).await.map_err(after_change)?;
+        }
         let map = self.map_with(&record, awaits_all, deadline).await.map_err(after_change)?;
         let now = self.0.coordinator().fresh_timestamp(deadline).await.map_err(after_change)?;
         let mut keyspace = status::progress(&record, map.keyspaces(), now.physical());
         if let Some(served) = keyspace.served.as_mut().filter(|_| awaits_all) {
             served.pending = false;
         }
+        self.add_usage(std::slice::from_mut(&mut keyspace));
         Ok(keyspace)
+    }
+
+    fn add_usage(&self, keyspaces: &mut [v1::Keyspace]) {
+        let usage = self.0.quota_usage();
+        for v1::Keyspace { id, quota, .. } in keyspaces {
+            quota.iter_mut().for_each(|quota| quota.used_bytes = usage.get(id).copied());
+        }
     }
 
     pub async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
@@ -104,6 +118,10 @@ impl KeyspacesService {
         let mut found = status::default_keyspace();
         if request.name != found.name {
             let record = self.record(&request.name, deadline).await?;
+            // This node must already enforce what it reports.
+            if record.keyspace.quota.is_some() {
+                coordinator.current_routes(deadline).await?;
+            }
             let map = self.map_with(&record, false, deadline).await?;
             found = match permissions.sees_all_keys() {
                 true => {
@@ -115,6 +133,7 @@ impl KeyspacesService {
                 found.prefix.clear();
             }
         }
+        self.add_usage(std::slice::from_mut(&mut found));
         if request.with_sizes && permissions.sees_all_keys() {
             sizes::add(&self.0, std::slice::from_mut(&mut found), deadline).await?;
         }
@@ -141,7 +160,7 @@ impl KeyspacesService {
         let sees_all_keys = caller.sees_all_keys();
         let mut status = self.all(with_sizes && sees_all_keys, deadline).await?;
         for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_keys) {
-            (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
+            (keyspace.cursor, keyspace.rows, keyspace.tries, keyspace.quota) = Default::default();
         }
         Ok(status)
     }
@@ -154,6 +173,7 @@ impl KeyspacesService {
             Some(_) => Default::default(),
         };
         let mut status = status::all(&registry, &records, coordinator.fresh_timestamp(deadline).await?.physical());
+        self.add_usage(&mut status.keyspaces);
         if with_sizes {
             sizes::add(&self.0, &mut status.keyspaces, deadline).await?;
         }

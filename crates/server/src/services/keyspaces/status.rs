@@ -59,6 +59,11 @@ pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1
         tries: Some(tries(&record.tries)),
         stalled: record.is_stalled(now),
         holds_gc: record.holds_gc,
+        quota: record.keyspace.quota.map(|quota| v1::Quota {
+            bytes: quota.bytes,
+            used_bytes: None,
+            exceeded: quota.is_exceeded(),
+        }),
         ..location(&record.keyspace, map)
     }
 }

@@ -25,6 +25,7 @@ pub fn cases() -> Vec<Case> {
         max_pause_ms: 5,
         max_bytes_per_second: 6,
         served: None,
+        quota: None,
     };
     let keyspaces = || (2..=5).map(|state| Keyspace { state, ..Default::default() }).collect();
     let bootstrap = Some(KeyspaceBootstrap { state: 1, tries: tries() });
@@ -103,6 +104,14 @@ pub fn cases() -> Vec<Case> {
         case(
             "SetKeyspaceHistoryRequest/all",
             SetKeyspaceHistoryRequest { name: name(), history_ms: 3, request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case(
+            "Keyspace/quota",
+            Keyspace { quota: Some(Quota { bytes: 1, used_bytes: Some(2), exceeded: true }), ..Default::default() },
+        ),
+        case(
+            "SetKeyspaceQuotaRequest/all",
+            SetKeyspaceQuotaRequest { name: name(), bytes: Some(3), request_id: id(), actor: actor(), timeout_ms },
         ),
         case("GetKeyspaceRequest/all", GetKeyspaceRequest { name: name(), with_sizes: true, timeout_ms }),
         case(

@@ -18,8 +18,9 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 include-operation-id = [
     "list_jobs", "start_move", "set_policy",
     "create_keyspace", "adopt_keyspace", "set_keyspace_legacy", "drop_keyspace",
-    "detach_keyspace", "attach_keyspace", "set_keyspace_history",
+    "detach_keyspace", "attach_keyspace", "set_keyspace_history", "set_keyspace_quota",
     "get_key", "put_key", "delete_key", "scan_keys", "list_keys", "get_history",
+    "list_objects", "read_object", "get_object_history",
 ]
 checks.positive_data_acceptance.enabled = false
 "#;

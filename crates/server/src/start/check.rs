@@ -1,0 +1,90 @@
+//! `drover server --check`: the checks of a start that need no lock, no port and no write.
+
+use std::net::SocketAddr;
+
+use drover_config::{Config, Startup};
+use drover_datadir::{DataDirError, Inspected, StartRecord};
+use futures::future::BoxFuture;
+
+use super::{StartError, StartOptions, check_expected, decide, resolve};
+use crate::node::{self, NodeError};
+use crate::tls::NodeTls;
+
+/// What a start would do.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Checked {
+    /// Completes "the node would".
+    pub action: String,
+    /// The setting and the address of each port.
+    pub listens: Vec<(&'static str, SocketAddr)>,
+    /// Risks that do not prevent a start.
+    pub warnings: Vec<String>,
+}
+
+/// Validates a start, even while the directory's node runs. Needs a multi-threaded runtime.
+///
+/// # Errors
+/// What [`super::run`] would report.
+pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Result<Checked, StartError>> {
+    Box::pin(async move {
+        let (found, (config, saved, tls)) = match startup.complete() {
+            Ok(config) => {
+                let (found, tls) = (with_ids(&config, options)?, NodeTls::new(&config).map_err(NodeError::Failed)?);
+                (found, (config, None, tls))
+            }
+            Err(given) => {
+                let found = Inspected::read(&given.config.node.data_dir, None)?;
+                let resolved = resolve(&given, found.as_ref(), options.expect_cluster).await?;
+                (found, resolved)
+            }
+        };
+        let action = match found {
+            Some(Inspected { identity, peers, .. }) => {
+                node::check_files(&config.node.data_dir, peers)?;
+                format!("resume as node {} of cluster {}", identity.node, identity.cluster)
+            }
+            None if config.cluster.join.0.is_empty() => "start with an empty data directory".to_owned(),
+            None => format!("start with an empty data directory, and join {}", decide::list(&config.cluster.join.0)),
+        };
+        let listens = listens(&config);
+        check_distinct(&listens)?;
+        let mut warnings = tls.warnings();
+        warnings.extend(saved.into_iter().flat_map(|saved| closed_ports(&config, saved)));
+        Ok(Checked { action, listens, warnings })
+    })
+}
+
+fn with_ids(config: &Config, options: StartOptions) -> Result<Option<Inspected>, StartError> {
+    check_expected(config.cluster.id, options.expect_cluster)?;
+    let root = config.node.data_dir.clone();
+    match Inspected::read(&root, Some((config.cluster.id, config.node.id)))? {
+        None if node::founds(config) && !options.found => Err(DataDirError::NothingToGoOnWith { root }.into()),
+        found => Ok(found),
+    }
+}
+
+fn listens(config: &Config) -> Vec<(&'static str, SocketAddr)> {
+    let always = [("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
+    always.into_iter().chain(config.ports().map(|(port, address)| (port.setting, address))).collect()
+}
+
+/// The settings were checked against each other before the recorded addresses were known.
+fn check_distinct(listens: &[(&str, SocketAddr)]) -> Result<(), NodeError> {
+    for (at, (setting, a)) in listens.iter().enumerate().filter(|(_, (_, address))| address.port() != 0) {
+        let shares_ip = |b: &SocketAddr| a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified();
+        if let Some((other, _)) = listens[..at].iter().find(|(_, b)| a.port() == b.port() && shares_ip(b)) {
+            return Err(NodeError::Failed(format!("{setting} and {other} both use port {}; change one", a.port())));
+        }
+    }
+    Ok(())
+}
+
+fn closed_ports(config: &Config, saved: StartRecord) -> Vec<String> {
+    let mut before = config.clone();
+    saved.restore(&mut before, false);
+    let closed = before.ports().filter(|(port, _)| (port.listen)(config).is_none());
+    closed
+        .map(|(port, address)| format!("the last start had {} {address}, and this one has not", port.setting))
+        .collect()
+}

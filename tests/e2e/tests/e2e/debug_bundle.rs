@@ -1,0 +1,76 @@
+//! `drover debug bundle`, read back with `tar`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+
+use crate::cli::Cli;
+use crate::redis::{Redis, text};
+
+/// The text of the files under `member`.
+fn read(archive: &Path, member: &str) -> String {
+    let output = Command::new("tar").arg("-xzOf").arg(archive).arg(format!("drover-bundle/{member}")).output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).with_tls()).await;
+    let (cluster, cli) = (&redis.cluster, Cli::of(&redis.cluster));
+    let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let token = crate::http::token(&root, "watcher", "monitor").await;
+    root.put("planted-key", "planted-value").await.unwrap();
+    for command in [
+        "SET planted-key planted-value",
+        "planted-command planted-argument",
+        "EVAL redis.log(redis.LOG_WARNING,'planted-log');error('planted-error') 0",
+        "AUTH watcher planted-password",
+        &format!("AUTH watcher {token}"),
+    ] {
+        text(&mut redis.client(1).await, command).await;
+    }
+    let [whole, part] = ["whole", "part"].map(|name| cluster.dir().join(name));
+    let command = |path: &Path| format!("debug bundle {} --timeout 30s", path.display());
+    cli.text(&command(&whole)).await;
+    assert_eq!(cli.run(&command(&whole)).await.code, 5, "the file exists");
+    for node in cluster.nodes() {
+        let texts = read(&whole, &format!("node-{}", node.id()));
+        let setting = format!("redis.listen = {}\n", node.redis_address());
+        assert!(texts.contains(&setting) && texts.contains("\ndrover_disk_free_bytes "), "{texts}");
+    }
+    assert_eq!(read(&whole, "missing.txt"), "");
+
+    cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap());
+    cluster.node(NodeId(1)).wait_log("cannot read the users", 3 * TIMEOUT).await.unwrap();
+    let result = cli.run(&command(&part)).await;
+    assert!(result.code == 0 && result.err.contains("no report from node 3"), "{}", result.err);
+    assert!(read(&part, "missing.txt").lines().map(|line| &line[..6]).eq(["node 2", "node 3"]));
+    assert!(read(&part, "health.json").contains("no_majority") && read(&part, "status.json").contains("replicas"));
+    assert!(read(&part, "node-1/warnings.txt").contains("cannot read the users"));
+
+    let (all, key) = (read(&whole, "") + &read(&part, ""), fs::read_to_string(cluster.certs().dir().join("node.key")));
+    for secret in ["planted", &token[token.len() - 16..], key.unwrap().lines().nth(2).unwrap()] {
+        assert_eq!(all.lines().find(|line| line.contains(secret)), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_node_that_restarts_without_a_majority_gives_its_report() {
+    let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
+    let (cli, archive) = (Cli::of(&cluster), cluster.dir().join("bundle"));
+    cluster.nodes()[1].kill().unwrap();
+    cluster.nodes()[2].stop().unwrap();
+    cluster.nodes()[0].restart().unwrap();
+    wait_until("the node's port", TIMEOUT, async || cluster.node_status(NodeId(1)).await).await.unwrap();
+    let result = cli.run(&format!("debug bundle {}", archive.display())).await;
+    assert_eq!(result.code, 0, "{}", result.err);
+    assert!(read(&archive, "node-1/settings.txt").contains("node.id = 1"), "{}", result.err);
+    assert_eq!(read(&archive, "missing.txt").lines().count(), 2);
+}

@@ -1,0 +1,62 @@
+//! `drover server --check` agrees with a start, and changes nothing.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use drover_testkit::Cluster;
+
+use crate::cli::Cli;
+
+fn listing(path: &Path) -> Vec<(PathBuf, SystemTime)> {
+    let below = fs::read_dir(path).into_iter().flatten().flat_map(|entry| listing(&entry.unwrap().path()));
+    below.chain([(path.to_owned(), path.metadata().unwrap().modified().unwrap())]).collect()
+}
+
+async fn expect(cli: &Cli, flags: &str, code: i32, part: &str) {
+    let result = cli.run(&format!("server --check {flags}")).await;
+    let text = result.out + &result.err;
+    assert!(result.code == code && text.contains(part), "{flags}: {} {text}", result.code);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_runs_beside_the_node_and_writes_nothing() {
+    let cluster = Cluster::builder().redis().start_alone(None).await.unwrap();
+    let (cli, node) = (Cli::plaintext(&cluster), &cluster.nodes()[0]);
+    let (data, dir) = (format!("--data {}", node.data_dir().display()), cluster.dir().display());
+    expect(&cli, &data, 0, "would resume as node 1").await;
+    node.kill().unwrap();
+    let before = listing(cluster.dir());
+    for (flags, code, part) in [
+        (data.clone(), 0, &*format!("redis.listen = {}", node.redis_address())),
+        (format!("{data} --listen {}", node.grpc_address()), 0, "the last start had redis.listen"),
+        (format!("{data} --etcd-listen {}", node.redis_address()), 5, "both use port"),
+        (format!("{data} --raft-heartbeat-ms soon"), 2, "raft-heartbeat-ms"),
+        (format!("{data} --etcd-listen 0.0.0.0:2379"), 2, "--insecure"),
+        (format!("{data} --certs-dir {dir}/none"), 5, ".crt"),
+        (format!("{data} --expect-cluster {}", "1".repeat(32)), 5, "belongs to cluster"),
+        (format!("{data}/identity/below"), 5, "Not a directory"),
+        (format!("--data {dir}"), 5, "no identity file"),
+        (format!("--data {dir}/new/node"), 0, "empty data directory"),
+    ] {
+        expect(&cli, &flags, code, part).await;
+    }
+    assert_eq!(listing(cluster.dir()), before);
+    fs::write(node.data_dir().join("REVERTED"), "evidence").unwrap();
+    expect(&cli, &data, 5, "restored from an older copy").await;
+    fs::remove_dir_all(node.data_dir().join("raftlog")).unwrap();
+    expect(&cli, &data, 5, "Raft log of this node is missing").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configured_ids_and_certificates_are_checked() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).with_tls().start().await.unwrap();
+    let (cli, config) = (Cli::of(&cluster), format!("--config {}", cluster.nodes()[0].config_path().display()));
+    expect(&cli, &config, 0, "would resume as node 1").await;
+    expect(&cli, &format!("{config} --cluster-id {}", "1".repeat(32)), 5, "cannot use the data directory").await;
+    let empty = format!("{config} --data {}/new", cluster.dir().display());
+    expect(&cli, &empty, 5, "--found").await;
+    expect(&cli, &format!("{empty} --found"), 0, "valid").await;
+    fs::write(cluster.certs().dir().join("node.key"), "damaged").unwrap();
+    expect(&cli, &config, 5, "node.key").await;
+}
