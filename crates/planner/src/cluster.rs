@@ -9,7 +9,8 @@ use drover_catalog::{
     BalanceMode, Catalog, GroupDescriptor, GroupPlacement, GroupState, NodeEntry, Policy, PolicySetting, ReplicaRole,
     ReplicaState, Route,
 };
-use drover_keys::{GroupId, NodeId};
+use drover_keys::{GroupId, NodeId, escape};
+use drover_protocols::Protocol;
 use drover_wire::proto::v1;
 
 use crate::Observations;
@@ -62,6 +63,7 @@ pub(crate) struct Node<'a> {
 
 pub(crate) struct Group<'a> {
     pub id: GroupId,
+    catalog: &'a Catalog,
     pub descriptor: &'a GroupDescriptor,
     pub placement: &'a GroupPlacement,
     pub record: &'a GroupRecord,
@@ -178,10 +180,10 @@ impl<'a> Cluster<'a> {
                 live.push(node.id);
             }
         }
-        let jobs = Vec::new();
+        let (catalog, jobs) = (self.catalog, Vec::new());
         self.groups.insert(
             id,
-            Group { id, descriptor, placement, record, leader, members, live, failed, routes, figures, jobs },
+            Group { id, catalog, descriptor, placement, record, leader, members, live, failed, routes, figures, jobs },
         );
     }
 
@@ -252,6 +254,18 @@ impl<'a> Cluster<'a> {
 }
 
 impl Group<'_> {
+    /// A route key as `drover route list` prints it, such as `[redis]jobs`.
+    pub fn label(&self, route_key: &[u8]) -> String {
+        let named = self.catalog.routes().map(|map| map.keyspaces()).and_then(|all| {
+            all.iter().find_map(|keyspace| {
+                let row = route_key.strip_prefix(&all.primary(keyspace.id)?.start()[..])?;
+                let protocol = Protocol::of(keyspace.served.as_ref().map(|served| served.protocol.as_str()));
+                Some(format!("[{}]{}", keyspace.name, protocol.label(row, escape)))
+            })
+        });
+        named.unwrap_or_else(|| escape(route_key))
+    }
+
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone {
         self.descriptor.nodes_in(ReplicaState::Active)
     }

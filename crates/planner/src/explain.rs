@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_catalog::{Catalog, Policy, PolicySetting, ReplicaState, Route};
-use drover_keys::escape;
 
 use crate::cluster::{Cluster, Group, Node};
 use crate::round::Round;
@@ -155,13 +154,18 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
 
 fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
     let group = &cluster.groups[&route.group];
+    let start = group.label(route.interval.start());
+    let end = route.interval.end().as_key().map_or_else(|| "∞".to_owned(), |end| group.label(end));
     let mut lines = vec![
-        format!("route {} covers {}: {}", route.id, route.interval, group.record.route_figures(route)),
+        format!("route {} covers [{start}, {end}): {}", route.id, group.record.route_figures(route)),
         format!("it is in group {}: {}", group.id, group.figures),
     ];
     if let Some(statistics) = group.record.route_statistics(route) {
         lines.extend(
-            statistics.hot_key.iter().map(|hot| format!("key \"{}\" takes a load of {}/s", escape(&hot.key), hot.load)),
+            statistics
+                .hot_key
+                .iter()
+                .map(|hot| format!("key \"{}\" takes a load of {}/s", group.label(&hot.key), hot.load)),
         );
         for (what, point) in [
             ("load", &statistics.load_split),
@@ -169,7 +173,7 @@ fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
             ("sequential inserts", &statistics.tail_split),
         ] {
             lines.extend(
-                point.iter().map(|point| format!("a split for {what} would cut at \"{}\"", escape(&point.key))),
+                point.iter().map(|point| format!("a split for {what} would cut at \"{}\"", group.label(&point.key))),
             );
         }
     }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use drover_catalog::Route;
-use drover_keys::{End, Interval, RouteId, escape};
+use drover_keys::{End, Interval, RouteId};
 use drover_wire::proto::v1;
 
 use crate::Step;
@@ -115,7 +115,7 @@ fn load_pieces(group: &Group) -> Vec<Piece> {
 /// Why no piece has a useful part of the load.
 fn indivisible(group: &Group) -> String {
     match hot_key(group) {
-        Some(hot) => format!("key \"{}\" takes {}/s, and one key cannot be split", escape(&hot.key), hot.load),
+        Some(hot) => format!("key \"{}\" takes {}/s, and one key cannot be split", group.label(&hot.key), hot.load),
         None if measured(group).any(|(_, statistics)| statistics.tail_split.is_some()) => {
             "its inserts are sequential, so one side of any split would get them all".to_owned()
         }

@@ -118,7 +118,7 @@ impl MeasuredRoute<'_> {
     }
 
     fn hot_key(&self) -> Option<HotKey> {
-        let key = self.load.hot_key()?;
+        let key = self.load.hot_key().filter(|key| !collection::is_internal(self.keyspaces, key))?;
         let load = self.load.only(|sample| sample.key == key).rate()?;
         let cut = self.load.cut_beside(key, self.max_key_bytes).map(|cut| self.after_collection(cut));
         let split = cut.and_then(|cut| self.split_at(cut, &self.load));

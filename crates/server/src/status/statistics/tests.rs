@@ -314,6 +314,17 @@ fn a_redis_collection_is_one_hot_key_whether_its_writes_ascend_or_not() {
 }
 
 #[test]
+fn an_internal_row_counts_as_load_but_is_never_a_hot_key() {
+    for (row, is_hot) in [(redis_row("\0\0m"), false), (redis_row("\0\x01"), true), ("\0\0m".into(), true)] {
+        let mut leader = Leader::new(0);
+        (0..7_400).for_each(|_| leader.request(&row, 1, false));
+        let route = leader.route();
+        assert_near(route.load, 1_000);
+        assert_eq!((route.hot_key.is_some(), route.load_split), (is_hot, None), "{row:?}");
+    }
+}
+
+#[test]
 fn a_redis_collection_is_cut_by_size_only_if_it_has_most_of_the_bytes() {
     for (elements, is_cut) in [(100, false), (1_000, true)] {
         let rows = |(name, count)| (0..count).map(move |element| redis_row(&format!("{name}\0\x01{element:04}")));
