@@ -1,7 +1,7 @@
 // Checks the data on every page, for a cluster that the planner has grown to three nodes. `http::console` sets it up.
 
 const assert = require("node:assert/strict");
-const { withPage } = require("./browser.cjs");
+const { shows, withPage } = require("./browser.cjs");
 
 const { URL: url, THIRD_NODE } = process.env;
 const SIZE = String.raw`[1-9][\d.,]* \w*B`;
@@ -19,6 +19,7 @@ const EXPECTED = {
     Nodes: `3 Up ${THIRD_NODE} east \\d\\S+ .* 3 \\d [\\d.]+ ${SIZE} ${SIZE} ${SIZE}`,
     Groups: `2 Active Node 1.* Node 2.* Node 3( · leader)? 1 [\\d.]+/s ${SIZE}`,
   },
+  Activity: { Clients: "anonymous" },
   Keys: { Keys: String.raw`Expires key \d{4}-` },
   Keyspaces: { Keyspaces: "shop Alias shop/.* kube Attached · etcd .*Detach", Adoption: "create an alias" },
   Routes: { Routes: `middle 2 ${SIZE} [\\d.]*[1-9].* middle \\[kube\\]/pods 3 .*${REDIS_ROW} 3 ` },
@@ -26,15 +27,6 @@ const EXPECTED = {
   Planner: { Plan: "The planner", "Recent actions": "drover-planner add-replica group 2", Policy: "interval 300ms" },
   "Audit log": { "Audit log": String.raw`olga .*shop.* olga move job 1 .* to group 3: done in .*\d+ steps` },
 };
-
-async function shows(element, pattern) {
-  const text = async () => (await element.innerText()).replace(/\s+/g, " ");
-  for (let polls = 0; polls < 480; polls++) {
-    if (pattern.test(await text())) return;
-    await element.page().waitForTimeout(250);
-  }
-  assert.match(await text(), pattern);
-}
 
 withPage(async (page) => {
   await page.goto(url);

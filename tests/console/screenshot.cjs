@@ -2,16 +2,13 @@
 //
 //   node tests/console/screenshot.cjs URL FILE [light|dark] [WIDTH]
 
-const { join } = require("node:path");
-const { launch } = require("./browser.cjs");
+const { launch, useCheckout } = require("./browser.cjs");
 
 async function main(url, file, colorScheme = "light", width = "1280") {
   const browser = await launch();
   const page = await browser.newPage({ colorScheme, viewport: { width: Number(width), height: 800 } });
   page.on("pageerror", console.error);
-  await page.route("**/console/**", (route) =>
-    route.fulfill({ path: join(__dirname, "../../crates/server", new URL(route.request().url()).pathname) }),
-  );
+  await useCheckout(page);
   await page.goto(url);
   await page.waitForTimeout(3000);
   await page.screenshot({ path: file, fullPage: true });

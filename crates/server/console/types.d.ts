@@ -38,6 +38,7 @@ type NodeReport = {
   disk_full: boolean;
   disk_stalled: boolean;
   stopping: boolean;
+  ports: PortStatus[];
   resources: Record<`cpu_${"used" | "limit"}_millicores` | `memory_${"used" | "limit"}_bytes`, number | null> | null;
   replicas: {
     group_id: number;
@@ -49,6 +50,15 @@ type NodeReport = {
     state_bytes: number;
     error: string | null;
   }[];
+};
+type PortStatus = {
+  protocol: string;
+  keyspace: string;
+  url: string | null;
+  state: string;
+  recent_requests: number;
+  recent_server_errors: number;
+  recent_slow_requests: number;
 };
 type RegisteredNode = { node_id: number; draining: boolean; decommissioning: boolean };
 type Group = {
@@ -67,6 +77,7 @@ type Keyspace = {
   prefix: string | null;
   legacy: string | null;
   served: Served | null;
+  quota: { bytes: number; used_bytes: number | null; exceeded: boolean } | null;
   route_prefix: string | null;
   row_bytes: number | null;
   cursor: string | null;
@@ -88,8 +99,42 @@ type HotRange = {
 };
 type HotRanges = { ranges: HotRange[]; groups: { group_id: number; load: number | null; bytes: number | null }[] };
 type Requests = { per_second: number; p50_ms: number | null; p99_ms: number | null };
-type TrafficPoint = { at_unix_ms: number; nodes: number; errors_per_second: number; reads: Requests; writes: Requests };
+type PortTraffic = Requests & { protocol: string; client_errors_per_second: number; server_errors_per_second: number };
+type TrafficPoint = {
+  at_unix_ms: number;
+  nodes: number;
+  errors_per_second: number;
+  reads: Requests;
+  writes: Requests;
+  ports: PortTraffic[];
+};
 type Traffic = { interval_ms: number; silent_nodes: number[]; points: TrafficPoint[] };
+type Gathered = { unanswered: { node_id: number; reason: string }[] };
+type ClientLoad = {
+  user: string | null;
+  port: string;
+  node_ids: number[];
+  connections: number;
+  requests_per_second: number;
+  client_errors: number;
+  server_errors: number;
+  slow: number;
+  mean_duration_us: number | null;
+};
+type Clients = Gathered & { clients: ClientLoad[] };
+type SlowCommand = Record<"user" | "client_address" | "client_name" | "keyspace" | "key", string | null> & {
+  node_id: number;
+  at_unix_ms: number;
+  protocol: string;
+  command: string;
+  key_hidden: boolean;
+  result: string;
+  duration_us: number;
+  phases: { name: string; duration_us: number }[];
+  attempts: number;
+  pipelined: number;
+};
+type SlowLog = Gathered & { commands: SlowCommand[] };
 type Job = KeyRange & {
   job_id: number;
   phase: string;
@@ -136,19 +181,40 @@ type AuditEvent = {
   details: string;
   steps?: AuditEvent[];
 };
-type Grants = { name: string; protocol: string | null; separator: string; readable: KeyRange[]; writable: KeyRange[] };
-type Version = {
+type Grants = {
+  name: string;
+  protocol: string | null;
+  separator: string;
+  has_objects: boolean;
+  has_items: boolean;
+  readable: KeyRange[];
+  writable: KeyRange[];
+};
+type Value = { value?: string; value_hex?: string };
+type Version = Value & {
   key: string;
-  value?: string;
-  value_hex?: string;
   commit_ts: string;
   expire_at: string | null;
   deleted?: boolean;
 };
 type Listing = { folders: string[]; keys: Version[]; next: string | null };
 type KeyHistory = { versions: Version[]; next: string | null };
-/** The keyspace that the key browser shows. */
-type Place = { grants: Grants; separator: string };
+type ObjectAttribute = { name: string; value: string };
+type StoredObject = {
+  name: string;
+  kind: string;
+  length: number | null;
+  expire_at: string | null;
+  attributes: ObjectAttribute[];
+};
+type ObjectEntry = Value & { key: string; attributes: ObjectAttribute[] };
+type ObjectPage = { at: string; cursor: string | null };
+type ObjectList = ObjectPage & { objects: StoredObject[] };
+type ObjectContent = ObjectPage & { object: StoredObject | null; entries: ObjectEntry[] };
+type ObjectVersion = Value & { commit_ts: string; at: string; object: StoredObject | null };
+type ObjectHistory = { versions: ObjectVersion[]; next: string | null };
+/** The keyspace that the key browser shows. A served one may be shown at an earlier time, or as its stored rows. */
+type Place = { grants: Grants; separator: string; at?: string; rows?: boolean };
 /** A key's value, if it has one, at a time on the cluster's clock. */
 type Reading = { version?: Version; now: number };
 /** Without a reading, the user chooses the key. */

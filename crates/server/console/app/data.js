@@ -100,6 +100,13 @@ export const policy = new Source("/v1/balance", 5000);
 export const plan = new Source("/v1/balance/plan", 5000);
 /** @type {Source<{events: AuditEvent[]}>} */
 export const audit = new Source("/v1/audit?limit=1000&fold=true", 5000);
+/** @type {Source<Clients>} */
+export const clients = new Source("/v1/clients", 5000);
+/** @type {Record<string, Source<SlowLog>>} */
+export const slowLog = {
+  "Newest first": new Source("/v1/slow?limit=250", 5000),
+  "Slowest first": new Source("/v1/slow?limit=250&slowest=true", 5000),
+};
 /** @type {Source<{keyspaces: Grants[]}>} */
 export const grants = new Source("/v1/kv/grants", 10_000);
 

@@ -20,10 +20,15 @@ export function canonical(key) {
   return raw(key).replace(/\\|[^ -~]/g, (byte) => (byte === "\\" ? "\\\\" : `\\x${hex(byte)}`));
 }
 
+/** The bytes of a key as UTF-8. @param {string} key */
+export function decoded(key) {
+  return new TextDecoder().decode(Uint8Array.from(raw(key), (byte) => byte.charCodeAt(0)));
+}
+
 /** Shows escaped letters and digits of other scripts as themselves. @param {string} key */
 export function readable(key) {
   return key.replace(/\\\\|\\x[c-f][\da-f](?:\\x[89ab][\da-f])+/g, (escaped) => {
-    const text = new TextDecoder().decode(Uint8Array.from(raw(escaped), (byte) => byte.charCodeAt(0)));
+    const text = decoded(escaped);
     return /^(?!\p{DI})[\p{L}\p{N}]$/u.test(text) ? text : escaped;
   });
 }
@@ -55,9 +60,9 @@ function successor(prefix) {
 
 /** The Redis key, table or queue that a row belongs to, as the CLI prints it. @param {string} row */
 function rowLabel(row) {
-  const [, name, rest] = /^((?:\\x00\\xff|(?!\\x00)\\.|[^\\])*)\\x00\\x01(.*)$/.exec(row) ?? [];
+  const [, name, rest] = /^((?:\\x00\\xff|(?!\\x00)\\.|[^\\])*)\\x00(?:\\x01(.*)|\\x02)$/.exec(row) ?? [];
   if (name === undefined) return row.startsWith("\\x00\\x00") ? `${row} (internal)` : row;
-  return name.replace(/(\\\\)|(\\x00)\\xff/g, "$1$2") + (rest && ` (row ${rest})`);
+  return name.replace(/(\\\\)|(\\x00)\\xff/g, "$1$2") + (rest === undefined ? " (end)" : rest && ` (row ${rest})`);
 }
 
 /** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */

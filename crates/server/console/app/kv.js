@@ -12,8 +12,9 @@ export function kvPath(route, { grants }, parameters) {
 }
 
 /** @param {Place} place @param {Record<string, string>} target */
-export function keysLink({ grants, separator }, target) {
-  return `#/keys?${new URLSearchParams({ keyspace: grants.name, separator, ...target })}`;
+export function keysLink({ grants, separator, at, rows }, target) {
+  const view = { ...(at && { at }), ...(rows && { rows: "true" }) };
+  return `#/keys?${new URLSearchParams({ keyspace: grants.name, separator, ...view, ...target })}`;
 }
 
 /** A scan, because it also tells the cluster's time. @param {Place} place @param {string} key @returns {Promise<Reading>} */
@@ -32,13 +33,19 @@ export function unixMs(timestamp) {
   return parseInt(timestamp);
 }
 
+/** @param {string} timestamp */
+export function justBefore(timestamp) {
+  const [ms, counter] = timestamp.split(".").map(Number);
+  return counter > 0 ? `${ms}.${counter - 1}` : `${ms - 1}.${2 ** 16 - 1}`;
+}
+
 /** @param {Partial<Version>} version */
 export function valueBytes({ value, value_hex }) {
   if (value_hex === undefined) return new TextEncoder().encode(value);
   return Uint8Array.from(value_hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
-/** The start of a value as text. Binary bytes are escaped like those of a key. @param {Version} version @param {number} most */
+/** The start of a value as text. Binary bytes are escaped like those of a key. @param {Value} version @param {number} most */
 export function valueText({ value, value_hex = "" }, most) {
   if (value !== undefined) return value.length > most ? `${value.slice(0, most)}…` : value;
   const text = value_hex.slice(0, 2 * most).replace(/../g, (pair) => {

@@ -4,6 +4,7 @@ import { token } from "./api.js";
 import { inUse, session, status } from "./data.js";
 import { h, patch, redraw } from "./dom.js";
 import { capitalize } from "./format.js";
+import { activityPage } from "../pages/activity.js";
 import { auditPage } from "../pages/audit.js";
 import { keysPage } from "../pages/keys.js";
 import { keyspacesPage } from "../pages/keyspaces.js";
@@ -28,6 +29,7 @@ const PAGES = [
     title: "Nodes",
     draw: (address) => (address.has("id") ? nodePage(Number(address.get("id"))) : nodesPage()),
   },
+  { hash: "#/activity", title: "Activity", draw: activityPage },
   KEYS,
   { hash: "#/keyspaces", title: "Keyspaces", draw: keyspacesPage },
   { hash: "#/routes", title: "Routes", draw: routesPage },

@@ -1,4 +1,5 @@
-// The key browser: prefixes as folders. The address names the keyspace, and the open folder or key.
+// The key browser: prefixes as folders. The address names the keyspace, and the open folder or key. A served keyspace
+// shows its objects instead, unless the address asks for its rows.
 
 import { get } from "../app/api.js";
 import { grants, Source } from "../app/data.js";
@@ -7,11 +8,14 @@ import { dateTime } from "../app/format.js";
 import { canonical, meetsPrefix, readable } from "../app/keys.js";
 import { keysLink, kvPath, REFRESH_MS, unixMs } from "../app/kv.js";
 import { createButton } from "../parts/key-editor.js";
+import { timeForm } from "../parts/objects.js";
 import { card, empty, notice, prose, search, table } from "../parts/widgets.js";
 import { keyPage } from "./key.js";
+import { objectPage } from "./object.js";
+import { objectsPage } from "./objects.js";
 
 const SEPARATORS = { "/": "Folders by /", ":": "Folders by :", ".": "Folders by .", "": "No folders" };
-/** The open folder or key, which keeps its state until the address changes. @type {{id: string, draw: (place: Place) => Child} | undefined} */
+/** The open folder or key, which keeps its state until the address changes. @type {{id: string, form: Child, draw: (place: Place) => Child} | undefined} */
 let open;
 
 /** @param {URLSearchParams} address */
@@ -26,25 +30,42 @@ export function keysPage(address) {
     );
   }
   const asked = Object.keys(SEPARATORS).find((one) => one === address.get("separator"));
-  const place = { grants: chosen, separator: asked ?? chosen.separator };
-  const [key, prefix] = ["key", "prefix"].map((part) => canonical(address.get(part) ?? ""));
-  const id = keysLink(place, { key, prefix });
-  if (open?.id !== id) open = { id, draw: key ? keyPage(place, key) : folderPage(prefix) };
+  const rows = address.has("rows");
+  const showsObjects = chosen.has_objects && !rows;
+  const at = showsObjects ? address.get("at")?.match(/^\d{1,15}\.\d+$/)?.[0] : undefined;
+  const place = { grants: chosen, separator: asked ?? chosen.separator, at, rows };
+  const [key, item, prefix] = ["key", "item", "prefix"].map((part) => canonical(address.get(part) ?? ""));
+  // A Redis key may have an empty name.
+  const isKey = showsObjects ? address.has("key") : key !== "";
+  /** @type {Record<string, string>} */
+  const target = isKey ? { key, ...(item && { item }) } : { prefix };
+  const id = keysLink(place, target);
+  if (open?.id !== id) {
+    open = showsObjects
+      ? { id, form: timeForm(place, target), draw: isKey ? objectPage(place, target) : objectsPage(place, prefix) }
+      : { id, form: null, draw: isKey ? keyPage(place, key) : folderPage(prefix) };
+  }
   const keyspaces = Object.fromEntries(all.map((one) => [one.name, `Keyspace ${one.name}`]));
+  const otherView = keysLink({ ...place, at: undefined, rows: !rows }, {});
   return [
     h(
       "div.row",
       {},
-      trail(place, key || prefix, Boolean(key)),
+      trail(place, target),
       h(
         "div.row.right",
         {},
+        chosen.has_objects && !isKey && h("a", { href: otherView }, rows ? "Objects" : "Stored rows"),
+        open.form,
         all.length > 1 &&
           chooser("Keyspace", keyspaces, chosen.name, (keyspace) => `#/keys?${new URLSearchParams({ keyspace })}`),
-        !key && chooser("Folders", SEPARATORS, place.separator, (separator) => keysLink(place, { prefix, separator })),
+        !isKey &&
+          !showsObjects &&
+          chooser("Folders", SEPARATORS, place.separator, (separator) => keysLink(place, { prefix, separator })),
       ),
     ),
     chosen.protocol &&
+      !showsObjects &&
       notice("info", `These rows hold the data of ${chosen.protocol} clients. Change them with such a client.`),
     open.draw(place),
   ];
@@ -58,16 +79,19 @@ function chooser(label, options, current, link) {
   return h("select", { "aria-label": label, onchange }, Object.entries(options).map(option));
 }
 
-/** Links to the folders above a folder or key. @param {Place} place @param {string} path @param {boolean} isKey */
-function trail(place, path, isKey) {
-  const { separator } = place;
+/** Links to the folders above a folder, key or item. @param {Place} place @param {Record<string, string>} target */
+function trail(place, { key, item, prefix }) {
+  const [{ separator }, path, isKey] = [place, key ?? prefix, key !== undefined];
   const names = (separator ? path.split(separator) : [path]).map((name, at, all) =>
     at < all.length - 1 ? name + separator : name,
   );
-  const parts = ["", ...names.filter((name) => name || isKey)];
+  const parts = ["", ...names.filter((name) => name || isKey), ...(item ? [item] : [])];
   const step = (/** @type {string} */ part, /** @type {number} */ at) => {
     const text = at === 0 ? place.grants.name : readable(part) || "(no name)";
-    const href = keysLink(place, { prefix: parts.slice(0, at + 1).join("") });
+    const href = keysLink(
+      place,
+      item && at === parts.length - 2 ? { key } : { prefix: parts.slice(0, at + 1).join("") },
+    );
     return h("li", {}, at === parts.length - 1 ? h("b", {}, text) : h("a", { href }, text));
   };
   return h("ol.trail", { "aria-label": "Path" }, parts.map(step));

@@ -4,7 +4,7 @@ import { keyspaces } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, count, dateTime, number } from "../app/format.js";
 import { createButton, keyspaceButtons, policyButton } from "../parts/keyspace-actions.js";
-import { badge, card, empty, facts, key, notice, pagedTable } from "../parts/widgets.js";
+import { badge, bar, card, empty, facts, key, notice, pagedTable } from "../parts/widgets.js";
 
 const listPage = { page: 0 };
 /** @type {Record<string, string>} */
@@ -32,8 +32,16 @@ function list(value) {
     ["Prefix", ({ prefix }) => (prefix ? key(prefix) : "–")],
     ["Old clients", ({ legacy }) => capitalize(legacy ?? "–")],
     ["Size", (keyspace) => bytes(keyspace.row_bytes), "figure"],
+    ["Quota", quotaUse, "figure"],
     ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace))],
   ]);
+}
+
+/** @param {Keyspace} keyspace */
+function quotaUse({ quota }) {
+  if (!quota) return "–";
+  const { used_bytes: used, bytes: limit } = quota;
+  return [`${bytes(used)} of ${bytes(limit)} `, quota.exceeded ? badge("Exceeded", "bad") : bar((used ?? 0) / limit)];
 }
 
 /** @param {Keyspace} keyspace */

@@ -1,10 +1,11 @@
-// One node: its CPU, memory, disk and replicas.
+// One node: its CPU, memory, disk, ports and replicas.
 
 import { groups, nodes, status } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, cores, duration, number } from "../app/format.js";
 import { explainButton } from "../parts/explain.js";
 import { repairCard, underReplicatedBadge } from "../parts/healing.js";
+import { nodePorts } from "../parts/ports.js";
 import { badge, bar, card, empty, facts, notice, pagedTable } from "../parts/widgets.js";
 import { groupName, nodeLink, nodeState } from "./nodes.js";
 
@@ -18,6 +19,7 @@ export function nodePage(id) {
     h("ol.trail", {}, h("li", {}, h("a", { href: "#/nodes" }, "Nodes")), h("li", {}, h("b", {}, `Node ${id}`))),
     card("Status", status, () => summary(node), { aside: explainButton("node", id), also: [nodes] }),
     node.report ? gauges(node.report) : repairCard(),
+    nodePorts(node.report?.ports),
     card("Replicas", status, () => replicas(node), { also: [groups] }),
   ];
 }

@@ -5,6 +5,7 @@ import { h } from "../app/dom.js";
 import { bytes, capitalize, cores, countdown, duration, number, rate } from "../app/format.js";
 import { explainButton } from "../parts/explain.js";
 import { repairCard, underReplicatedBadge } from "../parts/healing.js";
+import { portBadge } from "../parts/ports.js";
 import { badge, card, pagedTable } from "../parts/widgets.js";
 
 const [nodePage, groupPage] = [{ page: 0 }, { page: 0 }];
@@ -18,7 +19,7 @@ export function nodeTable() {
     pagedTable(nodePage, value.nodes, [
       ["Node", (node) => nodeLink(node.node_id)],
       ["State", nodeState],
-      ["Address", (node) => h("code", {}, node.grpc_address)],
+      ["Address", (node) => [h("code", {}, node.grpc_address), h("div.ports", {}, node.report?.ports.map(portBadge))]],
       ["Zone", ({ report }) => report?.zone ?? "–"],
       ["Version", ({ report }) => report?.version ?? "–"],
       ["Uptime", ({ report }) => duration(report?.uptime_ms), "figure"],

@@ -7,6 +7,7 @@ import { chart } from "../parts/chart.js";
 import { repairCard } from "../parts/healing.js";
 import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
+import { clusterPorts, errorRate, errors, portSeries, protocols, requestRate } from "../parts/ports.js";
 import { badge, card, facts, notice, prose, staleness, verdictTone } from "../parts/widgets.js";
 import { nodeTable } from "./nodes.js";
 
@@ -23,8 +24,8 @@ const MEANINGS = {
 const THROUGHPUT = [
   { name: "Reads", style: "reads", of: (point) => point.reads.per_second },
   { name: "Writes", style: "writes", of: (point) => point.writes.per_second },
-  { name: "Errors", style: "errors", of: (point) => point.errors_per_second },
 ];
+const ERRORS = { name: "Errors", style: "errors", of: errorRate };
 /** @type {Series[]} */
 const LATENCY = [
   { name: "Read p99", style: "reads", of: (point) => point.reads.p99_ms },
@@ -41,10 +42,23 @@ export function overviewPage() {
   return [
     health(),
     repairCard(),
-    h("div.pair", {}, trafficCard("Throughput", THROUGHPUT, rate), trafficCard("Latency", LATENCY, duration)),
+    h("div.pair", {}, charts()),
+    clusterPorts(),
     keyMap(),
     moves > 0 && card("Live moves", liveJobs, ({ jobs }) => jobs.slice(-MOVES_SHOWN).map(liveJob), { aside }),
     nodeTable(),
+  ];
+}
+
+/** With ports, the charts show the clients' commands instead of the reads and writes that those cause. */
+function charts() {
+  const hasPorts = protocols().length > 0;
+  const requests = hasPorts ? portSeries("per_second") : THROUGHPUT;
+  // The first line is on top, and the errors equal the requests if all fail.
+  const throughput = traffic.value?.points.some(errorRate) ? [ERRORS, ...requests] : [...requests, ERRORS];
+  return [
+    trafficCard("Throughput", throughput, rate),
+    hasPorts ? trafficCard("Latency (p99)", portSeries("p99_ms"), duration) : trafficCard("Latency", LATENCY, duration),
   ];
 }
 
@@ -99,7 +113,8 @@ function totals() {
     Groups: number(current(groups)?.groups.length),
     Routes: number(current(routes)?.routes.length),
     Data: bytes(sizes.includes(null) ? null : total(sizes)),
-    Requests: rate(latest && latest.reads.per_second + latest.writes.per_second),
+    Requests: rate(latest && requestRate(latest)),
+    Errors: errors(latest && errorRate(latest), rate),
   });
 }
 

@@ -12,7 +12,7 @@ import { field, notice } from "./widgets.js";
 
 const SHOWN_CHARACTERS = 100_000;
 
-/** @param {Version} version */
+/** @param {Value} version */
 export function valueBlock(version) {
   return h("pre.value", { tabindex: 0 }, valueText(version, SHOWN_CHARACTERS) || h("i.muted", {}, "empty"));
 }

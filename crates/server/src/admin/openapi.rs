@@ -30,7 +30,7 @@ const BODY_ERRORS: [(&str, &str); 2] = [("413", "The body is too large."), ("415
     info(
         title = "Drover",
         description = "The admin port. Reading needs the role `monitor`, and POST needs `operator` unless it says so. \
-                       The routes under `/v1/kv` need grants instead."
+                       The routes under `/v1/kv` and `/v1/objects` need grants instead."
     ),
     components(schemas(ApiError))
 )]

@@ -5,6 +5,7 @@ mod compat;
 mod console;
 mod keyspaces;
 mod kv;
+mod objects;
 mod schema;
 mod walk;
 

@@ -89,6 +89,16 @@ impl From<Hex> for String {
     }
 }
 
+/// The fields `value` and `value_hex`.
+pub fn text_or_hex(value: Bytes) -> (Option<String>, Option<Hex>) {
+    // JSON would take six bytes for each other control character.
+    let is_plain = |text: &&str| text.chars().all(|c| !c.is_control() || matches!(c, '\t' | '\n' | '\r'));
+    match std::str::from_utf8(&value).ok().filter(is_plain) {
+        Some(text) => (Some(text.to_owned()), None),
+        None => (None, Some(Hex(value))),
+    }
+}
+
 /// One version of a key. It has `value` or `value_hex`, unless it is a deletion or only keys were requested.
 #[derive(Serialize, ToSchema)]
 pub struct KeyVersion {
@@ -108,11 +118,8 @@ pub struct KeyVersion {
 
 impl KeyVersion {
     pub fn new(key: Bytes, version: Versioned) -> Self {
-        // JSON would take six bytes for each other control character.
-        let is_plain = |text: &&str| text.chars().all(|c| !c.is_control() || matches!(c, '\t' | '\n' | '\r'));
-        let value = std::str::from_utf8(&version.value).ok().filter(is_plain).map(str::to_owned);
-        let bare = Self::without_value(key, &version);
-        Self { value_hex: value.is_none().then_some(Hex(version.value)), value, ..bare }
+        let (value, value_hex) = text_or_hex(version.value.clone());
+        Self { value, value_hex, ..Self::without_value(key, &version) }
     }
 
     pub fn without_value(key: Bytes, version: &Versioned) -> Self {

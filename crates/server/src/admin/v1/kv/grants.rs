@@ -11,6 +11,7 @@ use super::DEFAULT_KEYSPACE;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
 use crate::admin::v1::fields::Key;
+use crate::services::objects::views;
 
 #[derive(Serialize, ToSchema)]
 pub struct Grants {
@@ -25,6 +26,10 @@ struct KeyspaceGrants {
     protocol: Option<String>,
     /// What usually stands between the parts of a key.
     separator: &'static str,
+    /// Whether `/v1/objects` shows its data.
+    has_objects: bool,
+    /// Whether those objects have items, as tables do.
+    has_items: bool,
     readable: Vec<KeyRange>,
     writable: Vec<KeyRange>,
 }
@@ -49,10 +54,14 @@ pub async fn get_grants(Extension(call): Extension<Call>) -> Reply<Grants> {
         let rights = permissions.keys.of(id);
         let [readable, writable] =
             [&rights.read, &rights.write].map(|keys| keys.clip(&Interval::all()).map(range).collect());
+        let protocol = Protocol::of(served.map(|served| served.protocol.as_str()));
+        let view = views().find(|(known, _)| *known == protocol);
         KeyspaceGrants {
             name: name.to_owned(),
             protocol: served.map(|served| served.protocol.clone()),
-            separator: Protocol::of(served.map(|served| served.protocol.as_str())).separator,
+            separator: protocol.separator,
+            has_objects: view.is_some(),
+            has_items: view.is_some_and(|(_, view)| view.has_items()),
             readable,
             writable,
         }

@@ -80,7 +80,7 @@ pub async fn list_keys(Extension(call): Extension<Call>, query: InQuery<ListQuer
         snapshot = Some(read_ts);
         walk.add(entries, scan.cursor.as_ref().map(Cursor::start_of).transpose()?.map_or(part.end().clone(), End::Key));
     }
-    Ok(store.json(&walk.listing))
+    Ok(store.call.json(&walk.listing))
 }
 
 /// The parts of `whole` that the caller may read. If there are none, returns `whole`, whose scan then says why.

@@ -1,4 +1,4 @@
-//! Keys and values under `/v1/kv`.
+//! Keys and values under `/v1/kv`, and objects under `/v1/objects`.
 //!
 //! # Model
 //!
@@ -15,6 +15,7 @@ mod fields;
 pub(crate) mod grants;
 pub(crate) mod history;
 pub(crate) mod list;
+pub(crate) mod objects;
 pub(crate) mod read;
 pub(crate) mod write;
 
@@ -60,13 +61,15 @@ impl Store {
     fn reader(&self) -> Reader<'_> {
         self.call.session.reader(self.keyspace, None)
     }
+}
 
+impl Call {
     fn json(&self, body: &impl Serialize) -> Response {
         self.respond("application/json", serde_json::to_vec(body).expect("the shapes have only text keys").into())
     }
 
     fn respond(&self, content_type: &'static str, bytes: Bytes) -> Response {
-        let charged = Charged { _charge: self.call.session.memory().charge_computed_response(bytes.len()), bytes };
+        let charged = Charged { _charge: self.session.memory().charge_computed_response(bytes.len()), bytes };
         ([(CONTENT_TYPE, content_type)], Bytes::from_owner(charged)).into_response()
     }
 }

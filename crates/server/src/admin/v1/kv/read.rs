@@ -41,8 +41,8 @@ pub async fn get_key(Extension(call): Extension<Call>, query: InQuery<GetQuery>)
     let GetQuery { key: QueryKey(key), keyspace, at, raw } = query?.0;
     let store = Store::open(call, keyspace.as_deref()).await?;
     match store.reader().at(at.map(|at| at.0)).get(key.clone()).await? {
-        Some(version) if raw == Some(true) => Ok(store.respond("application/octet-stream", version.value)),
-        Some(version) => Ok(store.json(&KeyVersion::new(key, version))),
+        Some(version) if raw == Some(true) => Ok(store.call.respond("application/octet-stream", version.value)),
+        Some(version) => Ok(store.call.json(&KeyVersion::new(key, version))),
         None => Err(ApiError::refused(StatusCode::NOT_FOUND, "KEY_NOT_FOUND", "the key has no value")),
     }
 }
@@ -101,5 +101,5 @@ pub async fn scan_keys(Extension(call): Extension<Call>, query: InQuery<ScanQuer
         true => KeyVersion::without_value(key, &version),
         false => KeyVersion::new(key, version),
     });
-    Ok(store.json(&KeyPage { entries: entries.collect(), read_ts: Ts(read_ts), cursor: scan.cursor.map(Hex) }))
+    Ok(store.call.json(&KeyPage { entries: entries.collect(), read_ts: Ts(read_ts), cursor: scan.cursor.map(Hex) }))
 }
