@@ -147,6 +147,7 @@ impl Error {
     /// Whose fault it is.
     pub(crate) fn result(&self) -> RequestResult {
         match (self.cluster(), self.0.status) {
+            (Some(cause), _) if cause.message.contains("rows are damaged") => RequestResult::ServerError,
             (Some(cause), _) => trace::port_result(cause),
             (None, Some(500..)) => RequestResult::ServerError,
             (None, _) => RequestResult::ClientError,

@@ -233,7 +233,8 @@ impl Inner {
     ) -> bool {
         let has_alternative = match error.reason {
             _ if error.is_unknown() => false,
-            Reason::DiskFull => {
+            // A quota holds on every node.
+            Reason::DiskFull if !error.message.contains("is over its quota") => {
                 node.back_off();
                 let nodes = self.topology.load().nodes().len();
                 full_disks < nodes || (full_disks == nodes && node.redial(sent, deadline).await)

@@ -32,7 +32,7 @@ pub(crate) struct Table {
     pub pricing: Pricing,
     #[serde(default, skip_serializing_if = "is_default")]
     pub protections: Protections,
-    /// The generation from which a revert created this table, so that it can resume. Needs cluster version 0.5.
+    /// Identifies the source from which a revert created this table, so that it can resume. Needs cluster version 0.5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<u64>,
 }

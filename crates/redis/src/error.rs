@@ -67,6 +67,7 @@ impl Error {
         match self {
             Self::Redis(line) if line.starts_with("TRYAGAIN") => RequestResult::ServerError,
             Self::Redis(_) => RequestResult::ClientError,
+            _ if *self == crate::rows::damaged() => RequestResult::ServerError,
             Self::Cluster(error) => trace::port_result(error),
         }
     }

@@ -57,7 +57,8 @@ class Failure:
 
     @property
     def is_disk_full(self) -> bool:
-        return self.reason == "DISK_FULL"
+        """Whether the node lacks space. A quota, which has the same reason, holds on every node."""
+        return self.reason == "DISK_FULL" and "is over its quota" not in self.message
 
 
 @dataclass

@@ -97,7 +97,7 @@ impl Batch {
             }
             return Ok((Some(table), Some(report(old, outcome, ""))));
         };
-        let is_restored = table.restored_from == Some(old.generation);
+        let is_restored = table.restored_from == Some(self.origin());
         let is_newer = match at_cutoff {
             Some(earlier) => earlier.generation != table.generation,
             None if is_restored => false,
@@ -116,12 +116,17 @@ impl Batch {
         Ok((Some(table), note.map(|note| report(old, RevertOutcome::Lost, &note))))
     }
 
+    /// A copy under another name is of one time, so a revert to another time must not continue it.
+    fn origin(&self) -> u64 {
+        self.old.generation ^ self.revert.rename.as_ref().map_or(0, |_| self.revert.old.at.raw())
+    }
+
     /// The old definition in a fresh generation. Without items, it needs no backfill.
     fn empty_table(&self, txn: &Txn) -> Table {
         let mut table = Table {
             name: self.name.clone(),
             generation: rand::random(),
-            restored_from: Some(self.old.generation),
+            restored_from: Some(self.origin()),
             suspension: None,
             created_ms: txn.now().physical().unix_ms(),
             ..self.old.clone()

@@ -51,7 +51,7 @@ pub(crate) use heads::next_head;
 pub(crate) use map::{Chunk, Map, PAGE_BYTES, Paged, Pages, Position};
 pub(crate) use name::{KEPT_BYTES, head_key, head_keys, is_long, plain_key};
 pub(crate) use span::{Span, successor};
-pub(crate) use sweep::sweep;
+pub(crate) use sweep::{sweep, sweep_discarded};
 
 use crate::Error;
 

@@ -104,6 +104,11 @@ impl Db<'_> {
         }
     }
 
+    /// The row that has, or would get, the key's head.
+    pub async fn head_row(&mut self, name: &[u8]) -> Result<Bytes> {
+        Ok(self.locate(name).await?.key)
+    }
+
     async fn locate_long(&mut self, name: &[u8]) -> Result<Location> {
         let (keys, savepoint) = ([head_key(name), plain_key(name)], self.txn.savepoint());
         let rows = self.txn.get_many(&keys).await;

@@ -19,6 +19,11 @@ pub(crate) async fn sweep(store: Arc<Store>) {
     store.sweep(&Generations(&store)).await;
 }
 
+/// For a store that no port sweeps.
+pub(crate) async fn sweep_discarded(store: Arc<Store>) {
+    store.sweep_discarded(&Generations(&store)).await;
+}
+
 struct Generations<'a>(&'a Arc<Store>);
 
 impl Layout for Generations<'_> {

@@ -49,7 +49,7 @@ impl Census {
     }
 }
 
-/// The lines of the section `Keyspace`. A database shows to the role `monitor`, and to users who may run its `DBSIZE`.
+/// The lines of the section `Keyspace`. A database shows to the role `monitor`, and to users who may read all of it.
 pub(super) async fn section(client: &Client, is_named: bool) -> Result<String> {
     let (node, rights) = (&client.node, client.session()?.caller().permissions()?);
     let mut lines = Vec::new();

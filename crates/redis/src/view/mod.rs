@@ -11,7 +11,7 @@ use drover_objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
-use crate::rows::{head_key, next_head};
+use crate::rows::next_head;
 use crate::{Context, Db, Error, Result};
 
 const PAGE_ROWS: usize = 1024;
@@ -42,8 +42,8 @@ impl View for Keys {
         Box::pin(read::read(snapshot, name, cursor, limit).map_err(native))
     }
 
-    fn history_row<'a>(&'a self, _: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
-        Box::pin(async move { Ok(head_key(&name)) })
+    fn history_row<'a>(&'a self, snapshot: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
+        Box::pin(async move { db(&mut open(snapshot)).head_row(&name).await.map_err(native) })
     }
 
     fn revert<'a>(&'a self, revert: &'a Revert, cursor: Option<Bytes>) -> Call<'a, Page<RevertedObject>> {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{db, heads, native, open};
 use crate::Result;
-use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, head_key};
+use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, head_key, sweep_discarded};
 
 /// A step starts no further key or chunk after this time.
 const STEP_TIME: Duration = Duration::from_secs(2);
@@ -73,6 +73,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
         }
     }
     step.commit().await?;
+    tokio::spawn(sweep_discarded(step.store));
     Ok((step.results, next.map(|next| next.encode_to_vec().into())))
 }
 
@@ -120,9 +121,11 @@ impl Step {
     /// Reports a key, adds it to the batch, or copies it. Returns false if it needs another step.
     async fn visit(&mut self, row: &Bytes, name: &Bytes, compared: &mut Position) -> Result<bool> {
         let head = self.old.peek(row).await?;
-        // Rows include their commit timestamps, and every change rewrites the head.
+        // Rows include their commit timestamps, so equal ones were not written in between.
         if let Some(cutoff) = &mut self.cutoff
             && cutoff.peek(row).await? == head
+            && let rows = db(&mut self.old).guarding_rows(name).await?
+            && cutoff.peek_many(&rows).await? == self.old.peek_many(&rows).await?
         {
             return Ok(true);
         }

@@ -29,7 +29,7 @@ const PREVIEW_LEASE: Duration = Duration::from_secs(300);
 /// The default of `--hold`, which printed commands leave out.
 const DEFAULT_HOLD: &str = "1h";
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
-const NO_HOLD: &str = "warning: holds need the backup grant, so --to must stay within storage.gc_retention_ms";
+const NO_HOLD: &str = "warning: holds need the backup grant, so the old state must stay within storage.gc_retention_ms";
 const SERVED: &str = "For a served keyspace";
 
 #[derive(Debug, clap::Args)]

@@ -14,7 +14,7 @@ const OUTCOMES: [(RevertOutcome, &str, &str); 7] = [
     (RevertOutcome::Created, "created", "put back"),
     (RevertOutcome::Replaced, "replaced", "overwritten"),
     (RevertOutcome::Deleted, "deleted", "deleted"),
-    (RevertOutcome::Unchanged, "unchanged", "skipped (already equal)"),
+    (RevertOutcome::Unchanged, "unchanged", "skipped (already equal or reverted)"),
     (RevertOutcome::Kept, "kept", "kept as it is"),
     (RevertOutcome::Newer, "newer", "skipped (newer write)"),
     (RevertOutcome::Lost, "lost", "cannot be brought back"),

@@ -45,7 +45,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
             Error::from(error)
         })?;
     }
-    tracing::info!(databases = ?indexes, %to, "a client flushed Redis databases; `drover revert --to` brings the keys back");
+    tracing::info!(user = session.caller().name(), databases = ?indexes, %to, "a client flushed Redis databases; `drover revert --to` brings the keys back");
     Ok(Reply::OK)
 }
 

@@ -1,4 +1,4 @@
-//! Lists keys. Each command scans the names with its pattern's literal prefix, and needs a read grant on them all.
+//! Lists keys. A command scans the names with its pattern's literal prefix, and needs a read grant on them all.
 
 use std::slice;
 
@@ -14,13 +14,21 @@ const PAGE_ROWS: usize = 1024;
 /// `SCAN` stops after this many pages, even if they were mostly elements or tombstones.
 const MAX_PAGES: usize = 8;
 
+/// Counts only the keys that the user may read, because workers with a prefix grant call it when they start.
 pub(crate) async fn dbsize(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
-    let range = readable(db, Pattern::ALL).await?;
-    db.txn.validate_range(range.clone())?;
-    let (mut rest, mut count) = (Some(range), 0);
-    while let Some(range) = rest {
-        let (names, next) = db.names(range, PAGE_ROWS).await?;
-        (rest, count) = (next, count + names.len());
+    let (mut ranges, mut count) = (Vec::new(), 0);
+    if let (Some(session), Some(keyspace)) = (&db.context.session, db.txn.keyspace()) {
+        let permissions = Box::pin(session.caller().listing_permissions()).await?;
+        ranges.extend(permissions.keys.of(keyspace).read.clip(&rows::with_prefix(b"")));
+    }
+    if ranges.is_empty() {
+        ranges.push(readable(db, Pattern::ALL).await?);
+    }
+    ranges.iter().try_for_each(|range| db.txn.validate_range(range.clone()))?;
+    while let Some(range) = ranges.pop() {
+        let (names, rest) = db.names(range, PAGE_ROWS).await?;
+        count += names.len();
+        ranges.extend(rest);
     }
     Ok(count.into())
 }

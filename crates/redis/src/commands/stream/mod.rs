@@ -19,6 +19,7 @@ mod trim;
 mod write;
 
 use bytes::Bytes;
+pub(crate) use entry::describe_entry;
 pub(crate) use groups::{copy_groups, xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
 use id::Id;
 pub(crate) use info::xinfo;

@@ -41,7 +41,7 @@ impl ObjectsService {
             return Err(refuse(why, "upgrade all nodes, and run `drover compat unfreeze`"));
         }
         if let Some(why) = self.why_incomplete(&old.snapshot, from, request.new_is_empty).await? {
-            let advice = "choose a later --to, or restore a backup under another name and pass --from-keyspace";
+            let advice = "choose a later --to, as `drover history` shows one, or restore a backup under another name and pass --from-keyspace";
             return Err(refuse(format!("keyspace {from} {why} after {}", old.snapshot.at), advice));
         }
         let revert = Revert::new(old.snapshot.clone(), target.snapshot.clone(), names, &request);

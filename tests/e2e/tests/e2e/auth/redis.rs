@@ -75,7 +75,7 @@ const DIRECT: &[(&str, &str)] = &[
 
 /// These need a grant on the whole database, or the role for scripts.
 const PRIVILEGED: &[(&str, &str)] = &[
-    ("dbsize randomkey flushdb flushall", ""),
+    ("randomkey flushdb flushall", ""),
     ("keys", "*"),
     ("scan", "0"),
     ("eval eval_ro evalsha evalsha_ro", "return 0"),
@@ -88,6 +88,8 @@ const KEYLESS: &[(&str, &str)] = &[
     ("role readonly readwrite sunsubscribe", ""),
     ("acl latency module slowlog", "HELP"),
     ("sentinel", "MYID"),
+    // It also needs some read grant.
+    ("dbsize", ""),
     ("echo select", "0"),
     ("client", "ID"),
     // It hides the channels that the user may not read.
@@ -165,6 +167,8 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
         assert!(text(&mut plain, &line).await.starts_with("NOPERM"), "{line}");
         assert!(!text(&mut root, &line).await.starts_with("NOPERM"), "{line}");
     }
+    text(&mut root, "MSET r 1 w 1 b 1 other 1").await;
+    assert_eq!(text(&mut plain, "DBSIZE").await, "2");
     for line in lines(KEYLESS) {
         assert!(!text(&mut plain, &line).await.starts_with("NO"), "{line}");
     }

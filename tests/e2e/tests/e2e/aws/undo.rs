@@ -164,6 +164,7 @@ async fn undo_bad_update(count: usize, from_backup: bool) {
     }
     assert_eq!(f.revert(&options).await, json!({"newer": 6}));
     assert_eq!(f.revert(&format!("{options} --as copy")).await, json!({"created": count + 1}));
+    assert_eq!(f.revert("--key orders --to 1ms --as copy").await, json!({"lost": 1}));
     assert_eq!(f.states("copy", "by-state").await, json!({"good": count}));
 
     assert_eq!(f.run("objects list").await[1]["attributes"]["indexes"], "by-state, later");

@@ -17,6 +17,7 @@ mod large;
 mod names;
 mod programs;
 mod pubsub;
+mod revert;
 mod scripts;
 mod sentinel;
 mod sizes;

@@ -92,6 +92,9 @@ async fn keys_are_shown_by_type_and_only_a_revert_with_an_end_overwrites_them() 
     assert_eq!(revert(&cli, &format!("--all --to {to}")).await, "4 kept");
     assert_eq!(revert(&cli, &format!("--all --to {to} --until {until}")).await, "2 replaced, 1 deleted, 1 newer");
     assert_eq!(pipeline(client, "LINDEX jobs -1; GET added; XLEN events").await, member(1_099) + "; nil; 0");
+    let acknowledged = format!("--key events --to {until} --until {}", native.now().await.unwrap());
+    assert_eq!(revert(&cli, &acknowledged).await, "1 replaced");
+    assert_eq!(text(client, "XACK events g 1").await, "1");
     let history = cli.objects("history greeting --keyspace redis").await;
     assert_eq!(history.iter().map(|version| &version["value"]).collect::<Vec<_>>(), ["hello", "wrong", "hello"]);
 }
