@@ -10,6 +10,14 @@ x-container: &container
   security_opt: ["no-new-privileges:true"]
 
 x-node: &node
+  environment:
+    DROVER_ETCD_LISTEN: 0.0.0.0:2379
+    DROVER_REDIS_LISTEN: 0.0.0.0:6379
+    DROVER_AWS_LISTEN: 0.0.0.0:8000
+    DROVER_S3_LISTEN: 0.0.0.0:9000
+    # For the console: a connection to a published port does not come from the container's loopback.
+    DROVER_ADMIN_ALLOW_REMOTE: "true"
+    DROVER_ADMIN_ALLOW_REMOTE_KEYS: "true"
   restart: unless-stopped
   # Longer than server.drain_timeout_ms.
   stop_grace_period: 30s
@@ -34,7 +42,11 @@ services:
       - --insecure
       - --advertise=drover-1:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
-    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
+      - --etcd-advertise=127.0.0.1:2379
+      - --redis-advertise=127.0.0.1:6379
+      - --aws-advertise=127.0.0.1:8000
+      - --s3-advertise=127.0.0.1:9000
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401", "127.0.0.1:2379:2379", "127.0.0.1:6379:6379", "127.0.0.1:8000:8000", "127.0.0.1:9000:9000"]
     volumes: ["data-1:/var/lib/drover"]
 
   drover-2:
@@ -46,7 +58,11 @@ services:
       - --insecure
       - --advertise=drover-2:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
-    ports: ["127.0.0.1:7402:7400", "127.0.0.1:7403:7401"]
+      - --etcd-advertise=127.0.0.1:2380
+      - --redis-advertise=127.0.0.1:6380
+      - --aws-advertise=127.0.0.1:8001
+      - --s3-advertise=127.0.0.1:9001
+    ports: ["127.0.0.1:7402:7400", "127.0.0.1:7403:7401", "127.0.0.1:2380:2379", "127.0.0.1:6380:6379", "127.0.0.1:8001:8000", "127.0.0.1:9001:9000"]
     volumes: ["data-2:/var/lib/drover"]
 
   drover-3:
@@ -58,7 +74,11 @@ services:
       - --insecure
       - --advertise=drover-3:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
-    ports: ["127.0.0.1:7404:7400", "127.0.0.1:7405:7401"]
+      - --etcd-advertise=127.0.0.1:2381
+      - --redis-advertise=127.0.0.1:6381
+      - --aws-advertise=127.0.0.1:8002
+      - --s3-advertise=127.0.0.1:9002
+    ports: ["127.0.0.1:7404:7400", "127.0.0.1:7405:7401", "127.0.0.1:2381:2379", "127.0.0.1:6381:6379", "127.0.0.1:8002:8000", "127.0.0.1:9002:9000"]
     volumes: ["data-3:/var/lib/drover"]
 
   # Founds the cluster, or does nothing if it exists.

@@ -1,7 +1,15 @@
 # Three nodes, in any namespace. Build the image (see Containerfile), and replace both `image` lines with its name in
-# your registry. Create the Secrets drover-trust, drover-node and drover-root first; see operating/install.md in the
-# manual. ca.crt has its own Secret, because the one from cert-manager may be a root that other issuers share.
-
+# your registry. Create the Secrets drover-trust, drover-node and drover-root first; see operating/kubernetes.md in the
+# manual. scripts/manifest generates this file from the Helm chart, which also has the ports, monitoring and backups.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: drover
+spec:
+  # In a cluster of any size, two nodes may be the majority of a group.
+  maxUnavailable: 1
+  selector: {matchLabels: {app.kubernetes.io/name: drover}}
+---
 # Gives each pod its name. Nodes become ready only after they have found each other.
 apiVersion: v1
 kind: Service
@@ -27,16 +35,6 @@ spec:
   ports:
     - {name: grpc, port: 7400}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: drover
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: drover
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -48,19 +46,14 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: drover
+  selector: {matchLabels: {app.kubernetes.io/name: drover}}
   template:
     metadata:
       labels:
         app.kubernetes.io/name: drover
     spec:
       automountServiceAccountToken: false
-      # Service links would add DROVER_* variables, the prefix of Drover's settings.
       enableServiceLinks: false
-      # Longer than server.drain_timeout_ms.
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -68,30 +61,34 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # Longer than server.drain_timeout_ms.
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: drover
+                labelSelector: {matchLabels: {app.kubernetes.io/name: drover}}
       containers:
         - name: drover
           image: localhost/drover:0.5.0
-          args:
-            - server
-            - --data=/var/lib/drover
-            - --listen=0.0.0.0:7400
-            - --advertise=$(POD).drover.$(NAMESPACE).svc:7400
-            - --join=drover-0.drover.$(NAMESPACE).svc:7400,drover-1.drover.$(NAMESPACE).svc:7400,drover-2.drover.$(NAMESPACE).svc:7400
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           env:
             - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          args:
+            - server
+            - --data=/var/lib/drover
+            - --listen=0.0.0.0:7400
+            - --advertise=$(POD).drover.$(NAMESPACE).svc:7400
+            - --join=drover-0.drover.$(NAMESPACE).svc:7400,drover-1.drover.$(NAMESPACE).svc:7400,drover-2.drover.$(NAMESPACE).svc:7400
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: admin, containerPort: 7401}
@@ -106,19 +103,18 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Selects the pods of drover-client. It must pass for longer than a restarted node withholds its vote.
+          # Selects the pods of the clients' Services. It must pass for longer than a restarted node withholds its vote.
           readinessProbe:
             httpGet: {path: /readyz/traffic, port: admin}
             periodSeconds: 3
             timeoutSeconds: 3
             successThreshold: 3
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/drover}
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
@@ -142,6 +138,11 @@ spec:
                   items:
                     - {key: tls.crt, path: client.root.crt}
                     - {key: tls.key, path: client.root.key}
+              - secret:
+                  name: drover-cluster-key
+                  optional: true
+                  items:
+                    - {key: cluster.key, path: cluster.key}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -172,22 +173,25 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
           image: localhost/drover:0.5.0
-          args:
-            - init
-            - --endpoints=drover-0.drover.$(NAMESPACE).svc:7400
-            - --timeout=2m
-          env:
-            - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          env:
+            - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          args:
+            - init
+            - --endpoints=drover-0.drover.$(NAMESPACE).svc:7400
+            - --timeout=2m
           volumeMounts:
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
       volumes:

@@ -7,54 +7,11 @@
 #
 #   confine.sh kubeadm.sh DROVER
 set -Eeuo pipefail
-[[ /etc -ef etc && ! -w /usr ]] || { echo "this writes to /etc; run it with confine.sh" >&2 && exit 2; }
-DROVER="$1"
-DOCS="$(dirname "$0")/../../../docs"
+# shellcheck source=tests/e2e/programs/manual.sh
+source "$(dirname "$0")/manual.sh"
 MANIFESTS=/etc/kubernetes/manifests
 REPLICAS=6
-declare -A PIDS
-mkdir bin
-printf '#!/bin/bash\nexec %q --timeout 60s "$@"\n' "$DROVER" | install /dev/stdin bin/drover
-export PATH="$PWD/bin:$PATH" KUBECONFIG=/etc/kubernetes/super-admin.conf
-
-fail() {
-    tail -n 3 ./*.log | cut -c -300
-    echo "failed: $*"
-    exit 1
-} >&2
-trap 'fail "line $LINENO: $BASH_COMMAND"' ERR
-
-# Prints the first code block in this language after a line that starts with the text.
-#   block PAGE TEXT LANGUAGE
-block() {
-    awk -v text="$2" -v fence="\`\`\`$3" 'index($0, text) == 1 { found = 1 }
-        column && /```/ { exit }  column { print substr($0, column) }  found && !column { column = index($0, fence) }
-        END { exit !column }' "$DOCS/$1"
-}
-
-# Repeats a command until it succeeds. No server may exit meanwhile.
-eventually() {
-    local deadline=$((SECONDS + 300)) name
-    until "$@" &>out; do
-        ((SECONDS < deadline)) || fail "$*: $(<out)"
-        for name in "${!PIDS[@]}"; do
-            kill -0 "${PIDS[$name]}" || fail "$name has exited: $(tail "$name.log")"
-        done
-        sleep 0.5
-    done
-}
-
-#   start NAME COMMAND...
-start() {
-    "${@:2}" &>>"$1.log" &
-    PIDS[$1]=$!
-}
-
-stop() {
-    kill -KILL "${PIDS[$1]}"
-    wait "${PIDS[$1]}" 2>/dev/null || true
-    unset "PIDS[$1]"
-}
+export KUBECONFIG=/etc/kubernetes/super-admin.conf
 
 #   start_node NUMBER [FLAG...]
 start_node() {
@@ -247,7 +204,4 @@ check_controllers() {
     eventually has_no_pods
 }
 
-for step in start_drover check_preflight start_kubernetes_on_etcd cut_over update_during_a_move update_during_a_kill check_controllers; do
-    echo "$SECONDS s: $step"
-    "$step"
-done
+steps start_drover check_preflight start_kubernetes_on_etcd cut_over update_during_a_move update_during_a_kill check_controllers

@@ -16,6 +16,7 @@ use crate::tls::ConnectionInfo;
 #[derive(Debug, Default)]
 pub(crate) struct OriginPolicy {
     allow_remote: bool,
+    allow_remote_keys: bool,
     hosts: Vec<String>,
 }
 
@@ -24,7 +25,7 @@ impl OriginPolicy {
         let advertised = [config.advertised_admin(), config.advertised_grpc()];
         let advertised = advertised.iter().map(|address| address.host_and_port().0.to_owned());
         let hosts = advertised.chain(config.admin.hosts.iter().map(str::to_owned)).collect();
-        Self { allow_remote: config.admin.allow_remote, hosts }
+        Self { allow_remote: config.admin.allow_remote, allow_remote_keys: config.admin.allow_remote_keys, hosts }
     }
 
     /// Checks the caller's address and the `Host` header. `certified` are the names in the node's certificate.
@@ -42,6 +43,22 @@ impl OriginPolicy {
             false => Err("this node does not know the name in the Host header: add it to admin.hosts"),
         }
     }
+
+    /// Without authentication, keys are only for callers on this machine, unless `admin.allow_remote_keys` is set. A
+    /// proxy that publishes the console must not publish the data, so the request must also be addressed to loopback.
+    pub fn check_may_reach_keys(&self, info: &ConnectionInfo, headers: &HeaderMap) -> Result<(), &'static str> {
+        let names_loopback = authority(headers).is_some_and(|authority| {
+            let host = authority.host().trim_matches(['[', ']']);
+            host.parse::<IpAddr>().map_or_else(|_| covers(host, "localhost"), |address| address.is_loopback())
+        });
+        let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name));
+        match info.enforces || ((info.is_loopback() || self.allow_remote_keys) && names_loopback && !is_forwarded) {
+            true => Ok(()),
+            false => Err("this node does not authenticate callers, so it serves keys only at 127.0.0.1 or localhost, \
+                          and not through a proxy: require TLS, or use an SSH tunnel; for a container's published \
+                          port, see admin.allow_remote_keys"),
+        }
+    }
 }
 
 /// Refuses a request that a page of another origin has caused.
@@ -54,21 +71,6 @@ pub(crate) fn check_same_origin(info: &ConnectionInfo, headers: &HeaderMap) -> R
     let is_same = headers.get_all(header::ORIGIN).iter().all(|origin| is_own(origin.as_bytes()))
         && headers.get_all("sec-fetch-site").iter().all(|site| site == "same-origin" || site == "none");
     if is_same { Ok(()) } else { Err("cross-origin requests are refused") }
-}
-
-/// Without authentication, keys are only for callers on this machine, whatever `admin.allow_remote` says. A local proxy
-/// that publishes the console must not publish the data, so the request must also be addressed to loopback.
-pub(crate) fn check_may_reach_keys(info: &ConnectionInfo, headers: &HeaderMap) -> Result<(), &'static str> {
-    let names_loopback = authority(headers).is_some_and(|authority| {
-        let host = authority.host().trim_matches(['[', ']']);
-        host.parse::<IpAddr>().map_or_else(|_| covers(host, "localhost"), |address| address.is_loopback())
-    });
-    let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name));
-    match info.enforces || (info.is_loopback() && names_loopback && !is_forwarded) {
-        true => Ok(()),
-        false => Err("this node does not authenticate callers, so it serves keys only at 127.0.0.1 or localhost, and \
-                      not through a proxy: require TLS, or use an SSH tunnel"),
-    }
 }
 
 fn authority(headers: &HeaderMap) -> Option<Authority> {
@@ -111,7 +113,7 @@ mod tests {
             (from("192.0.2.1:1", false, false), true, true),
             (from("192.0.2.1:1", true, true), false, true),
         ] {
-            let policy = OriginPolicy { allow_remote, hosts: Vec::new() };
+            let policy = OriginPolicy { allow_remote, ..OriginPolicy::default() };
             assert_eq!(policy.check(&info, &claims, &[]).is_ok(), passes, "{info:?} {allow_remote}");
         }
     }
@@ -126,14 +128,15 @@ mod tests {
             ("127.0.0.1:1", &[("host", "db.example")], false),
             ("127.0.0.1:1", &[("host", "localhost"), ("x-forwarded-for", "192.0.2.1")], false),
         ] {
-            let check = |enforces| check_may_reach_keys(&from(remote, true, enforces), &headers(sent)).is_ok();
+            let policy = OriginPolicy { allow_remote: true, ..OriginPolicy::default() };
+            let check = |enforces| policy.check_may_reach_keys(&from(remote, true, enforces), &headers(sent)).is_ok();
             assert_eq!([check(false), check(true)], [passes, true], "{remote} {sent:?}");
         }
     }
 
     #[test]
     fn a_host_is_an_address_or_a_known_name() {
-        let policy = OriginPolicy { allow_remote: false, hosts: vec!["db.example".to_owned()] };
+        let policy = OriginPolicy { hosts: vec!["db.example".to_owned()], ..OriginPolicy::default() };
         let (info, certified) = (from("127.0.0.1:1", true, true), ["*.pods.example".to_owned()]);
         let passes = |pairs: &[(&str, &str)]| policy.check(&info, &headers(pairs), &certified).is_ok();
         for good in ["localhost:7401", "192.0.2.1", "[::1]:7401", "DB.example.:80", "a.pods.example"] {

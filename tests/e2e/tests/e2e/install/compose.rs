@@ -1,7 +1,9 @@
 //! The image's default command, and the Compose file.
 
+use drover_config::PORTS;
+
 use super::image::{self, Image};
-use super::sandbox::{Sandbox, wait_success};
+use super::sandbox::{Host, Sandbox, wait_success};
 use super::{run, strings, text, try_run, yaml};
 
 #[tokio::test]
@@ -28,6 +30,8 @@ async fn the_image_serves_alone_and_in_the_compose_cluster_as_root() {
         let (volume, path) = text(&service["volumes"][0]).split_once(':').unwrap();
         assert!(volumes.remove(volume).is_some(), "{name} needs a volume of its own");
         let mut host = sandbox.host(name, image.user, Some(path));
+        let variables = service["environment"].as_object().unwrap();
+        host.env.extend(variables.iter().map(|(name, value)| (name.clone(), text(value).to_owned())));
         host.start(&image.argv(&strings(&service["command"])));
         let mut check = strings(&service["healthcheck"]["test"]);
         assert_eq!(check.remove(0), "CMD");
@@ -46,4 +50,26 @@ async fn the_image_serves_alone_and_in_the_compose_cluster_as_root() {
     let outsider = sandbox.host("outsider", image.user, Some("/etc"));
     outsider.drover(&format!("--endpoints={}:7400 kv put greeting hello", nodes[1].0.address));
     assert_eq!(outsider.drover(&format!("--endpoints={}:7400 kv get greeting", nodes[2].0.address)), "hello");
+    use_published_ports(&outsider, &nodes[1].0, &strings(&services["drover-2"]["ports"])).await;
+}
+
+/// A published port changes both addresses of a connection, but not the browser's `Host` and `Origin`.
+async fn use_published_ports(browser: &Host<'_>, node: &Host<'_>, ports: &[String]) {
+    let published = |inner: &str| ports.iter().find_map(|port| port.strip_suffix(&format!(":{inner}"))).unwrap();
+    let (origin, route) = (format!("http://{}", published("7401")), format!("::{}:7401", node.address));
+    let get =
+        |path: &str, header: &str| browser.curl(&["--connect-to", &route, "-H", header, &format!("{origin}{path}")]);
+    let (own, key) = (format!("Origin: {origin}"), "/v1/kv?key=greeting");
+    assert!(run(&mut get("/", "Sec-Fetch-Site: none")).contains("<html"));
+    run(&mut get("/v1/status", &own));
+    run(get(key, &own).args(["-X", "PUT", "--data-binary", "edited"]));
+    assert!(run(&mut get(key, "Host: localhost:7403")).contains("edited"));
+    for other in ["Origin: http://127.0.0.1:3000", "Host: db.example", "Host: drover-2", "X-Forwarded-For: 192.0.2.9"] {
+        assert!(try_run(&mut get(key, other)).unwrap_err().contains("error: 403"), "{other}");
+    }
+    for port in PORTS {
+        assert!(published(port.usual_port).starts_with("127.0.0.1:"));
+        wait_success(get(&format!("/readyz/{}", port.name), &own)).await;
+        run(&mut browser.command(&["bash", "-c", &format!(": <>/dev/tcp/{}/{}", node.address, port.usual_port)]));
+    }
 }

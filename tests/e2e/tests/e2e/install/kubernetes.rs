@@ -1,15 +1,16 @@
-//! Plays the kubelet and the StatefulSet controller for the Kubernetes manifest.
+//! Plays the kubelet and the StatefulSet controller for the Kubernetes manifest and the Helm chart.
 
 use std::process::Command;
 
+use drover_config::PORTS;
 use drover_testkit::cluster::drover_binary;
 use serde_json::Value;
 
+use super::chart::{self, NAMESPACE};
 use super::image::{self, Image};
 use super::sandbox::{Host, Sandbox, wait_output, wait_success};
-use super::{in_checkout, items, read, run, strings, text, try_run, yaml};
+use super::{in_checkout, items, output, read, run, text, try_run, yaml};
 
-const NAMESPACE: &str = "shop";
 /// What a pod would get with service links enabled.
 const SERVICE_LINKS: [(&str, &str); 4] = [
     ("DROVER_CLIENT_SERVICE_HOST", "192.0.2.200"),
@@ -19,20 +20,29 @@ const SERVICE_LINKS: [(&str, &str); 4] = [
 ];
 
 fn spec(kind: &str, name: &str) -> Value {
-    let mut objects = yaml("deploy/kubernetes.yaml").into_iter();
-    objects.find(|object| object["kind"] == kind && object["metadata"]["name"] == name).unwrap()["spec"].take()
+    chart::spec(&yaml("deploy/kubernetes.yaml"), kind, name).clone()
 }
 
-/// Runs the manual's commands, with a `kubectl` that stores each Secret as a directory.
-fn create_secrets(sandbox: &Sandbox) {
-    let page = read(in_checkout("docs/operating/install.md"));
-    let commands = page.split("```").find_map(|block| block.strip_prefix("sh\nns=default")).unwrap();
-    let tools = r#"drover() { "$0" "$@"; }
-        kubectl() { mkdir $4; for file in "${@:5}"; do IFS== read -r _ key path <<<$file; cp $path $4/$key; done; }"#;
-    let script = format!("{tools}\nns={NAMESPACE}{commands}");
+/// Runs the manual's commands that begin with `start`. Its `kubectl` stores each Secret as a directory, and runs `exec`
+/// in `pod`.
+fn follow_manual(sandbox: &Sandbox, start: &str, pod: Option<&Host<'_>>) {
+    let page = read(in_checkout("docs/operating/kubernetes.md"));
+    let commands = page.split("```").filter_map(|block| block.strip_prefix("sh\n")).find(|sh| sh.starts_with(start));
+    let tools = r#"pod=("$@"); drover() { "$0" "$@"; }
+        kubectl() {
+            if [ $1 = exec ]; then "${pod[@]}" "${@:4}" --timeout=1m; return; fi
+            mkdir $4; for file in "${@:5}"; do IFS== read -r _ key path <<<$file; cat $path >$4/$key; done
+        }"#;
+    let script = format!("{tools}\n{}", commands.unwrap().replace("ns=default", &format!("ns={NAMESPACE}")));
     // cert-manager adds a `ca.crt` that no pod may use.
     let script = script + "echo shared root | tee drover-node/ca.crt drover-root/ca.crt";
-    run(Command::new("bash").args(["-ec", &script]).arg(drover_binary().unwrap()).current_dir(sandbox.dir()));
+    let mut bash = Command::new("bash");
+    bash.args(["-ec", &script]).arg(drover_binary().unwrap()).current_dir(sandbox.dir());
+    if let Some(exec) = pod.map(|pod| pod.command(&[""; 0])) {
+        bash.arg(exec.get_program()).args(exec.get_args());
+        bash.envs(exec.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    }
+    run(&mut bash);
 }
 
 /// Creates a pod of a workload, and returns it with its command line.
@@ -43,9 +53,9 @@ fn pod<'a>(sandbox: &'a Sandbox, image: &Image, workload: &Value, name: &str) ->
     let domain = workload["serviceName"].as_str().map(|service| format!(".{service}.{NAMESPACE}.svc"));
     let mount =
         |name: &Value| items(&container["volumeMounts"]).find(|mount| mount["name"] == *name)?["mountPath"].as_str();
-    let volume = mount(&workload["volumeClaimTemplates"][0]["metadata"]["name"]);
+    let volume = mount(&"data".into());
     let mut host = sandbox.host(&format!("{name}{}", domain.unwrap_or_default()), image.user, volume);
-    for volume in items(&spec["volumes"]) {
+    for volume in items(&spec["volumes"]).filter(|volume| volume["persistentVolumeClaim"].is_null()) {
         assert_eq!(volume["projected"]["defaultMode"], 0o440);
         let files = items(&volume["projected"]["sources"]).flat_map(|source| {
             let secret = sandbox.dir().join(text(&source["secret"]["name"]));
@@ -55,19 +65,21 @@ fn pod<'a>(sandbox: &'a Sandbox, image: &Image, workload: &Value, name: &str) ->
         host.mount_files(mount(&volume["name"]).unwrap(), spec["securityContext"]["fsGroup"].as_u64().unwrap(), files);
     }
     host.env.extend(SERVICE_LINKS.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let mut args = strings(&container["args"]);
     for variable in items(&container["env"]) {
         let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
             None => text(&variable["value"]),
-            Some("metadata.name") => name,
+            Some("metadata.name" | "metadata.labels['topology.kubernetes.io/zone']") => name,
             Some("metadata.namespace") => NAMESPACE,
             Some(other) => panic!("this test cannot provide {other}"),
         };
-        let variable = text(&variable["name"]);
-        args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({variable})"), value));
-        host.env.push((variable.to_owned(), value.to_owned()));
+        host.env.push((text(&variable["name"]).to_owned(), expand(&host.env, value)));
     }
+    let args: Vec<String> = items(&container["args"]).map(|arg| expand(&host.env, text(arg))).collect();
     (host, image.argv(&args))
+}
+
+fn expand(variables: &[(String, String)], text: &str) -> String {
+    variables.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("$({name})"), value))
 }
 
 fn probe(pod: &Host<'_>, set: &Value, kind: &str) -> Command {
@@ -111,31 +123,33 @@ fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
 #[ignore = "deep tier"]
-async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
+async fn the_stateful_set_starts_and_serves_through_a_rolling_update_to_the_chart_as_root() {
     let sandbox = Sandbox::new();
     let image = Image::build(&sandbox);
-    create_secrets(&sandbox);
+    follow_manual(&sandbox, "ns=", None);
     let set = spec("StatefulSet", "drover");
-    let start = |ordinal: usize| {
-        let (mut host, argv) = pod(&sandbox, &image, &set, &format!("drover-{ordinal}"));
+    let start = |set: &Value, ordinal: usize| {
+        let (mut host, argv) = pod(&sandbox, &image, set, &format!("drover-{ordinal}"));
         host.start(&argv);
         host
     };
-    let mut pods: Vec<Host<'_>> = (0..set["replicas"].as_u64().unwrap() as usize).map(start).collect();
+    let mut pods: Vec<Host<'_>> = (0..set["replicas"].as_u64().unwrap() as usize).map(|n| start(&set, n)).collect();
     for pod in &pods {
         wait_success(probe(pod, &set, "livenessProbe")).await;
         try_run(&mut probe(pod, &set, "readinessProbe")).expect_err("a node without a cluster is not ready");
     }
     let (job, init) = pod(&sandbox, &image, &spec("Job", "drover-init"), "drover-init");
-    assert!(run(&mut job.command(&init)).starts_with("founded cluster"));
+    let founded = run(&mut job.command(&init));
+    let cluster = founded.strip_prefix("founded cluster ").unwrap().trim();
     let mut plaintext = pods[0].command(&["drover", "status"]);
     assert!(try_run(plaintext.env_remove("DROVER_CERTS_DIR")).unwrap_err().contains("requires TLS"));
     wait_output(pods[0].command(&["drover", "group", "list", "--json"]), is_replicated).await;
 
+    let objects = chart::with_everything(&format!("replicas=3,clusterId={cluster}"));
     for ordinal in (0..pods.len()).rev() {
         pods.remove(ordinal).stop();
         pods[0].drover(&format!("kv put without-{ordinal} written"));
-        pods.insert(ordinal, start(ordinal));
+        pods.insert(ordinal, start(chart::spec(&objects, "StatefulSet", "drover"), ordinal));
         wait_success(probe(&pods[ordinal], &set, "startupProbe")).await;
         wait_success(probe(&pods[ordinal], &set, "readinessProbe")).await;
     }
@@ -143,4 +157,33 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
         assert_eq!(pod.drover(&format!("kv get without-{ordinal}")), "written");
     }
     assert!(run(&mut job.command(&init)).contains("already exists"));
+    wait_output(pods[0].command(&["drover", "status"]), |status| status.contains("(zone drover-2)")).await;
+
+    follow_manual(&sandbox, "admin()", Some(&pods[0]));
+    use_services(&sandbox, &objects, &job, &pods[1]).await;
+    let (mut backup, argv) = pod(&sandbox, &image, chart::spec(&objects, "Deployment", "drover-backup"), "backup");
+    backup.start(&argv);
+    wait_output(backup.command(&["drover", "backup", "list", &argv[3]]), |list| list.contains("complete")).await;
+    backup.stop();
+}
+
+/// Reaches `node` under the name of each Service, and as Prometheus would.
+async fn use_services(sandbox: &Sandbox, objects: &[Value], client: &Host<'_>, node: &Host<'_>) {
+    let secret = |at: &Value| sandbox.dir().join(text(&at["name"])).join(text(&at["key"]));
+    let scrape = &chart::spec(objects, "PodMonitor", "drover")["podMetricsEndpoints"][0];
+    let (ca, token) =
+        (secret(&scrape["tlsConfig"]["ca"]["secret"]), read(secret(&scrape["authorization"]["credentials"])));
+    let route = format!("::{}:", node.address);
+    let curl = |url: String| client.curl(&["--cacert", ca.to_str().unwrap(), "--connect-to", &route, &url]);
+    let mut metrics = curl(format!("https://{}:7401/metrics", text(&scrape["tlsConfig"]["serverName"])));
+    assert!(run(metrics.args(["--oauth2-bearer", token.trim()])).contains("drover_build_info"));
+    for port in PORTS {
+        wait_success(client.http_probe(&node.address, 7401, &format!("/readyz/{}", port.name))).await;
+        let service = format!("drover-{}", port.name);
+        let number = &chart::spec(objects, "Service", &service)["ports"][0]["port"];
+        // Not every port speaks HTTP, so only the handshake counts.
+        let mut connect = curl(format!("https://{service}.{NAMESPACE}.svc:{number}"));
+        let log = String::from_utf8(output(connect.arg("--verbose")).stderr).unwrap();
+        assert!(log.contains("> GET / HTTP"), "{log}");
+    }
 }

@@ -1,16 +1,28 @@
-//! The tarball, the Debian package and their systemd unit.
+//! The tarball, the Debian package and their systemd units.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
 use super::readme::run_first_session;
-use super::sandbox::Sandbox;
+use super::sandbox::{Host, Sandbox, wait_output};
 use super::{in_checkout, output, package, read, run, try_run};
 
-fn unit_setting(prefix: &Path, name: &str) -> String {
-    let unit = read(prefix.join("lib/systemd/system/drover.service"));
-    unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap().to_owned()
+const UNITS: [&str; 2] = ["drover.service", "drover-backup.service"];
+
+/// Starts an installed unit on a host of its own, with its user, its variables and its one writable directory.
+fn start_unit<'a>(sandbox: &'a Sandbox, name: &str, variables: &[(&str, &str)]) -> Host<'a> {
+    let root = sandbox.root();
+    let unit = read(root.join(format!("usr/lib/systemd/system/{name}.service")));
+    let setting = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap();
+    let (users, user) = (read(root.join("etc/passwd")), format!("{}:x:", setting("User")));
+    let uid = users.lines().find_map(|line| line.strip_prefix(&user)?.split(':').next()?.parse().ok()).unwrap();
+    let mut host = sandbox.host(name, uid, Some(&format!("/var/lib/{}", setting("StateDirectory"))));
+    host.env.extend(variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+    let file = read(root.join(setting("EnvironmentFile").trim_start_matches(['-', '/'])));
+    host.start(&["sh", "-aec", &format!("{file}\nexec {}", setting("ExecStart"))]);
+    host
 }
 
 fn assert_complete(prefix: &Path, zsh_directory: &str) {
@@ -21,6 +33,7 @@ fn assert_complete(prefix: &Path, zsh_directory: &str) {
         "fish/vendor_completions.d/drover.fish",
         &format!("zsh/{zsh_directory}/_drover"),
         "drover/alerts.yaml",
+        "drover/helm/alerts.yaml",
         "doc/drover/LICENSE",
         "doc/drover/NOTICE",
         "doc/drover/docs/concepts.svg",
@@ -40,10 +53,10 @@ fn assert_complete(prefix: &Path, zsh_directory: &str) {
     }
 }
 
-/// Has systemd check the unit, which includes that its program exists under `root`.
+/// Has systemd check the units, which includes that their program exists under `root`.
 fn verify_unit(root: &Path) {
     let mut verify = Command::new("systemd-analyze");
-    verify.args(["verify", "--man=no", "--recursive-errors=no", "--root"]).arg(root).arg("drover.service");
+    verify.args(["verify", "--man=no", "--recursive-errors=no", "--root"]).arg(root).args(UNITS);
     let verified = output(&mut verify);
     assert!(verified.status.success() && verified.stderr.is_empty(), "{verified:?}");
 }
@@ -62,7 +75,7 @@ async fn the_tarball_runs_the_first_session_with_only_glibc_as_root() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
-async fn the_debian_package_runs_the_first_session_and_its_unit_and_a_purge_keeps_the_data_as_root() {
+async fn the_debian_package_runs_the_first_session_and_its_units_and_a_purge_keeps_the_data_as_root() {
     let sandbox = Sandbox::new();
     let (deb, root) = (package("deb", sandbox.dir()), sandbox.root());
     let prefix = root.join("usr");
@@ -79,34 +92,34 @@ async fn the_debian_package_runs_the_first_session_and_its_unit_and_a_purge_keep
     verify_unit(&root);
     run_first_session(&sandbox).await;
 
-    let (users, user) = (read(root.join("etc/passwd")), format!("{}:x:", unit_setting(&prefix, "User")));
-    let uid = users.lines().find_map(|line| line.strip_prefix(&user)?.split(':').next()?.parse().ok()).unwrap();
-    let data = format!("/var/lib/{}", unit_setting(&prefix, "StateDirectory"));
-    let (variables, start) = (unit_setting(&prefix, "EnvironmentFile"), unit_setting(&prefix, "ExecStart"));
-    let script = format!(". {}; exec {start}", variables.trim_start_matches('-'));
     // Make the host's volume the directory that dpkg sees.
-    let installed_data = root.join(&data[1..]);
+    let installed_data = root.join("var/lib/drover");
     fs::create_dir(&installed_data).unwrap();
-    std::os::unix::fs::symlink(&installed_data, sandbox.dir().join("volumes/server")).unwrap();
-    let with_service = async |line: &str| {
-        let mut host = sandbox.host("server", uid, Some(&data));
-        host.start(&["sh", "-aec", &script]);
-        host.wait_ready(7400).await;
-        let out = host.drover(line);
-        host.stop();
-        out
-    };
-    with_service("kv put greeting hello").await;
+    std::os::unix::fs::symlink(&installed_data, sandbox.dir().join("volumes/drover")).unwrap();
+    let node = start_unit(&sandbox, "drover", &[]);
+    node.wait_ready(7400).await;
+    node.drover("kv put greeting hello");
+    node.stop();
     dpkg("--purge", "drover");
     assert!(!prefix.join("bin/drover").exists() && installed_data.join("identity").exists());
     dpkg("--install", deb.to_str().unwrap());
-    assert_eq!(with_service("kv get greeting").await, "hello");
+    let node = start_unit(&sandbox, "drover", &[("ARGS", "--insecure --listen 0.0.0.0:7400 --advertise drover:7400")]);
+    node.wait_ready(7400).await;
+    assert_eq!(node.drover("kv get greeting"), "hello");
+
+    assert_eq!(root.join("etc/default/drover-backup").metadata().unwrap().mode() & 0o777, 0o600);
+    let backup = start_unit(&sandbox, "drover-backup", &[("DROVER_ENDPOINTS", "drover:7400")]);
+    let list = backup.command(&["drover", "backup", "list", "/var/lib/drover-backup/repository"]);
+    wait_output(list, |list| list.contains("complete")).await;
+    backup.stop();
 }
 
 #[test]
-fn systemd_rates_the_exposure_of_the_unit_at_most_two_in_ten() {
-    let unit = in_checkout("deploy/systemd/drover.service").canonicalize().unwrap();
-    run(Command::new("systemd-analyze").args(["security", "--offline=true", "--threshold=20"]).arg(unit));
+fn systemd_rates_the_exposure_of_each_unit_at_most_two_in_ten() {
+    for unit in UNITS {
+        let unit = in_checkout("deploy/systemd").join(unit).canonicalize().unwrap();
+        run(Command::new("systemd-analyze").args(["security", "--offline=true", "--threshold=20"]).arg(unit));
+    }
 }
 
 #[test]

@@ -139,6 +139,14 @@ impl Host<'_> {
         command
     }
 
+    /// This machine's curl, on the host's network. It fails on an error status.
+    pub fn curl(&self, args: &[&str]) -> Command {
+        let mut command = self.sandbox.enter();
+        command.args(["nsenter", &format!("--net=/run/netns/{}", self.id), "curl", "-qsS", "--fail-with-body"]);
+        command.args(args);
+        command
+    }
+
     /// Mounts copies of files at `path`, readable only by `group`. Each has a source and a name.
     pub fn mount_files(&self, path: &str, group: u64, files: impl Iterator<Item = (PathBuf, String)>) {
         self.sandbox.script("mkdir -p root$2; mount -t tmpfs none $1$2", &[&self.id, path]);

@@ -1,0 +1,59 @@
+{{- $name := include "drover.name" . }}
+{{- $backup := .Values.backup }}
+{{- if $backup.enabled -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-backup
+spec:
+  replicas: 1
+  # One schedule at a time. The next resumes an unfinished backup.
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app.kubernetes.io/name: {{ $name }}-backup}}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ $name }}-backup
+    spec:
+      {{- include "drover.pod" . | nindent 6 }}
+      {{- with $backup.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      containers:
+        - name: backup
+          {{- include "drover.container" . | nindent 10 }}
+            - {name: DROVER_ENDPOINTS, value: "{{ include "drover.seeds" . }}"}
+            - {name: DROVER_TOKEN_FILE, value: /etc/drover/certs/token}
+          {{- with $backup.envSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          args:
+            - backup
+            - schedule
+            - {{ $backup.repository | default "/var/backups/drover" | quote }}
+            - --label={{ $name }}
+            - --every={{ $backup.every }}
+            - --full-every={{ $backup.fullEvery }}
+            {{- with $backup.keepFor }}
+            - --keep-for={{ . }}
+            {{- end }}
+            {{- range $backup.recipients }}
+            - --recipient={{ . }}
+            {{- end }}
+            {{- range $backup.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          resources: {{ toJson $backup.resources }}
+          volumeMounts:
+            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+            {{- if $backup.claim }}
+            - {name: data, mountPath: /var/backups}
+            {{- end }}
+      volumes:
+        {{- include "drover.certs" (list $name "trust" "backup") | nindent 8 }}
+        {{- with $backup.claim }}
+        - name: data
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+{{- end }}

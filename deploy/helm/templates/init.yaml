@@ -1,0 +1,30 @@
+{{- $name := include "drover.name" . }}
+{{- if not .Values.clusterId -}}
+# Founds the cluster, or does nothing if it exists.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-init{{ if .Release.IsUpgrade }}-{{ .Release.Revision }}{{ end }}
+spec:
+  backoffLimit: 20
+  # A Job is immutable, so one that remained would block applying this file with a new image.
+  ttlSecondsAfterFinished: 300
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ $name }}-init
+    spec:
+      restartPolicy: OnFailure
+      {{- include "drover.pod" . | nindent 6 }}
+      containers:
+        - name: init
+          {{- include "drover.container" . | nindent 10 }}
+          args:
+            - init
+            - --endpoints={{ $name }}-0.{{ $name }}.$(NAMESPACE).svc:7400
+            - --timeout=2m
+          volumeMounts:
+            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+      volumes:
+        {{- include "drover.certs" (list $name "trust" "root") | nindent 8 }}
+{{- end }}

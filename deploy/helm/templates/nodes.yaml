@@ -1,0 +1,124 @@
+{{- $name := include "drover.name" . }}
+{{- $ports := include "drover.ports" . | fromYaml }}
+{{- $selector := printf "{matchLabels: {app.kubernetes.io/name: %s}}" $name }}
+{{- $host := printf "$(POD).%s.$(NAMESPACE).svc" $name -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  # In a cluster of any size, two nodes may be the majority of a group.
+  maxUnavailable: 1
+  selector: {{ $selector }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.replicas }}
+  # No node becomes ready alone. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  selector: {{ $selector }}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ $name }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      {{- include "drover.pod" . | nindent 6 }}
+      # Longer than server.drain_timeout_ms.
+      terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {{ $selector }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {{ $selector }}
+          {{- end }}
+      {{- if .Values.zones.spread }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {{ $selector }}
+      {{- end }}
+      containers:
+        - name: drover
+          {{- include "drover.container" . | nindent 10 }}
+            {{- with .Values.zones.podLabel }}
+            - name: ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}
+            {{- end }}
+          args:
+            - server
+            - --data=/var/lib/drover
+            - --listen=0.0.0.0:7400
+            - --advertise={{ $host }}:7400
+            - --join={{ include "drover.seeds" . }}
+            {{- if .Values.zones.podLabel }}
+            - --zone=$(ZONE)
+            {{- end }}
+            {{- range $port, $values := $ports }}
+            - --{{ $port }}-listen=0.0.0.0:{{ $values.port }}
+            - --{{ $port }}-advertise={{ $values.advertise | default (printf "%s:%v" $host $values.port) }}
+            {{- end }}
+            {{- range $section, $settings := .Values.settings }}
+            {{- range $setting, $value := $settings }}
+            {{- /* Without toJson, a large number would get an exponent. */}}
+            {{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
+            - {{ printf "--%s-%s=%s" $section (replace "_" "-" $setting) $text | quote }}
+            {{- end }}
+            {{- end }}
+          ports:
+            - {name: grpc, containerPort: 7400}
+            - {name: admin, containerPort: 7401}
+            {{- range $port, $values := $ports }}
+            - {name: {{ $port }}, containerPort: {{ $values.port }}}
+            {{- end }}
+          # A new pod is not ready until all its replicas have caught up, so updates wait for that. It gets a day.
+          startupProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 28800
+          livenessProbe:
+            httpGet: {path: /healthz, port: admin}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Selects the pods of the clients' Services. It must pass for longer than a restarted node withholds its vote.
+          readinessProbe:
+            httpGet: {path: /readyz/traffic, port: admin}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            successThreshold: 3
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/drover}
+            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+      # root's certificate is for `kubectl exec`. It grants nothing that the node's does not.
+      volumes:
+        {{- include "drover.certs" (list $name "trust" "node" "root" "cluster-key") | nindent 8 }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}

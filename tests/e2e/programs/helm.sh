@@ -1,0 +1,174 @@
+#!/usr/bin/env bash
+# Follows docs/operating/kubernetes.md on a real control plane, whose data is in a Drover node. There is no kubelet, so this
+# script only reports the pods as ready. install/kubernetes.rs runs their commands.
+#
+#   confine.sh helm.sh DROVER
+set -Eeuo pipefail
+# shellcheck source=tests/e2e/programs/manual.sh
+source "$(dirname "$0")/manual.sh"
+PAGE=operating/kubernetes.md
+ZONE=topology.kubernetes.io/zone
+export KUBECONFIG="$PWD/kubeconfig"
+ln -s "$DOCS/../deploy" deploy
+
+#   holds FILTER ARGUMENT_OF_GET...
+holds() {
+    kubectl get -o json "${@:2}" | jq -e "$1"
+}
+
+start_control_plane() {
+    local command common=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port=0)
+    for command in ca 'node localhost' 'client root'; do
+        xargs drover --certs-dir kube cert <<<"$command"
+    done
+    kubectl config set-cluster test --server https://localhost:6443 --certificate-authority kube/ca.crt
+    kubectl config set-credentials test --client-certificate kube/client.root.crt --client-key kube/client.root.key
+    kubectl config set-context test --cluster test --user test
+    kubectl config use-context test
+    start drover "$DROVER" server --data node --etcd-listen 127.0.0.1:2379
+    eventually curl -fsS http://127.0.0.1:2379/readyz
+    start apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 192.0.2.1 \
+        --{tls-cert,service-account-key}-file=kube/node.crt --{tls-private,service-account-signing}-key-file=kube/node.key \
+        --client-ca-file kube/ca.crt --service-account-issuer local --service-cluster-ip-range 10.0.0.0/24 \
+        --feature-gates PodTopologyLabelsAdmission=true --disable-admission-plugins TaintNodesByCondition
+    eventually kubectl get --raw /readyz
+    start controllers kube-controller-manager "${common[@]}" --flex-volume-plugin-dir plugins \
+        --controllers deployment,disruption,endpointslice,job,persistentvolume-binder,replicaset,serviceaccount,statefulset
+    start scheduler kube-scheduler "${common[@]}"
+}
+
+# Most machines are in one zone, so separate machines alone do not spread the pods.
+machines() {
+    local name
+    for name in a{1..6} b1 c1; do
+        cat <<END
+---
+apiVersion: v1
+kind: Node
+metadata: {name: $name, labels: {kubernetes.io/hostname: $name, $ZONE: ${name:0:1}, pool: data}}
+status: {capacity: {cpu: 16, memory: 64Gi, pods: 110}}
+END
+    done
+}
+
+#   volumes CLASS NAME...
+volumes() {
+    local name
+    for name in "${@:2}"; do
+        cat <<END
+---
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: $name}
+spec: {storageClassName: "$1", capacity: {storage: 50Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /$name}}
+END
+    done
+}
+
+# Stands in for an operator's definition, and accepts any fields.
+#   definition GROUP KIND
+definition() {
+    cat <<END
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: ${2,,}s.$1}
+spec:
+  group: $1
+  scope: Namespaced
+  names: {kind: $2, plural: ${2,,}s}
+  versions:
+    - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+END
+}
+
+create_surroundings() {
+    {
+        machines
+        volumes "" plain-{1..6}
+        volumes fast fast-{1..6}
+        definition cert-manager.io Certificate
+        definition monitoring.coreos.com PodMonitor
+        definition monitoring.coreos.com PrometheusRule
+    } | kubectl create -f - >/dev/null
+    kubectl create namespace old
+    kubectl label namespace default old pod-security.kubernetes.io/enforce=restricted
+}
+
+# Waits until the pods are scheduled, and reports them as ready.
+run_pods() {
+    local pod
+    for pod; do
+        eventually holds .spec.nodeName pod "$pod"
+        kubectl patch pod "$pod" --subresource status -p "status: {phase: Running, podIP: 192.0.2.1${pod##*-},
+            podIPs: [{ip: 192.0.2.1${pod##*-}}], conditions: [{type: Ready, status: 'True'}]}"
+    done
+}
+
+#   has_endpoints SERVICE PORT COUNT
+has_endpoints() {
+    holds "[.items[] | select(.ports[0].port == $2).endpoints[]? | select(.conditions.ready)] | length == $3" \
+        endpointslices --selector "kubernetes.io/service-name=$1"
+}
+
+evict() {
+    jq -n "{apiVersion: \"policy/v1\", kind: \"Eviction\", metadata: {name: \"$1\"}}" |
+        kubectl create --raw "/api/v1/namespaces/default/pods/$1/eviction" -f -
+}
+
+install_as_in_the_manual() {
+    eval "$(block $PAGE '## Install' sh)"
+    block $PAGE '## Install' yaml >drover.yaml
+    eval "$(block $PAGE 'Write ' sh | grep ^helm)"
+    run_pods drover-{0..2}
+    kubectl rollout status statefulset/drover --timeout 5m
+    eventually has_endpoints drover-redis 6379 3
+    refused NotFound kubectl get service drover-etcd
+
+    # The first Job still exists, and cannot take the new image.
+    block $PAGE '## Monitoring' yaml >>drover.yaml
+    helm upgrade drover deploy/helm --values drover.yaml --set image.tag=next,ports.etcd.enabled=true
+    eventually holds '.items | length == 1' pods --selector app.kubernetes.io/name=drover-backup
+    eventually holds '.items | length == 1' pods --selector job-name=drover-init-2
+    kubectl get podmonitor/drover prometheusrule/drover
+}
+
+open_a_port_in_a_rollout() {
+    eventually holds .metadata.deletionTimestamp pod drover-2
+    kubectl delete pod drover-2 --force --wait=false
+    eventually has_endpoints drover-redis 6379 2
+    has_endpoints drover-etcd 2379 0
+    run_pods drover-2
+    eventually has_endpoints drover-etcd 2379 1
+}
+
+install_a_second_release() {
+    helm install shop deploy/helm --values "$(dirname "$0")/helm-values.yaml"
+    run_pods shop-drover-{0..5}
+    holds "[.items[].metadata.labels[\"$ZONE\"]] | sort | add == \"aabbcc\"" pods --selector app.kubernetes.io/name=shop-drover
+    eventually has_endpoints shop-drover-redis 6380 6
+    eventually holds '.status | .expectedPods == 6 and .disruptionsAllowed == 1' poddisruptionbudget shop-drover
+    evict shop-drover-0
+    refused 'disruption budget' evict shop-drover-1
+    helm uninstall shop
+    holds '.metadata | (.deletionTimestamp or .ownerReferences) | not' persistentvolumeclaim data-shop-drover-0
+}
+
+upgrade_from_the_released_manifest() {
+    local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before
+    kubectl config set-context test --namespace old
+    kubectl apply -f "$(dirname "$0")/../release-0.4/kubernetes.yaml"
+    before="$("${list[@]}")"
+    # As its TTL does.
+    kubectl delete job drover-init
+    eval "$(block $PAGE '## Without Helm' sh)"
+    diff <("${list[@]}") - <<<"$before"
+
+    printf 'clusterId: "%032d"\n' 1 >>drover.yaml
+    eval "$(block $PAGE 'To hand ' sh)"
+    diff <("${list[@]}" | grep -vE 'redis|aws') - <<<"$before"
+    holds '.spec.template.spec.containers[0] | any(.args[]; startswith("--redis-listen"))' statefulset drover
+}
+
+steps start_control_plane create_surroundings install_as_in_the_manual open_a_port_in_a_rollout install_a_second_release \
+    upgrade_from_the_released_manifest
