@@ -668,6 +668,12 @@ mod tests {
     const WITHOUT_MUTANT: &[Guard] = &[
         // No mutant uses a port, an old release or a revert.
         Guard::PeerVersionChecked,
+        Guard::BodyVerified,
+        Guard::ObjectKeysVerbatim,
+        Guard::PagesConfined,
+        Guard::RevokedKeyForgotten,
+        Guard::SignatureVerified,
+        Guard::RevertKeepsNewerObject,
         Guard::IncompleteEntriesWait,
         Guard::OwnWritesByReceipt,
         Guard::TxnSpansResolved,
@@ -691,6 +697,14 @@ mod tests {
         Guard::SweepSparesLive,
         Guard::IndexFollowsItem,
         Guard::ReceiptIsLatest,
+        Guard::ObjectConditionsHold,
+        Guard::OnlyWholeBodyPublished,
+        Guard::SweptBlobUnpublished,
+        Guard::MissingChunkFailsRead,
+        Guard::UploadEndsOnce,
+        Guard::CompletedPartsMatch,
+        Guard::BucketOutlastsLeases,
+        Guard::MarkerOutlastsWriter,
         // A snapshot that is served too late still has the right values.
         Guard::ProofExpires,
         // No mutant runs an adoption.

@@ -766,6 +766,9 @@ guards! {
     /// H63: a damaged backup would pass verification and restore wrong values.
     BackupChecksums:
         "drover-backup" "tests::damage::verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file";
+    /// H76: a revert of a port's objects would overwrite what a client has written since.
+    RevertKeepsNewerObject:
+        "drover-e2e::e2e" "redis::revert::a_flush_is_undone_from_history_and_from_a_backup_while_a_client_writes";
     /// H76: an undo would take back a client's write, and miss one of the revert's own.
     OwnWritesByReceipt:
         "drover-backup" "tests::revert::an_undo_keeps_a_clients_write_that_equals_the_planned_one",
@@ -832,6 +835,54 @@ guards! {
     /// H86: a delayed request would run after its origin had given up on it.
     LateForwardRefused:
         "drover-adapter" "forward::receipt::tests::a_request_that_was_settled_or_overtaken_never_runs";
+
+    // The S3 port.
+
+    /// H95: a body that fails its checksum would become an S3 object.
+    BodyVerified:
+        "drover-e2e::e2e" "s3::bad_http::a_damaged_body_is_refused_and_leaves_nothing";
+    /// H96: an S3 key with `+` or `//` would name another object.
+    ObjectKeysVerbatim:
+        "drover-e2e::e2e" "s3::bad_http::no_key_changes_on_its_way";
+    /// H97: a web page would use the S3 port, or a stored one would run on its origin.
+    PagesConfined:
+        "drover-e2e::e2e" "s3::bad_http::no_page_uses_the_port_or_runs_on_its_origin";
+
+    // Access keys.
+
+    /// H90: a presigned URL would still work after its access key was revoked.
+    RevokedKeyForgotten:
+        "drover-e2e::e2e" "auth::access_keys::a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked";
+    /// H90: the holder of a presigned URL could send any request as its signer.
+    SignatureVerified:
+        "drover-aws" "signature::tests::a_request_that_was_changed_after_signing_is_refused";
+
+    // The storage of S3.
+
+    /// H91: a second conditional creator would overwrite the first.
+    ObjectConditionsHold:
+        "drover-s3" "store::tests::of_two_writers_with_the_same_condition_only_the_first_succeeds";
+    /// H92: a body that ended early would become an object.
+    OnlyWholeBodyPublished:
+        "drover-s3" "store::tests::a_short_body_is_not_published";
+    /// H92: a slow put would publish chunks that the sweeper has deleted.
+    SweptBlobUnpublished:
+        "drover-s3" "store::tests::a_blob_is_either_published_or_swept";
+    /// H92: a slow download would skip the chunks that have been collected.
+    MissingChunkFailsRead:
+        "drover-s3" "store::tests::a_missing_or_short_chunk_fails_the_read";
+    /// H93: an upload would be both completed and aborted, and the object would lose its data.
+    UploadEndsOnce:
+        "drover-s3" "store::tests::an_upload_is_completed_or_aborted_once_and_then_takes_no_part";
+    /// H93: an object would contain the replacement of a part that its client listed.
+    CompletedPartsMatch:
+        "drover-s3" "store::tests::complete_publishes_exactly_the_parts_that_it_lists";
+    /// H94: a put would succeed in a bucket that was deleted as empty.
+    BucketOutlastsLeases:
+        "drover-s3" "store::tests::a_put_in_flight_either_keeps_its_bucket_or_fails";
+    /// H94: a late chunk of an abandoned put would stay for good.
+    MarkerOutlastsWriter:
+        "drover-s3" "store::tests::a_chunk_that_arrives_after_its_writer_gave_up_is_swept";
 
     // Reads that reuse a proof of leadership.
 

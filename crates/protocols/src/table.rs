@@ -12,6 +12,7 @@ macro_rules! protocols {
 protocols! {
     ETCD = Protocol {
         name: "etcd",
+        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::LeadingZeroEscaped,
@@ -20,6 +21,7 @@ protocols! {
     };
     REDIS = Protocol {
         name: "redis",
+        since: (0, 4),
         databases: 16,
         separator: ":",
         names: Names::Encoded {
@@ -37,6 +39,7 @@ protocols! {
     };
     DYNAMODB = Protocol {
         name: "dynamodb",
+        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::Encoded {
@@ -51,6 +54,7 @@ protocols! {
     };
     SQS = Protocol {
         name: "sqs",
+        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::Encoded {
@@ -63,11 +67,27 @@ protocols! {
         restore: Restore::Rows { keep_internal: &[b"\0\0m"] },
         damage: Damage::Detach("a queue may lose, repeat or block messages"),
     };
+    S3 = Protocol {
+        name: "s3",
+        since: (0, 5),
+        databases: 1,
+        separator: "/",
+        // No bucket's name starts with a zero byte, but a grant that does must not cover the chunks.
+        names: Names::LeadingZeroEscaped,
+        // Buckets, data, markers and uploads.
+        restore: Restore::Rows { keep_internal: &[b"\0\0b", b"\0\0d", b"\0\0m", b"\0\0u"] },
+        damage: Damage::Warn(
+            "Keyspace {keyspace} may lack recent S3 buckets, and objects over 64 KiB may lack or lose data, which fails \
+             their downloads. Create the buckets again, abort all multipart uploads, and after three minutes upload \
+             each unreadable object again; or restore a backup.",
+        ),
+    };
 }
 
 /// A keyspace that no port serves. Its rows are independent, and all belong to its clients.
 pub(crate) static NATIVE: Protocol = Protocol {
     name: "native",
+    since: (0, 4),
     databases: 1,
     separator: "/",
     names: Names::Plain,
@@ -78,6 +98,7 @@ pub(crate) static NATIVE: Protocol = Protocol {
 /// A protocol of a later release, or of a program that embeds a node.
 pub(crate) static UNKNOWN: Protocol = Protocol {
     name: "unknown",
+    since: (0, 4),
     databases: 1,
     separator: "/",
     names: Names::Plain,

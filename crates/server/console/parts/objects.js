@@ -56,7 +56,7 @@ export class Pages {
 
 /** Whether the object has one value instead of entries. @param {StoredObject} object */
 export function isSingle({ kind }) {
-  return kind === "string" || kind === "key";
+  return kind === "string" || kind === "key" || kind === "object";
 }
 
 /** @param {StoredObject} object */

@@ -26,6 +26,7 @@ pub(crate) fn views() -> impl Iterator<Item = (&'static Protocol, &'static dyn V
         (&protocols::REDIS, drover_redis::view()),
         (&protocols::DYNAMODB, drover_dynamodb::view()),
         (&protocols::SQS, drover_sqs::view()),
+        (&protocols::S3, drover_s3::view()),
     ]
     .into_iter()
 }

@@ -1,0 +1,39 @@
+//! Why an operation had no effect.
+
+/// The result of an operation.
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+/// Only `Cluster` can have an unknown outcome.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Error {
+    /// Includes missing grants, quotas and a lack of memory.
+    Cluster(drover_kv::Error),
+    InvalidBucketName,
+    /// The key is empty, or longer than 1,024 bytes.
+    InvalidKey,
+    NoSuchBucket,
+    BucketExists,
+    BucketNotEmpty,
+    NoSuchKey,
+    NoSuchUpload,
+    PreconditionFailed,
+    /// A part is absent, or has another ETag or checksum.
+    InvalidPart,
+    InvalidPartOrder,
+    /// A part other than the last is smaller than 5 MiB.
+    PartTooSmall,
+    /// The parts together exceed the limit of an object.
+    TooLarge,
+    /// The parts do not have the size or checksum that the client expects of the object.
+    BadDigest,
+    /// The writer was idle for so long that the sweeper took its chunks.
+    Abandoned,
+    /// The object was replaced or deleted during the read, and its chunks are gone.
+    Collected,
+}
+
+impl From<drover_kv::Error> for Error {
+    fn from(error: drover_kv::Error) -> Self {
+        Self::Cluster(error)
+    }
+}

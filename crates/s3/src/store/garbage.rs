@@ -1,0 +1,133 @@
+//! Markers, and the sweeper that deletes the data under them.
+//!
+//! A writer keeps a *pending* marker until it publishes its blob. The sweeper kills one that is overdue, and both validate
+//! it, so only one of them wins. Every node with the port sweeps, which at worst repeats work.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_adapter::{Purpose, Txn, survey};
+use drover_guards::{self as guards, Guard};
+use drover_keys::{End, Interval};
+use futures::StreamExt;
+use tokio::time::{Instant, sleep};
+
+use super::records::{self, Marker};
+use super::{Error, Result, Storage, keys, load, now_ms, save};
+
+/// How long a pending marker lasts without a renewal.
+pub(super) const PENDING_MS: u64 = 120_000;
+/// The mean time between a node's walks over the markers.
+const INTERVAL: Duration = Duration::from_secs(3);
+const PARALLEL: usize = 16;
+/// The rows that one transaction deletes. The leader reads each chunk to find its key.
+const STEP_ROWS: usize = 64;
+
+/// Hands data that no writer can extend to the sweeper.
+pub(super) fn discard(txn: &mut Txn, prefix: &[u8]) -> Result<()> {
+    save(txn, keys::marker(prefix), &Marker { is_dead: true, ..Marker::default() })
+}
+
+/// Writes a pending marker, and returns its deadline.
+pub(crate) fn keep(txn: &mut Txn, prefix: &[u8], marker: Marker) -> Result<u64> {
+    let deadline_ms = now_ms(txn) + PENDING_MS;
+    save(txn, keys::marker(prefix), &Marker { deadline_ms, ..marker }).map(|()| deadline_ms)
+}
+
+/// Checks that the sweeper has deleted nothing of a blob.
+pub(super) async fn pending(txn: &mut Txn, prefix: &[u8]) -> Result<Marker> {
+    let marker = load::<Marker>(txn, &keys::marker(prefix)).await?;
+    marker.filter(|marker| !marker.is_dead || !guards::on(Guard::SweptBlobUnpublished)).ok_or(Error::Abandoned)
+}
+
+/// Gives up a blob, unless it has been published.
+pub(crate) async fn abandon(txn: &mut Txn, prefix: &[u8]) -> Result<()> {
+    txn.admit_as(Purpose::Frees);
+    let Some(marker) = load(txn, &keys::marker(prefix)).await? else { return Ok(()) };
+    save(txn, keys::marker(prefix), &Marker { is_dead: true, ..marker })
+}
+
+/// The sweep of one marker.
+pub(super) struct Sweep {
+    prefix: Bytes,
+    rest: Interval,
+    /// The time of the first step.
+    started_ms: Option<u64>,
+}
+
+impl Sweep {
+    pub fn new(marker_key: &Bytes) -> Self {
+        let prefix = marker_key.slice(keys::MARKERS.len()..);
+        Self { rest: keys::data(&prefix), prefix, started_ms: None }
+    }
+
+    /// Deletes some rows, and returns the next step.
+    pub async fn step(&self, txn: &mut Txn) -> Result<Option<Self>> {
+        txn.admit_as(Purpose::Frees);
+        let key = keys::marker(&self.prefix);
+        let Some(marker) = load::<Marker>(txn, &key).await? else { return Ok(None) };
+        let started_ms = self.started_ms.unwrap_or(now_ms(txn));
+        let is_overdue = marker.deadline_ms < started_ms;
+        match (marker.is_dead, is_overdue) {
+            (false, false) => return Ok(None),
+            (false, true) => abandon(txn, &self.prefix).await?,
+            (true, _) => {}
+        }
+        let (rows, rest) = txn.key_page(self.rest.clone(), false, STEP_ROWS).await?;
+        rows.into_iter().try_for_each(|row| txn.delete(row))?;
+        // Until the deadline, a chunk that was in flight may still arrive.
+        if rest.is_none() && (is_overdue || !guards::on(Guard::MarkerOutlastsWriter)) {
+            txn.delete(key)?;
+        }
+        Ok(rest.map(|rest| Self { prefix: self.prefix.clone(), rest, started_ms: Some(started_ms) }))
+    }
+}
+
+impl Storage {
+    /// Deletes dead data until the attachment ends.
+    pub async fn sweep(&self) {
+        let walks = async {
+            loop {
+                sleep(INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+                // Each node starts elsewhere, so that they share a backlog.
+                let middle = keys::marker(&keys::new_area());
+                let upper = survey::starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
+                for range in upper.into_iter().chain(Interval::new(keys::MARKERS, End::Key(middle))) {
+                    if let Err(error) = self.sweep_markers(range).await {
+                        tracing::debug!(?error, "failed to read S3's markers; the next walk repeats it");
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            () = Box::pin(walks) => {}
+            () = self.store.attachment().ended() => {}
+        }
+    }
+
+    async fn sweep_markers(&self, range: Interval) -> Result<()> {
+        let (session, mut rest) = (self.store.attachment().background(), Some(range));
+        while let Some(range) = rest {
+            let (reader, started) = (self.reader(&session), Instant::now());
+            let page = reader.page(&mut reader.scan(range.clone())).await?;
+            // Passing the tombstones of old markers must leave the group to the clients.
+            sleep(started.elapsed()).await;
+            let is_due = |marker: Marker| marker.is_dead || marker.deadline_ms < page.read_ts.physical().unix_ms();
+            let mut due = page.entries;
+            due.retain(|entry| records::decode(&entry.version.value).is_ok_and(is_due));
+            futures::stream::iter(due).for_each_concurrent(PARALLEL, |entry| self.sweep_marker(entry.key)).await;
+            rest = page.end.and_then(|end| survey::starting_at(&range, end));
+        }
+        Ok(())
+    }
+
+    async fn sweep_marker(&self, key: Bytes) {
+        let (session, mut next) = (self.store.attachment().background(), Some(Sweep::new(&key)));
+        while let Some(sweep) = next.take() {
+            match self.run(&session, vec![key.clone()], sweep, |txn, sweep| Box::pin(sweep.step(txn))).await {
+                Ok(rest) => next = rest,
+                Err(error) => tracing::debug!(?error, "failed to sweep a blob; the next walk repeats it"),
+            }
+        }
+    }
+}

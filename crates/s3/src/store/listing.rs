@@ -1,0 +1,190 @@
+//! Lists objects or uploads in the byte order of their keys.
+//!
+//! A page is one snapshot of the part of the prefix that the user may read. It seeks past each common prefix, and scans on
+//! through deleted rows until it is full, because the first version of S3's listing can continue only from an entry.
+
+use bytes::Bytes;
+use drover_adapter::survey::starting_at;
+use drover_front::Session;
+use drover_keys::Interval;
+use drover_kv::ScanLimits;
+
+use super::records::{self, malformed};
+use super::{Metadata, Object, Result, Storage, Upload, keys};
+
+const PAGE_BYTES: u64 = 1 << 20;
+/// The rows of the first request with a delimiter, all of which may lie in one common prefix.
+const FIRST_ROWS: usize = 256;
+/// The rows after a seek. Reading through a small folder is cheaper than another request.
+const SEEK_ROWS: usize = 32;
+/// The memory of an entry besides its key.
+const ENTRY_BYTES: usize = 384;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Query {
+    pub prefix: String,
+    pub delimiter: String,
+    /// Exclusive. If it lies in a common prefix, that whole prefix is skipped.
+    pub after: String,
+    pub limit: usize,
+}
+
+impl Query {
+    fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
+        Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+    }
+}
+
+pub(crate) struct Listing<T> {
+    pub entries: Vec<(String, T)>,
+    pub prefixes: Vec<String>,
+    /// The last key or prefix, if more follow.
+    pub next: Option<String>,
+}
+
+/// What a listing lists.
+pub(super) trait Entry: Sized {
+    /// Whether the first bytes of a value suffice.
+    const HEADS: bool;
+
+    fn rows(names: &Interval) -> Interval;
+
+    /// Also returns the name, `bucket/key`.
+    fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)>;
+}
+
+impl Entry for Object {
+    const HEADS: bool = true;
+
+    fn rows(names: &Interval) -> Interval {
+        names.clone()
+    }
+
+    fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)> {
+        Some((row.to_vec(), Self::from_head(value).ok()?))
+    }
+}
+
+impl Entry for (String, Upload) {
+    const HEADS: bool = false;
+
+    fn rows(names: &Interval) -> Interval {
+        keys::uploads(names)
+    }
+
+    fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)> {
+        let (name, id) = keys::split_upload(row)?;
+        Some((name, (id.to_owned(), Upload { metadata: Metadata::default(), ..records::decode(value).ok()? })))
+    }
+}
+
+/// Builds a page from ascending rows.
+pub(super) struct Walk<'a, T> {
+    bucket: &'a str,
+    query: &'a Query,
+    /// Lower rows are of no use.
+    pub start: Bytes,
+    pub listing: Listing<T>,
+}
+
+impl<'a, T: Entry> Walk<'a, T> {
+    pub fn new(bucket: &'a str, query: &'a Query, after_id: Option<&str>) -> Self {
+        let after = keys::name(bucket, &query.after);
+        let seen = match (query.common_prefix(&query.after), after_id) {
+            (Some(prefix), _) => T::rows(&Interval::prefix(keys::name(bucket, prefix))),
+            (None, Some(id)) => Interval::point(keys::upload(&after, id)),
+            (None, None) => T::rows(&Interval::point(after)),
+        };
+        let listing = Listing { entries: Vec::new(), prefixes: Vec::new(), next: None };
+        Self { bucket, query, start: end_of(&seen), listing }
+    }
+
+    fn count(&self) -> usize {
+        self.listing.entries.len() + self.listing.prefixes.len()
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.listing.next.is_some() || self.query.limit == 0
+    }
+
+    /// Returns the memory that it has kept.
+    pub fn visit(&mut self, row: &[u8], value: &Bytes) -> Result<usize> {
+        if *row < self.start[..] {
+            return Ok(0);
+        }
+        if self.count() == self.query.limit {
+            let Listing { entries, prefixes, next } = &mut self.listing;
+            *next = entries.last().map(|(key, _)| key).max(prefixes.last()).cloned();
+            return Ok(0);
+        }
+        let (name, entry) = T::read(row, value).ok_or_else(malformed)?;
+        let key = str::from_utf8(&name[self.bucket.len() + 1..]).map_err(|_| malformed())?;
+        match self.query.common_prefix(key) {
+            Some(prefix) => {
+                self.start = end_of(&T::rows(&Interval::prefix(keys::name(self.bucket, prefix))));
+                self.listing.prefixes.push(prefix.to_owned());
+            }
+            None => self.listing.entries.push((key.to_owned(), entry)),
+        }
+        Ok(key.len() + ENTRY_BYTES)
+    }
+}
+
+fn end_of(rows: &Interval) -> Bytes {
+    rows.end().as_key().expect("a bucket's rows have an end").clone()
+}
+
+impl Storage {
+    /// Each object has only its size, its time, its ETag and the kind of its checksum.
+    pub async fn list(&self, user: &Session, bucket: &str, query: &Query) -> Result<Listing<Object>> {
+        self.walk(user, Walk::new(bucket, query, None)).await
+    }
+
+    /// Lists ids and uploads, without their metadata. With `after_id`, it continues within the key `query.after`.
+    pub async fn list_uploads(
+        &self,
+        user: &Session,
+        bucket: &str,
+        query: &Query,
+        after_id: Option<&str>,
+    ) -> Result<Listing<(String, Upload)>> {
+        self.walk(user, Walk::new(bucket, query, after_id.filter(|id| !id.is_empty()))).await
+    }
+
+    async fn walk<T: Entry>(&self, user: &Session, mut walk: Walk<'_, T>) -> Result<Listing<T>> {
+        let Walk { bucket, query, .. } = walk;
+        keys::check_bucket(bucket)?;
+        let (session, mut at, mut charges) = (self.bind(user), None, Vec::new());
+        let mut rows = if query.delimiter.is_empty() { query.limit + 1 } else { FIRST_ROWS.min(query.limit + 1) };
+        for names in self.readable(user, Interval::prefix(keys::name(bucket, &query.prefix))).await? {
+            while let Some(range) = starting_at(&T::rows(&names), walk.start.clone()).filter(|_| !walk.is_done()) {
+                let (reader, end, before) = (self.reader(&session).at(at), end_of(&range), walk.count());
+                let mut scan = reader.scan(range);
+                scan.limits = ScanLimits { rows: rows as u64, bytes: PAGE_BYTES };
+                let page = if T::HEADS { reader.heads(&mut scan).await?.0 } else { reader.page(&mut scan).await? };
+                let kept = page.entries.iter().map(|entry| walk.visit(&entry.key, &entry.version.value));
+                charges.push(user.memory().receive(kept.sum::<Result<_>>()?)?);
+                (at, walk.start) = (Some(page.read_ts), page.end.unwrap_or(end).max(walk.start));
+                rows = (8 * (walk.count() - before)).min(query.limit + 1 - walk.count()).max(SEEK_ROWS);
+            }
+        }
+        if walk.count() == 0 {
+            self.check_existed(user, bucket, at).await?;
+        }
+        Ok(walk.listing)
+    }
+
+    /// The parts of `names` that the user may read. Fails if there is none.
+    async fn readable(&self, user: &Session, names: Interval) -> Result<Vec<Interval>> {
+        let (keyspace, mut rights) = (self.store.attachment().id(), user.caller().permissions()?);
+        if !rights.keys.of(keyspace).read.covers(&names) {
+            rights = user.caller().listing_permissions().await?;
+        }
+        let mut parts: Vec<_> = rights.keys.of(keyspace).read.clip(&names).collect();
+        if parts.is_empty() {
+            parts.push(names);
+        }
+        self.check(user, &parts, &[]).await.map(|()| parts)
+    }
+}

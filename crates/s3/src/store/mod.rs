@@ -1,0 +1,142 @@
+//! Buckets, objects and uploads as rows (`docs/internals/design/0036-s3.md`). It knows no HTTP, and hashes no data.
+//!
+//! # Rows
+//!
+//! | key | value |
+//! |---|---|
+//! | `bucket/key` | an [`Object`], with up to 64 KiB of data or a list of blobs |
+//! | `00 00 b` bucket | a [`Bucket`] |
+//! | `00 00 u` memcomparable `bucket/key`, upload id | an [`Upload`] |
+//! | `00 00 d` blob id, index | a chunk of 512 KiB |
+//! | `00 00 d` area, `p`, number | a [`Part`] |
+//! | `00 00 m` prefix | a marker: nothing owns the rows under `00 00 d` and that prefix |
+//!
+//! An *area* is 16 random bytes. It is the id of a put's blob, and starts the ids of all blobs of one upload.
+//!
+//! # Invariants
+//!
+//! - A chunk never changes, and belongs to an object, an upload or a marker. One transaction hands it over.
+//! - A dead marker never revives, and the sweeper deletes only what lies under one.
+//! - A bound session needs no grant for `00 00` rows. So each call checks the grant on `bucket/key`, and reaches data only
+//!   through that object's or upload's row.
+
+pub(crate) mod buckets;
+mod error;
+pub(crate) mod garbage;
+pub(crate) mod keys;
+mod listing;
+pub(crate) mod objects;
+pub(crate) mod reader;
+pub(crate) mod records;
+#[cfg(test)]
+mod tests;
+mod uploads;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_adapter::{Command, Job, Store, Txn};
+use drover_front::{Reader, Session};
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+pub(crate) use error::{Error, Result};
+use futures::future::BoxFuture;
+pub(crate) use keys::Path;
+pub(crate) use listing::{Listing, Query};
+pub(crate) use objects::Conditions;
+use parking_lot::Mutex;
+pub(crate) use reader::Found;
+use records::Bucket;
+pub(crate) use records::{Checksum, Digests, Metadata, Object, Part, Upload};
+use tokio::sync::Semaphore;
+pub(crate) use uploads::{Completion, MAX_PARTS};
+pub(crate) use writer::Writer;
+
+/// Part of the stored format.
+pub(crate) const CHUNK_BYTES: usize = 512 << 10;
+
+/// One node's access to one attachment.
+#[derive(Clone)]
+pub(crate) struct Storage {
+    store: Arc<Store>,
+    leases: Arc<Mutex<HashMap<String, buckets::Lease>>>,
+    /// The bytes that further downloads may hold. They last long, so they must leave half of the requests pool to others.
+    downloads: Arc<Semaphore>,
+}
+
+impl Storage {
+    pub fn new(store: Arc<Store>) -> Self {
+        let bytes = (store.attachment().background().memory().request_capacity() / 2).max(CHUNK_BYTES);
+        Self { store, leases: Arc::default(), downloads: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))) }
+    }
+
+    /// Runs a function in a transaction that fetches `rows`. It queues behind the other writers of the first.
+    pub fn run<'a, A: Send + Sync + 'static, T: Send + Sync + 'static>(
+        &'a self,
+        user: &'a Session,
+        rows: Vec<Bytes>,
+        arguments: A,
+        function: Function<A, T>,
+    ) -> BoxFuture<'a, Result<T>> {
+        Box::pin(async move { self.store.run_one(user, job(rows, arguments, function)).await?.output })
+    }
+
+    fn bind(&self, user: &Session) -> Session {
+        self.store.attachment().bind(user)
+    }
+
+    fn reader<'a>(&self, bound: &'a Session) -> Reader<'a> {
+        bound.reader(self.store.attachment().id(), None)
+    }
+
+    async fn check(&self, user: &Session, reads: &[Interval], writes: &[Interval]) -> Result<()> {
+        Ok(user.check(self.store.attachment().id(), reads, writes, None).await?)
+    }
+}
+
+type Function<A, T> = for<'a> fn(&'a mut Txn, &'a A) -> BoxFuture<'a, Result<T>>;
+
+fn job<A: Send + Sync + 'static, T: 'static>(
+    mut rows: Vec<Bytes>,
+    arguments: A,
+    run: Function<A, T>,
+) -> Job<Result<T>> {
+    Job::new(rows.split_off(1), rows, Call(arguments, run))
+}
+
+struct Call<A, T>(A, Function<A, T>);
+
+impl<A: Send + Sync + 'static, T: 'static> Command<Result<T>> for Call<A, T> {
+    /// An error of the cluster fails the job. Any other depends on the rows, so it waits for their validation.
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<T>>> {
+        Box::pin(async move {
+            let savepoint = txn.savepoint();
+            let result = self.1(txn, &self.0).await;
+            match &result {
+                Ok(_) => txn.release(savepoint),
+                Err(Error::Cluster(error)) => return Err(error.clone()),
+                Err(_) => txn.rollback(savepoint),
+            }
+            Ok(result)
+        })
+    }
+}
+
+/// Reads a record, which the commit validates.
+pub(crate) async fn load<T: prost::Message + Default>(txn: &mut Txn, key: &Bytes) -> Result<Option<T>> {
+    Ok(txn.get(key).await?.map(|row| records::decode(&row.value)).transpose()?)
+}
+
+fn save(txn: &mut Txn, key: Bytes, record: &impl prost::Message) -> Result<()> {
+    Ok(txn.put(key, records::encode(record), None)?)
+}
+
+fn now_ms(txn: &Txn) -> u64 {
+    txn.now().physical().unix_ms()
+}
+
+fn timestamp(ms: u64) -> Timestamp {
+    Timestamp::new(Timestamp::default().physical().saturating_add_ms(ms), 0)
+}

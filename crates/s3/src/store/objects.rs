@@ -1,0 +1,160 @@
+//! Conditions, and the transactions that change an object's row.
+
+use std::collections::BTreeMap;
+
+use drover_adapter::{Purpose, Txn};
+use drover_front::Session;
+use drover_guards::{self as guards, Guard};
+
+use super::buckets::Lease;
+use super::{Error, Metadata, Object, Path, Result, Storage, garbage, job, now_ms};
+
+/// The deletions of one transaction, which reads up to 64 KiB for each.
+const DELETIONS: usize = 100;
+
+/// The conditions of a write: ETags without quotes, or `*`. An empty list is no condition.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Conditions {
+    pub if_match: Vec<String>,
+    pub if_none_match: Vec<String>,
+}
+
+impl Conditions {
+    fn check(&self, present: Option<&Object>) -> Result<()> {
+        let Some(present) = present else {
+            return if self.if_match.is_empty() { Ok(()) } else { Err(Error::NoSuchKey) };
+        };
+        let matches = |etags: &[String]| etags.iter().any(|etag| etag == "*" || *etag == present.digests.etag);
+        let holds = (self.if_match.is_empty() || matches(&self.if_match)) && !matches(&self.if_none_match);
+        if holds || !guards::on(Guard::ObjectConditionsHold) { Ok(()) } else { Err(Error::PreconditionFailed) }
+    }
+}
+
+/// The object that a write names.
+pub(super) struct Target {
+    pub path: Path,
+    pub lease: Lease,
+    pub conditions: Conditions,
+}
+
+impl Target {
+    /// Reads the object, and checks the bucket and the conditions.
+    async fn open(&self, txn: &mut Txn) -> Result<Option<Object>> {
+        self.lease.protect(txn).await?;
+        let present = find(txn, &self.path).await?;
+        self.conditions.check(present.as_ref())?;
+        Ok(present)
+    }
+
+    pub async fn publish(&self, txn: &mut Txn, object: Object) -> Result<Object> {
+        let present = self.open(txn).await?;
+        replace(txn, &self.path, present.as_ref(), object)
+    }
+
+    pub async fn delete(&self, txn: &mut Txn) -> Result<()> {
+        self.open(txn).await?.map_or(Ok(()), |present| remove(txn, &self.path, &present))
+    }
+
+    async fn edit(&self, txn: &mut Txn, change: impl FnOnce(&mut Object)) -> Result<Object> {
+        let mut object = self.open(txn).await?.ok_or(Error::NoSuchKey)?;
+        change(&mut object);
+        txn.put(self.path.row(), object.to_row(), None)?;
+        Ok(object)
+    }
+}
+
+pub(crate) async fn find(txn: &mut Txn, path: &Path) -> Result<Option<Object>> {
+    Ok(txn.get(&path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?)
+}
+
+/// Writes an object whose data is new.
+pub(crate) fn replace(txn: &mut Txn, path: &Path, present: Option<&Object>, mut object: Object) -> Result<Object> {
+    if let Some(area) = present.and_then(Object::area) {
+        garbage::discard(txn, area)?;
+    }
+    object.modified_ms = now_ms(txn);
+    txn.put(path.row(), object.to_row(), None)?;
+    Ok(object)
+}
+
+pub(crate) fn remove(txn: &mut Txn, path: &Path, present: &Object) -> Result<()> {
+    txn.admit_as(Purpose::Frees);
+    txn.delete(path.row())?;
+    present.area().map_or(Ok(()), |area| garbage::discard(txn, area))
+}
+
+impl Storage {
+    /// Checks the write grant, and that the bucket has recently existed.
+    pub(super) async fn target(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Target> {
+        self.check(user, &[], &[path.range()]).await?;
+        Ok(Target { path: path.clone(), lease: self.lease(user, path.bucket()).await?, conditions })
+    }
+
+    pub async fn set_tags(&self, user: &Session, path: &Path, tags: BTreeMap<String, String>) -> Result<()> {
+        let target = self.target(user, path, Conditions::default()).await?;
+        let edited = self.run(user, vec![path.row()], (target, tags), |txn, (target, tags)| {
+            Box::pin(target.edit(txn, |object| object.metadata.tags.clone_from(tags)))
+        });
+        edited.await.map(drop)
+    }
+
+    /// Copies an object onto itself, which keeps its data.
+    pub async fn set_metadata(
+        &self,
+        user: &Session,
+        path: &Path,
+        metadata: Metadata,
+        has_tags: bool,
+        conditions: Conditions,
+    ) -> Result<Object> {
+        let target = self.target(user, path, conditions).await?;
+        let edited =
+            self.run(user, vec![path.row()], (target, metadata, has_tags), |txn, (target, metadata, has_tags)| {
+                let now_ms = now_ms(txn);
+                Box::pin(target.edit(txn, move |object| {
+                    (object.metadata.headers, object.modified_ms) = (metadata.headers.clone(), now_ms);
+                    if *has_tags {
+                        object.metadata.tags.clone_from(&metadata.tags);
+                    }
+                }))
+            });
+        edited.await
+    }
+
+    /// Returns one result for each key. Deleting an absent object succeeds, but not with `If-Match`: that would give a race
+    /// two winners.
+    pub async fn delete(
+        &self,
+        user: &Session,
+        bucket: &str,
+        objects: Vec<(String, Conditions)>,
+    ) -> Result<Vec<Result<()>>> {
+        self.check_visible(user, bucket).await?;
+        let (mut lease, mut results) = (self.lease(user, bucket).await?, Vec::with_capacity(objects.len()));
+        while results.len() < objects.len() {
+            let mut jobs = Vec::new();
+            for (key, conditions) in objects[results.len()..].iter().take(DELETIONS) {
+                let allowed = match Path::new(bucket, key) {
+                    Ok(path) => self.check(user, &[], &[path.range()]).await.map(|()| path),
+                    invalid => invalid,
+                };
+                match allowed.map(|path| Target { path, lease: lease.clone(), conditions: conditions.clone() }) {
+                    Ok(target) => jobs.push(job(vec![target.path.row()], target, |txn, it| Box::pin(it.delete(txn)))),
+                    Err(error) if jobs.is_empty() => results.push(Err(error)),
+                    Err(_) => break,
+                }
+            }
+            if !jobs.is_empty() {
+                results.extend(self.store.run(user, jobs).await.into_iter().map(|done| done?.output));
+            }
+            if results.len() < objects.len() {
+                // The results so far must reach the client, and an old lease is safe.
+                lease = self.lease(user, bucket).await.unwrap_or(lease);
+            }
+        }
+        if results.iter().all(|result| *result == Err(Error::NoSuchBucket)) && !results.is_empty() {
+            return Err(Error::NoSuchBucket);
+        }
+        Ok(results)
+    }
+}

@@ -1,0 +1,239 @@
+//! Stores a body as it arrives, and then publishes it as an object or a part.
+//!
+//! The last chunk goes with the publishing transaction, so a body of one chunk needs no marker.
+
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_adapter::Txn;
+use drover_front::Session;
+use drover_front::budget::Charge;
+use drover_guards::{self as guards, Guard};
+use drover_kv::Reason;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::keys::{self, UploadKeys};
+use super::objects::Target;
+use super::records::{Blob, Marker};
+use super::{
+    CHUNK_BYTES, Conditions, Digests, Error, Metadata, Object, Part, Path, Result, Storage, Upload, garbage, timestamp,
+    uploads,
+};
+
+const INLINE_BYTES: u64 = 64 << 10;
+/// The chunks that a writer holds, with the one that it is filling.
+const WINDOW: usize = 4;
+const RENEW: Duration = Duration::from_millis(garbage::PENDING_MS / 8);
+/// A chunk outlasts an election, because a failure would cost the client the whole body.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Dropping it discards what it has not published.
+pub(crate) struct Writer {
+    storage: Storage,
+    user: Session,
+    path: Path,
+    upload: Option<(UploadKeys, Upload)>,
+    /// Has the announced size.
+    blob: Blob,
+    /// [`WINDOW`], or one chunk if there were many uploads already.
+    window: usize,
+    sent_chunks: u64,
+    buffer: Vec<u8>,
+    in_flight: JoinSet<Result<()>>,
+    /// The pending marker's deadline, and when it was set.
+    marker: Option<(u64, Instant)>,
+    _charge: Charge,
+}
+
+impl Storage {
+    /// Checks the grant, the bucket, the quota and a part's upload, and waits for the memory of a body of `size` bytes.
+    pub async fn writer(&self, user: &Session, path: &Path, upload_id: Option<&str>, size: u64) -> Result<Writer> {
+        self.target(user, path, Conditions::default()).await?;
+        user.check_quota(self.store.attachment().id())?;
+        let upload = match upload_id {
+            Some(id) => Some(Box::pin(self.find_upload(user, path, id)).await?),
+            None => None,
+        };
+        // The requests pool must stay free for the transactions that let writers finish.
+        let pool = user.memory().backlog();
+        let window = if pool.used_bytes() < user.memory().request_capacity() / 4 { WINDOW } else { 1 };
+        let bytes = size.min((window * CHUNK_BYTES) as u64) as usize;
+        let charge = timeout(self.store.attachment().default_timeout(), pool.charge(bytes)).await;
+        Ok(Writer {
+            _charge: charge.ok().flatten().ok_or_else(|| pool.refuse())?,
+            storage: self.clone(),
+            user: user.clone(),
+            path: path.clone(),
+            blob: Blob { id: upload.as_ref().map_or_else(keys::new_area, |(keys, _)| keys.new_blob()), size },
+            upload,
+            window,
+            sent_chunks: 0,
+            buffer: Vec::with_capacity(bytes.min(CHUNK_BYTES)),
+            in_flight: JoinSet::new(),
+            marker: None,
+        })
+    }
+
+    /// Safe to repeat. A failure is definite, because nothing will publish the chunk.
+    async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, deadline_ms: u64) -> Result<()> {
+        let started = Instant::now();
+        loop {
+            let (error, may_pass) =
+                match self.store.try_put(&user, key.clone(), data.clone(), None, timestamp(deadline_ms)).await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => (Error::Abandoned, true),
+                    Err(error) => {
+                        let is_brief = error.is_transient() && error.reason != Reason::DiskFull;
+                        let may_pass = is_brief || error.is_unknown() || error.reason == Reason::Timeout;
+                        (error.for_read().into(), may_pass)
+                    }
+                };
+            if !may_pass || started.elapsed() > CHUNK_TIMEOUT {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl Writer {
+    /// The upload of a part.
+    pub fn upload(&self) -> Option<&Upload> {
+        self.upload.as_ref().map(|(_, upload)| upload)
+    }
+
+    /// After an error, the writer can only be dropped.
+    pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
+        if self.sent_chunks * CHUNK_BYTES as u64 + (self.buffer.len() + data.len()) as u64 > self.blob.size {
+            return Err(wrong_size());
+        }
+        if self.marker.is_some() {
+            self.renew().await?;
+        }
+        while let Some(last) = data.split_off(..CHUNK_BYTES - self.buffer.len()) {
+            self.buffer.extend_from_slice(last);
+            if data.is_empty() {
+                break;
+            }
+            let (deadline_ms, key) = (self.renew().await?, keys::chunk(&self.blob.id, self.sent_chunks));
+            let chunk = mem::take(&mut self.buffer).into();
+            self.in_flight.spawn(self.storage.clone().put_chunk(self.user.clone(), key, chunk, deadline_ms));
+            self.sent_chunks += 1;
+            self.drain(self.window - 1).await?;
+            let left = self.blob.size - self.sent_chunks * CHUNK_BYTES as u64;
+            self.buffer.reserve_exact(left.min(CHUNK_BYTES as u64) as usize);
+        }
+        self.buffer.extend_from_slice(data);
+        Ok(())
+    }
+
+    pub async fn put(mut self, digests: Digests, metadata: Metadata, conditions: Conditions) -> Result<Object> {
+        assert!(self.upload.is_none(), "a part's blob belongs to its upload");
+        let (body, object) = (self.finish().await?, Object { digests, metadata, ..Object::default() });
+        let (rows, target) = (vec![self.path.row()], self.storage.target(&self.user, &self.path, conditions).await?);
+        let put = self.storage.run(&self.user, rows, (body, target, object), |txn, (body, target, object)| {
+            Box::pin(body.put(txn, target, object.clone()))
+        });
+        put.await.inspect(|_| self.marker = None)
+    }
+
+    pub async fn put_part(mut self, number: u32, digests: Digests) -> Result<Part> {
+        let (upload, _) = self.upload.take().expect("the writer of a part has an upload");
+        let (rows, arguments) = (vec![upload.part(number), upload.row.clone()], (upload, number, digests));
+        let body = self.finish().await?;
+        let put = self.storage.run(&self.user, rows, (body, arguments), |txn, (body, (upload, number, digests))| {
+            Box::pin(uploads::put_part(txn, upload, *number, body, digests.clone()))
+        });
+        put.await.inspect(|_| self.marker = None)
+    }
+
+    /// Returns the deadline of a pending marker that is recent.
+    async fn renew(&mut self) -> Result<u64> {
+        if let Some((deadline_ms, _)) = self.marker.filter(|(_, set)| set.elapsed() < RENEW) {
+            return Ok(deadline_ms);
+        }
+        let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), self.marker.is_some()));
+        let renewed = self.storage.run(&self.user, rows, arguments, |txn, (id, exists)| {
+            Box::pin(async move {
+                let marker = if *exists { garbage::pending(txn, id).await? } else { Marker::default() };
+                garbage::keep(txn, id, marker)
+            })
+        });
+        match renewed.await {
+            Err(Error::Cluster(error)) => Err(error.for_read().into()),
+            renewed => Ok(self.marker.insert((renewed?, Instant::now())).0),
+        }
+    }
+
+    async fn drain(&mut self, max_in_flight: usize) -> Result<()> {
+        while self.in_flight.len() > max_in_flight {
+            self.in_flight.join_next().await.and_then(|joined| joined.ok()).ok_or(Error::Abandoned)??;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<Body> {
+        self.drain(0).await?;
+        Ok(Body { blob: self.blob.clone(), stored_chunks: self.sent_chunks, tail: mem::take(&mut self.buffer).into() })
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if self.marker.is_some() {
+            let (storage, id) = (self.storage.clone(), self.blob.id.clone());
+            // If this fails, the marker becomes overdue.
+            tokio::spawn(async move {
+                let (session, rows) = (storage.store.attachment().background(), vec![keys::marker(&id)]);
+                storage.run(&session, rows, id, |txn, id| Box::pin(garbage::abandon(txn, id))).await
+            });
+        }
+    }
+}
+
+/// What a writer has received.
+pub(super) struct Body {
+    pub blob: Blob,
+    /// They lie under a pending marker.
+    pub stored_chunks: u64,
+    pub tail: Bytes,
+}
+
+impl Body {
+    pub async fn put(&self, txn: &mut Txn, target: &Target, mut object: Object) -> Result<Object> {
+        object.size = self.blob.size;
+        if object.size <= INLINE_BYTES {
+            self.check_size()?;
+            object.inline = self.tail.clone();
+        } else {
+            object.blobs = vec![self.claim(txn).await?];
+        }
+        target.publish(txn, object).await
+    }
+
+    /// Completes the blob, and takes it from the sweeper.
+    pub async fn claim(&self, txn: &mut Txn) -> Result<Blob> {
+        self.check_size()?;
+        if self.stored_chunks > 0 {
+            garbage::pending(txn, &self.blob.id).await?;
+            txn.delete(keys::marker(&self.blob.id))?;
+        }
+        if !self.tail.is_empty() {
+            txn.put(keys::chunk(&self.blob.id, self.stored_chunks), self.tail.clone(), None)?;
+        }
+        Ok(self.blob.clone())
+    }
+
+    fn check_size(&self) -> Result<()> {
+        let is_whole = self.stored_chunks * CHUNK_BYTES as u64 + self.tail.len() as u64 == self.blob.size;
+        if is_whole || !guards::on(Guard::OnlyWholeBodyPublished) { Ok(()) } else { Err(wrong_size()) }
+    }
+}
+
+fn wrong_size() -> Error {
+    let message = "the body does not have its announced length; nothing was changed; send it again";
+    drover_kv::Error::definite(Reason::InvalidArgument, message).into()
+}
