@@ -16,6 +16,8 @@ use tokio::time::timeout;
 use crate::head::Head;
 use crate::json::Plan;
 use crate::query::form::Form;
+use crate::signature::sha256_hex;
+use crate::strangers::Strangers;
 use crate::tree::Paths;
 use crate::turns::Turns;
 use crate::{Error, Result};
@@ -41,24 +43,61 @@ pub(crate) struct Body<'a> {
     _turn: Option<SemaphorePermit<'a>>,
 }
 
-pub(crate) async fn read<'a>(
+/// A body as it arrived.
+pub(crate) struct Upload<'a> {
+    text: Option<(Vec<u8>, Received)>,
+    turn: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Upload<'a> {
+    pub async fn read(head: &Head, mut body: Inbound, turns: &'a Turns, memory: &Memory) -> Result<Self> {
+        let declared = head.content_length().filter(|bytes| *bytes <= MAX_BODY_BYTES).unwrap_or(0);
+        let mut turn = turns.wait(declared, memory).await?;
+        let mut reading = pin!(body.whole(MAX_BODY_BYTES));
+        let read = match timeout(MAX_UPLOAD_TURN, &mut reading).await {
+            Ok(read) => read,
+            Err(_) => {
+                drop(turn.take());
+                reading.await
+            }
+        };
+        Ok(Self { text: read.map_err(unreadable)?, turn })
+    }
+
+    /// Holds a stranger's space instead of a turn, until [`Upload::take_turn`].
+    pub async fn read_as_stranger(head: &Head, mut body: Inbound, strangers: &'a Strangers) -> Result<Self> {
+        let (space, read) = strangers.read(head.content_length(), body.whole(MAX_BODY_BYTES)).await?;
+        Ok(Self { text: read.map_err(unreadable)?, turn: Some(space) })
+    }
+
+    pub async fn take_turn(&mut self, turns: &'a Turns, memory: &Memory) -> Result<()> {
+        self.turn = turns.wait(self.bytes().len(), memory).await?;
+        Ok(())
+    }
+
+    /// The SHA-256, in hexadecimal.
+    pub async fn digest(&mut self) -> Result<String> {
+        let Some(large) = self.text.take_if(|(text, _)| text.len() > INLINE_BYTES) else {
+            return Ok(sha256_hex(self.bytes()));
+        };
+        let (digest, large) = blocking(move || Ok((sha256_hex(&large.0), large))).await?;
+        self.text = Some(large);
+        Ok(digest)
+    }
+
+    fn bytes(&self) -> &[u8] {
+        self.text.as_ref().map_or(&[], |(text, _)| text)
+    }
+}
+
+pub(crate) async fn decode<'a>(
     head: &Head,
-    mut body: Inbound,
+    Upload { text, mut turn }: Upload<'a>,
     format: Format,
     turns: &'a Turns,
     memory: &Memory,
 ) -> Result<Body<'a>> {
-    let declared = head.content_length().filter(|bytes| *bytes <= MAX_BODY_BYTES).unwrap_or(0);
-    let mut turn = turns.wait(declared, memory).await?;
-    let mut reading = pin!(body.whole(MAX_BODY_BYTES));
-    let read = match timeout(MAX_UPLOAD_TURN, &mut reading).await {
-        Ok(read) => read,
-        Err(_) => {
-            drop(turn.take());
-            reading.await
-        }
-    };
-    let (text, charge) = match read.map_err(unreadable)? {
+    let (text, charge) = match text {
         Some(packed) if head.is_gzip() => {
             // The first pass keeps nothing. It finds the size, which the turn and the charge need.
             let (bytes, packed) = blocking(move || Ok((inflate(&packed.0, std::io::sink())?, packed))).await?;

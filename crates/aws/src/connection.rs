@@ -2,6 +2,7 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Connection as Slot, Session};
@@ -16,9 +17,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::body::{Body, Format};
-use crate::head::Head;
+use crate::body::{Body, Format, Upload};
+use crate::head::{Head, session_token};
 use crate::hosted::{Attached, Hosted};
+use crate::signature::{Pending, names_access_key};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
 
 struct Connection {
@@ -28,6 +30,15 @@ struct Connection {
     info: Arc<ConnectionInfo>,
     /// A child of the server's token, so that connections share no lock.
     stopping: CancellationToken,
+    /// Whether it has sent a valid signature.
+    has_signed: AtomicBool,
+}
+
+/// What the head of a request proves.
+enum Login<'a> {
+    Complete(Session),
+    /// The signature needs the body.
+    Signed(Dialect, Box<Pending<'a>>),
 }
 
 pub(crate) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot) {
@@ -38,8 +49,9 @@ pub(crate) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot) {
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
         let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
         let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
+        let (stopping, has_signed) = (stop.clone(), AtomicBool::new(false));
         let connection =
-            Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info, stopping: stop.clone() };
+            Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info, stopping, has_signed };
         serve_http(Box::new(stream), Version::Http1, Box::new(Router(Arc::new(connection))), stop).await
     });
     flow.supervise(&slot, serving).await;
@@ -95,9 +107,8 @@ impl Connection {
 
     async fn run(&self, api: &Hosted, operation: Result<&'static str>, head: &Head, body: Inbound) -> Result<Reply> {
         trace::describe(operation.as_ref().unwrap_or(&""), &[], false);
-        head.refuse_browser()?;
-        let (session, operation) = (self.authenticate(head).await?, operation?);
-        let body = body::read(head, body, Format::Json(api.bulky), &self.server.turns, session.memory()).await?;
+        let (login, operation) = (self.log_in(api.dialect, head).await?, operation?);
+        let (session, body) = self.read(login, head, body, Format::Json(api.bulky)).await?;
         self.call(api, operation, head, session, body).await
     }
 
@@ -116,9 +127,8 @@ impl Connection {
     }
 
     async fn read_form(&self, head: &Head, body: Inbound) -> Result<(Session, Body<'_>)> {
-        head.refuse_browser()?;
-        let (session, format) = (self.authenticate(head).await?, Format::Form(head.0.uri.clone()));
-        let body = body::read(head, body, format, &self.server.turns, session.memory()).await?;
+        let login = self.log_in(Dialect::Sqs, head).await?;
+        let (session, body) = self.read(login, head, body, Format::Form(head.0.uri.clone())).await?;
         if !body.members.contains_key("Action") {
             return Err(Error::new(
                 "MissingAction",
@@ -143,12 +153,49 @@ impl Connection {
         service.call(Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections }).await
     }
 
-    async fn authenticate(&self, head: &Head) -> Result<Session, drover_kv::Error> {
+    async fn read(&self, login: Login<'_>, head: &Head, body: Inbound, format: Format) -> Result<(Session, Body<'_>)> {
+        let (turns, memory) = (&self.server.turns, self.slot.memory());
+        let (session, upload) = match login {
+            Login::Complete(session) => (session, Upload::read(head, body, turns, memory).await?),
+            Login::Signed(dialect, pending) => Box::pin(self.read_signed(dialect, *pending, head, body)).await?,
+        };
+        Ok((session, body::decode(head, upload, format, turns, memory).await?))
+    }
+
+    async fn read_signed(
+        &self,
+        dialect: Dialect,
+        pending: Pending<'_>,
+        head: &Head,
+        body: Inbound,
+    ) -> Result<(Session, Upload<'_>)> {
+        let (turns, memory) = (&self.server.turns, self.slot.memory());
+        let mut upload = match self.has_signed.load(Ordering::Relaxed) {
+            true => Upload::read(head, body, turns, memory).await?,
+            false => Upload::read_as_stranger(head, body, &self.server.strangers).await?,
+        };
+        let (session, _) = pending.finish(&upload.digest().await?).await.map_err(|error| error.in_dialect(dialect))?;
+        if !self.has_signed.swap(true, Ordering::Relaxed) {
+            upload.take_turn(turns, memory).await?;
+        }
+        Ok((session, upload))
+    }
+
+    async fn log_in<'a>(&'a self, dialect: Dialect, head: &'a Head) -> Result<Login<'a>> {
+        head.refuse_browser()?;
         self.server
             .acceptor
             .check_transport(&self.info, "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE")?;
-        let token = head.token();
-        let credentials = match token.as_deref() {
+        let token = session_token(&head.0);
+        if self.info.enforces && token.is_none() && names_access_key(&head.0) {
+            let pending = Box::pin(Pending::start(&head.0, dialect.protocol(), &self.slot, &self.info)).await;
+            return Ok(Login::Signed(dialect, Box::new(pending.map_err(|error| error.in_dialect(dialect))?)));
+        }
+        Ok(Login::Complete(self.authenticate(token.as_deref()).await?))
+    }
+
+    async fn authenticate(&self, token: Option<&[u8]>) -> Result<Session, drover_kv::Error> {
+        let credentials = match token {
             Some(token) => self.info.credentials().with_token(token),
             None => self.info.credentials(),
         };
@@ -156,7 +203,8 @@ impl Connection {
             // The general advice names headers and flags that AWS clients do not have.
             true => drover_kv::Error::unauthenticated(
                 "the Drover token or certificate is missing, unknown, expired or revoked; nothing was changed; set \
-                 AWS_SESSION_TOKEN to the output of `drover token create`",
+                 AWS_SESSION_TOKEN to the output of `drover token create`, or unset it and use a key from `drover \
+                 access-key create`",
             ),
             false => error,
         })

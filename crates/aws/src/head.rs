@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use hyper::Method;
 use hyper::header::{
-    ACCEPT_LANGUAGE, AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN, REFERER,
+    ACCEPT_LANGUAGE, AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN,
+    REFERER, TRANSFER_ENCODING,
 };
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
@@ -25,8 +26,13 @@ impl Head {
         self.0.headers.get(name)?.to_str().ok()
     }
 
+    /// `None` for a chunked body.
     pub fn content_length(&self) -> Option<usize> {
-        self.text(CONTENT_LENGTH)?.parse().ok()
+        self.text(CONTENT_LENGTH)
+            .unwrap_or("0")
+            .parse()
+            .ok()
+            .filter(|_| !self.0.headers.contains_key(TRANSFER_ENCODING))
     }
 
     /// Some clients name other encodings, such as `amz-1.0`, for a plain body.
@@ -80,15 +86,6 @@ impl Head {
         Ok(())
     }
 
-    /// A presigned URL has the token as a parameter.
-    pub fn token(&self) -> Option<Cow<'_, [u8]>> {
-        let token: Cow<[u8]> = match self.0.headers.get("x-amz-security-token") {
-            Some(header) => header.as_bytes().into(),
-            None => parameter(&self.0.uri, "X-Amz-Security-Token")?.into_bytes().into(),
-        };
-        Some(token).filter(|token| !token.is_empty())
-    }
-
     /// The URL of the port, as the client sees it. A proxy may add TLS.
     pub fn endpoint(&self, is_tls: bool) -> Result<String> {
         let host = self.text(HOST).filter(|host| host.len() <= MAX_HOST_BYTES && host.parse::<Authority>().is_ok());
@@ -108,6 +105,15 @@ impl Head {
         };
         scope.and_then(|(scope, _)| scope.rsplit('/').nth(1)).filter(is_name).unwrap_or(DEFAULT_REGION).into()
     }
+}
+
+/// A presigned URL has the token as a parameter.
+pub(crate) fn session_token(head: &Parts) -> Option<Cow<'_, [u8]>> {
+    let token: Cow<[u8]> = match head.headers.get("x-amz-security-token") {
+        Some(header) => header.as_bytes().into(),
+        None => parameter(&head.uri, "X-Amz-Security-Token")?.into_bytes().into(),
+    };
+    Some(token).filter(|token| !token.is_empty())
 }
 
 #[cfg(test)]
@@ -134,7 +140,7 @@ mod tests {
     fn a_presigned_url_has_the_token_and_the_region() {
         let url = "/1/q?X-Amz-Credential=a%2F1%2Feu-west-1%2Fsqs%2Faws4_request&X-Amz-Security-Token=t%2B";
         let head = Head(hyper::Request::get(url).body(()).unwrap().into_parts().0);
-        assert_eq!((&*head.token().unwrap(), &*head.region()), (&b"t+"[..], "eu-west-1"));
+        assert_eq!((&*session_token(&head.0).unwrap(), &*head.region()), (&b"t+"[..], "eu-west-1"));
     }
 
     #[test]

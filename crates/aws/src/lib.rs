@@ -13,8 +13,9 @@
 //!
 //! # Invariants
 //!
-//! - The AWS session token is a Drover token. Signatures are ignored.
-//! - The body is read only after authentication. It is charged before it is read, and its tree before it is built.
+//! - The AWS session token is a Drover token. Without one, a Drover access key must have its [`signature`].
+//! - The body is parsed only after authentication. Only a signed one is read before, within the bounds of `strangers`.
+//! - The body is charged before it is read, and its tree before it is built.
 //! - An error has a status or a type that SDKs retry only if the request had no effect.
 //! - No web page can use the port.
 //!
@@ -35,6 +36,8 @@ mod query;
 mod response;
 mod server;
 mod service;
+pub mod signature;
+mod strangers;
 mod tree;
 mod turns;
 

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::hosted::Hosted;
+use crate::strangers::Strangers;
 use crate::turns::Turns;
 use crate::{Api, connection};
 
@@ -29,6 +30,7 @@ pub struct Server {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) http: HttpSettings,
     pub(crate) turns: Turns,
+    pub(crate) strangers: Strangers,
     pub(crate) echoes_protections: bool,
     pub(crate) listener: Listener,
 }
@@ -49,6 +51,7 @@ impl Server {
             acceptor,
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
+            strangers: Strangers::new(),
             turns: Turns::new(config.limits.default_deadline),
             echoes_protections: config.aws.echo_protections,
             listener: Listener::new(stop, DRAIN_TIMEOUT),

@@ -54,7 +54,8 @@ impl Runner {
             (self.cluster.set_settings(settings).await?, BTreeSet::new())
         };
         let grants = |name| format!("the cluster has no keyspace {name}, so the grants on it were not restored");
-        let tokens = |user| format!("a token of user {user} has expired since the backup, so it was not restored");
+        let tokens =
+            |user| format!("a token or key of user {user} has expired since the backup, so it was not restored");
         Ok(missing.iter().map(grants).chain(expired.iter().map(tokens)).collect())
     }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use drover_tls::pem::Pem;
-use drover_tls::{Certificate, FileError, Files, Validity};
+use drover_tls::{Certificate, ClusterKey, FileError, Files, Validity};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PublicKeyData,
@@ -44,13 +44,30 @@ impl Authority {
         &self.bundle
     }
 
-    /// Creates the first CA.
+    /// Creates the first CA, and a cluster key unless there is one.
     ///
     /// # Errors
     /// If the bundle or the key exists or cannot be written.
     pub fn create(&self, validity: Validity) -> Result<(), FileError> {
         refuse_existing([&self.bundle, &self.key], "To replace the CA, pass --rotate")?;
-        self.add(&[], validity, Existing::Refuse)
+        self.add(&[], validity, Existing::Refuse)?;
+        if !self.dir.join(ClusterKey::FILE).exists() {
+            self.create_cluster_key(Existing::Refuse)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a random cluster key, and returns its path. It needs no CA.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn create_cluster_key(&self, existing: Existing) -> Result<PathBuf, FileError> {
+        let path = self.dir.join(ClusterKey::FILE);
+        if existing == Existing::Refuse {
+            refuse_existing([&path], "To replace it, which ends all access keys, pass --overwrite")?;
+        }
+        commit([Staged::cluster_key(&path)?], existing)?;
+        Ok(path)
     }
 
     /// Adds a CA to the bundle, and replaces the key with its key.

@@ -38,6 +38,12 @@ impl<'a> Staged<'a> {
         Self::new(path, &key.serialize_pem(), 0o600)
     }
 
+    pub fn cluster_key(path: &'a Path) -> Result<Self, FileError> {
+        // The thread's generator is cryptographic, and seeded by the operating system.
+        let [high, low] = rand::random::<[u128; 2]>();
+        Self::new(path, &format!("{high:032x}{low:032x}\n"), 0o600)
+    }
+
     fn new(path: &'a Path, text: &str, mode: u32) -> Result<Self, FileError> {
         let write = || {
             fs::create_dir_all(parent(path))?;
@@ -69,7 +75,7 @@ pub(crate) fn commit<const N: usize>(files: [Staged<'_>; N], existing: Existing)
     paths.into_iter().try_for_each(sync)
 }
 
-pub(crate) fn refuse_existing(paths: [&Path; 2], advice: &str) -> Result<(), FileError> {
+pub(crate) fn refuse_existing<const N: usize>(paths: [&Path; N], advice: &str) -> Result<(), FileError> {
     match paths.into_iter().find(|path| path.symlink_metadata().is_ok()) {
         Some(path) => Err(FileError::new(path, format!("already exists; nothing was changed. {advice}"))),
         None => Ok(()),

@@ -87,7 +87,7 @@ mod txn;
 mod update;
 mod watch;
 
-pub use access::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
+pub use access::{Grant, Identity, ImportedAccess, NewAccessKey, NewToken, RoleInfo};
 pub use atomic::{Atomic, AtomicAnswer};
 pub use balance::BalanceSubject;
 pub use builder::{ClientBuilder, IdempotencyKeys};

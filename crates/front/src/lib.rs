@@ -48,7 +48,9 @@ mod slots;
 mod watch;
 
 pub use activity::{SlowLog, trace};
-pub use auth::{Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, source, token};
+pub use auth::{
+    Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, access_key, source, token,
+};
 pub use drover_coordinator::Answer;
 pub use drover_wire::Request;
 pub use front::{DISPUTED, Front, FrontParts, disk_full};

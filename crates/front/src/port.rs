@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 
 use drover_kv::Error;
 
+use crate::access_key::Claim;
 use crate::activity::Client;
 use crate::slots::{Slot, Slots};
-use crate::{Credentials, Ingress, Memory, Operation, Session, trace};
+use crate::{Authority, Caller, Credentials, Ingress, Memory, Operation, Session, trace};
 
 /// All that a protocol gets from its node.
 pub struct Port {
@@ -54,7 +55,23 @@ impl Connection {
         operation: Option<Operation>,
     ) -> Result<Session, Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        let caller = self.memory.ingress().authority().authenticate(credentials).await?;
+        self.admit(self.authority().authenticate(credentials).await?, operation).await
+    }
+
+    /// Starts to authenticate by the access key `id`, on a node that enforces. `credentials` describe only the connection.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` unless this node can verify that key, or `UNAVAILABLE` without a current policy.
+    pub async fn claim(&self, credentials: Credentials<'_>, id: &str) -> Result<Claim<'_>, Error> {
+        self.client().address.get_or_init(|| credentials.remote);
+        Claim::new(self, credentials, id).await
+    }
+
+    pub(crate) fn authority(&self) -> &Arc<Authority> {
+        self.memory.ingress().authority()
+    }
+
+    pub(crate) async fn admit(&self, caller: Caller, operation: Option<Operation>) -> Result<Session, Error> {
         trace::identify_as(&self.memory, caller.name());
         if let Some(operation) = operation {
             caller.require(operation).await?;
@@ -70,7 +87,7 @@ impl Connection {
     /// As [`Connection::authenticate_for`].
     pub async fn admit_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        self.memory.ingress().authority().require_last_known(credentials, operation).await?;
+        self.authority().require_last_known(credentials, operation).await?;
         trace::identify_as(&self.memory, credentials.claimed_name().as_deref());
         self.slot.keep_as_client()
     }

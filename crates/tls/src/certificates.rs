@@ -15,7 +15,7 @@ use crate::identity::{Identity, first_to_expire};
 use crate::pem::Pem;
 use crate::stream::Peer;
 use crate::trust::{Side, Trust};
-use crate::{Certificate, FileError, Files, Throttle, Validity};
+use crate::{Certificate, ClusterKey, FileError, Files, Throttle, Validity};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long changed files must stay the same. A partly written bundle may look like one without its last CA.
@@ -37,7 +37,18 @@ pub struct Certificates {
 pub(crate) struct Current {
     pub trust: Arc<Trust>,
     pub identity: Option<Arc<Identity>>,
+    cluster_key: Option<Arc<ClusterKey>>,
     problems: Vec<FileError>,
+}
+
+impl Current {
+    /// Only access keys need the file, so a node also starts with a damaged one.
+    fn load_cluster_key(&mut self, contents: &Contents) {
+        match contents.cluster_key.clone().map(|file| ClusterKey::parse(&file?)).transpose() {
+            Ok(key) => self.cluster_key = key.map(Arc::new),
+            Err(problem) => self.problems.push(problem),
+        }
+    }
 }
 
 /// The certificates in use.
@@ -82,16 +93,18 @@ impl Certificates {
     }
 
     fn load_once(files: Files, is_node: bool) -> Result<Arc<Self>, FileError> {
-        let contents = files.read();
+        let contents = files.read(is_node);
         let trust = Arc::new(Trust::parse(&contents.ca.clone()?)?);
         let identity = contents.pair.clone()?.map(|pair| match is_node {
             true => usable(&pair, &trust, is_node, SystemTime::now()),
             false => Identity::parse(&pair, &trust).map(Arc::new),
         });
+        let mut current = Current { identity: identity.transpose()?, trust, cluster_key: None, problems: Vec::new() };
+        current.load_cluster_key(&contents);
         let loaded = Arc::new(Self {
             files,
             is_node,
-            current: Mutex::new(Current { identity: identity.transpose()?, trust, problems: Vec::new() }),
+            current: Mutex::new(current),
             seen: Mutex::new(contents),
             peers: Mutex::default(),
             dial_failures: Throttle::default(),
@@ -102,7 +115,7 @@ impl Certificates {
 
     /// Describes the certificates in use.
     pub fn summary(&self) -> Summary {
-        let Current { trust, identity, problems } = self.current();
+        let Current { trust, identity, problems, .. } = self.current();
         Summary {
             certificate: identity.as_ref().map(|identity| identity.chain[0].clone()),
             ca_above_issuer: identity.as_ref().and_then(|identity| trust.ca_above_issuer(&identity.chain)),
@@ -122,6 +135,11 @@ impl Certificates {
         identity.check(&[Side::Client], &trust, UnixTime::now()).map_err(|problem| FileError::new(path, problem))
     }
 
+    /// A node's cluster key, if it has one.
+    pub fn cluster_key(&self) -> Option<Arc<ClusterKey>> {
+        self.current.lock().cluster_key.clone()
+    }
+
     pub(crate) fn current(&self) -> Current {
         self.current.lock().clone()
     }
@@ -129,10 +147,10 @@ impl Certificates {
     /// Reloads the files, and closes the connections whose certificates are not valid at `now`. Blocks.
     pub fn refresh(&self, now: SystemTime) {
         let mut seen = self.seen.lock();
-        let contents = self.files.read();
+        let contents = self.files.read(self.is_node);
         let has_changed = contents != *seen && {
             std::thread::sleep(DEBOUNCE);
-            contents == self.files.read()
+            contents == self.files.read(self.is_node)
         };
         if has_changed {
             *seen = contents;
@@ -169,6 +187,7 @@ impl Certificates {
             Some(Err(problem)) => next.problems.push(problem),
             Some(Ok(_)) | None => {}
         }
+        next.load_cluster_key(contents);
         for problem in next.problems.iter().filter(|problem| !known.contains(problem)) {
             tracing::warn!(%problem, "cannot reload a certificate file; its last usable version stays in use");
         }

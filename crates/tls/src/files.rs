@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::FileError;
 use crate::pem::Pem;
+use crate::{ClusterKey, FileError};
 
 /// The PEM files of one side of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +20,7 @@ pub struct Files {
 pub(crate) struct Contents {
     pub ca: Result<Pem, FileError>,
     pub pair: Result<Option<(Pem, Pem)>, FileError>,
+    pub cluster_key: Option<Result<Pem, FileError>>,
 }
 
 impl Files {
@@ -39,8 +40,10 @@ impl Files {
         (dir.join(format!("{prefix}{name}.crt")), dir.join(format!("{prefix}{name}.key")))
     }
 
-    pub(crate) fn read(&self) -> Contents {
+    pub(crate) fn read(&self, is_node: bool) -> Contents {
         let pair = self.pair.as_ref().map(|(certificate, key)| Ok((Pem::read(certificate)?, Pem::read(key)?)));
-        Contents { ca: Pem::read(&self.ca), pair: pair.transpose() }
+        let own = self.pair.as_ref().filter(|_| is_node);
+        let cluster_key = own.and_then(|(_, key)| ClusterKey::read(&key.with_file_name(ClusterKey::FILE)));
+        Contents { ca: Pem::read(&self.ca), pair: pair.transpose(), cluster_key }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! [`Files`] names a bundle of CAs, and optionally a certificate with its key. [`Certificates`] holds the last usable
 //! version of each and polls for changes. A [`Dialer`] and [`Certificates::accept`] open a [`Stream`] with the current
-//! ones. The common name of a certificate is its [`Subject`]: a node or a user.
+//! ones. The common name of a certificate is its [`Subject`]: a node or a user. A node also has the [`ClusterKey`].
 //!
 //! # Invariants
 //!
@@ -20,6 +20,7 @@
 mod accept;
 mod certificate;
 mod certificates;
+mod cluster_key;
 mod dial;
 mod error;
 mod files;
@@ -32,6 +33,7 @@ mod trust;
 
 pub use certificate::{Certificate, Subject, Validity};
 pub use certificates::{Certificates, Summary};
+pub use cluster_key::ClusterKey;
 pub use dial::Dialer;
 pub use error::{FileError, HandshakeError};
 pub use files::Files;

@@ -15,7 +15,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
     path: PathBuf,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Pem {

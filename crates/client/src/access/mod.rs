@@ -5,6 +5,7 @@
 //!
 //! Errors of reads are definite. A change whose response was lost has an unknown outcome.
 
+mod keys;
 mod types;
 
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, AccessEdit};
+pub use keys::NewAccessKey;
 use prost::Message;
 pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 
@@ -181,7 +183,7 @@ impl Client {
         Ok(call.await?.tokens)
     }
 
-    /// Revokes the token with this id.
+    /// Revokes the token or access key with this id.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if there is no such token. Unknown if a response was lost.
@@ -269,7 +271,8 @@ impl Client {
             });
             call.await?;
         }
-        let valid: BTreeSet<_> = self.tokens().await?.into_iter().map(|token| token.id).collect();
+        let valid = [self.tokens().await?, self.access_keys().await?].concat();
+        let valid: BTreeSet<_> = valid.into_iter().map(|token| token.id).collect();
         Ok(tokens.into_iter().filter_map(|token| token.info).filter(|token| !valid.contains(&token.id)).collect())
     }
 

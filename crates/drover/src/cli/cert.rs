@@ -18,7 +18,7 @@ const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create the certificate authority: ca.crt and ca.key
+    /// Create the certificate authority: ca.crt, ca.key and cluster.key
     Ca {
         /// Add a new CA to ca.crt, and replace the key with its key
         #[arg(long)]
@@ -41,12 +41,18 @@ pub enum Command {
         #[command(flatten)]
         issue: IssueArgs,
     },
-    /// Create a user's certificate: client.USER.crt and client.USER.key
+    /// Create a user certificate: client.USER.crt and client.USER.key
     Client {
         /// The user; root is the first administrator
         user: String,
         #[command(flatten)]
         issue: IssueArgs,
+    },
+    /// Create cluster.key, which every node needs for access keys
+    ClusterKey {
+        /// Replace an existing one, which ends all access keys
+        #[arg(long)]
+        overwrite: bool,
     },
     /// Show and check the certificates; exit with 1 if one is unusable
     List,
@@ -92,6 +98,14 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
         }
         Command::Node { names, issue } => vec![issue.run(dir, &Holder::node(&names).map_err(UsageError)?)?],
         Command::Client { user, issue } => vec![issue.run(dir, &Holder::user(&user).map_err(UsageError)?)?],
+        Command::ClusterKey { overwrite } => {
+            let file = Authority::new(dir, None).create_cluster_key(existing(overwrite))?.display().to_string();
+            match global.json {
+                true => output.json(&serde_json::json!({ "file": file }))?,
+                false => output.line(&format!("created {file}; copy it to every node, beside node.key"))?,
+            }
+            return Ok(Exit::Done);
+        }
         Command::List => certificate_files(dir).with_context(|| format!("cannot read {}", dir.display()))?,
     };
     let rows: Vec<Row> = files.iter().flat_map(|path| rows(dir, path)).collect();
@@ -134,9 +148,12 @@ pub fn ensure_node_is_named(dir: &Path, address: &str) -> anyhow::Result<()> {
 
 impl IssueArgs {
     fn run(self, dir: &Path, holder: &Holder) -> anyhow::Result<PathBuf> {
-        let existing = if self.overwrite { Existing::Replace } else { Existing::Refuse };
-        Ok(Authority::new(dir, self.ca_key).issue(holder, valid_for(self.lifetime), existing)?)
+        Ok(Authority::new(dir, self.ca_key).issue(holder, valid_for(self.lifetime), existing(self.overwrite))?)
     }
+}
+
+fn existing(overwrite: bool) -> Existing {
+    if overwrite { Existing::Replace } else { Existing::Refuse }
 }
 
 fn parse_lifetime(text: &str) -> Result<Duration, &'static str> {

@@ -15,7 +15,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "slow", "clients", "audit", "bench", "debug"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),
-    ("Control access", &["user", "role", "token"]),
+    ("Control access", &["user", "role", "token", "access-key"]),
     ("About this program", &["version", "completion"]),
 ];
 

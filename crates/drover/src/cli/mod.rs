@@ -249,6 +249,9 @@ pub enum Command {
     /// Issue, list and revoke bearer tokens
     #[command(subcommand)]
     Token(access::token::Command),
+    /// Issue, list and revoke keys for S3, DynamoDB and SQS
+    #[command(subcommand)]
+    AccessKey(access::key::Command),
     /// Rebuild a cluster that has lost a majority, offline
     #[command(subcommand)]
     Recover(recover::Command),
@@ -318,6 +321,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Hold(command) => hold::run(global, command, &mut output).await,
         Command::User(command) => access::user::run(global, command, &mut output).await,
         Command::Role(command) => access::role::run(global, command, &mut output).await,
+        Command::AccessKey(command) => access::key::run(global, command, &mut output).await,
         Command::Token(command) => access::token::run(global, command, &mut output).await,
         Command::Recover(command) => recover::run(global, command, &mut output).await,
         Command::Audit(args) => node::audit(global, args, &mut output).await,

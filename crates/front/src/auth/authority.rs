@@ -1,11 +1,14 @@
 //! Keeps a node's policy current, and identifies callers.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_coordinator::Coordinator;
+use drover_guards::Guard;
 use drover_kv::Error;
 use drover_metrics::{Metrics, gauge_value};
+use drover_tls::Certificates;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -35,6 +38,8 @@ pub struct Authority {
     pub(super) denials: Denials,
     pub(super) usage: Mutex<Usage>,
     pub(super) unread_calls: Semaphore,
+    /// The source of the cluster key. Unset without TLS.
+    pub(super) certificates: OnceLock<Arc<Certificates>>,
     enforces: bool,
     /// Asks for an early poll. Unset while nothing polls.
     pub(super) wanted: OnceLock<Notify>,
@@ -44,8 +49,9 @@ impl Authority {
     /// Creates an authority. Unless it `enforces`, every caller may do everything. Until its node runs, it knows only
     /// nodes and `root`.
     pub fn new(enforces: bool) -> Arc<Self> {
-        let (policy, denials, usage, wanted) = Default::default();
-        Arc::new(Self { policy, denials, usage, unread_calls: Semaphore::new(MAX_UNREAD_CALLS), enforces, wanted })
+        let (policy, denials, usage, wanted, certificates) = Default::default();
+        let unread_calls = Semaphore::new(MAX_UNREAD_CALLS);
+        Arc::new(Self { policy, denials, usage, unread_calls, certificates, enforces, wanted })
     }
 
     /// Whether every caller must authenticate.
@@ -80,6 +86,15 @@ impl Authority {
             return Ok(credentials.claimed().map_or(Caller::anonymous(), |claimed| Caller::new(claimed, None, remote)));
         }
         let principal = credentials.required().inspect_err(|error| self.denials.record(error, remote))?;
+        self.verify(principal, remote).await
+    }
+
+    /// Checks that the policy knows `principal`.
+    pub(super) async fn verify(
+        self: &Arc<Self>,
+        principal: Principal,
+        remote: Option<SocketAddr>,
+    ) -> Result<Caller, Error> {
         let caller = Caller::new(principal, Some(Arc::clone(self)), remote);
         caller.authorize_unread(Footprint::Nothing).await?;
         caller.hold_token();
@@ -144,7 +159,12 @@ impl Authority {
     fn install(&self, reading: Reading, at: Instant) {
         let proof = Proof { at, cluster_time: reading.cluster_time };
         match reading.access {
-            Some((access, keyspaces)) => drop(self.policy.send_replace(Some(Policy::new(access, keyspaces, proof)))),
+            Some((mut access, keyspaces)) => {
+                if !drover_guards::on(Guard::RevokedKeyForgotten) {
+                    access.tokens.extend(self.policy.borrow().iter().flat_map(|old| old.access.tokens.clone()));
+                }
+                self.policy.send_replace(Some(Policy::new(access, keyspaces, proof)));
+            }
             None => self.policy.send_modify(|policy| policy.iter_mut().for_each(|policy| policy.proof = proof)),
         }
     }

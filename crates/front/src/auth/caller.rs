@@ -20,7 +20,7 @@ use super::usage::Holder;
 use crate::served::Binding;
 
 /// How long a request that the policy does not allow waits for a newer one.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a listing waits for a newer policy before it uses the one at hand.
 const LISTING_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time between checks of an open stream.

@@ -13,7 +13,7 @@ use super::token;
 #[derive(Clone, Copy)]
 pub struct Credentials<'a> {
     pub(crate) remote: Option<SocketAddr>,
-    is_tls: bool,
+    pub(super) is_tls: bool,
     subject: Option<&'a Subject>,
     token: Option<Token<'a>>,
 }

@@ -6,6 +6,7 @@ use drover_metrics::{Metrics, gauge_value};
 use drover_wire::proto::v1::ExpiringToken;
 use tokio::time::Instant;
 
+use super::access_key::{PREFIX, public_id};
 use super::authority::{Authority, LOG_TARGET};
 use super::policy::Principal;
 use super::usage::Holder;
@@ -37,7 +38,8 @@ impl Authority {
         let now = policy.cluster_time(Instant::now());
         let watched: Vec<_> = self.usage.lock().watched(&policy.access.tokens, now).collect();
         for (token, _) in watched {
-            let gauge = metrics.auth.token_expiry.with_label_values(&[&token.user, &token.id.to_string()]);
+            let id = public_id(token.id, &token.hash);
+            let gauge = metrics.auth.token_expiry.with_label_values(&[&token.user, &id]);
             gauge.set(gauge_value(token.expires.unix_ms() / 1_000));
         }
     }
@@ -48,6 +50,7 @@ impl Authority {
         let to_log = self.usage.lock().advance(&policy.access.tokens, now);
         for ExpiringToken { id, user, remaining_ms } in to_log.into_iter().map(|token| describe(token, now)) {
             let what = match remaining_ms {
+                1.. if id.starts_with(PREFIX) => "expires soon; run `drover access-key extend`",
                 1.. => "expires soon; run `drover token extend`",
                 _ => "has expired; give its clients a new one",
             };
@@ -59,5 +62,5 @@ impl Authority {
 
 fn describe(token: &Token, now: PhysicalMs) -> ExpiringToken {
     let remaining_ms = token.expires.unix_ms().cast_signed() - now.unix_ms().cast_signed();
-    ExpiringToken { id: token.id.to_string(), user: token.user.clone(), remaining_ms }
+    ExpiringToken { id: public_id(token.id, &token.hash), user: token.user.clone(), remaining_ms }
 }

@@ -15,6 +15,7 @@
 //! - A user's idempotency keys and transaction ids never equal another user's, whether or not the node enforces.
 //! - A token is hashed on arrival. Its text is in no error, log or stored row.
 
+pub mod access_key;
 mod authority;
 mod caller;
 mod credentials;

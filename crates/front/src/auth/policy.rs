@@ -10,6 +10,7 @@ use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use tokio::time::Instant;
 
+use super::access_key::{is_marked, public_id};
 use super::footprint::Footprint;
 use super::permissions::{ADMINISTRATOR, Permissions, UNLIMITED};
 use super::token::Bearer;
@@ -24,7 +25,7 @@ pub(super) enum Principal {
     Root,
     /// The name in a verified certificate.
     Certificate(String),
-    /// A token, which every decision verifies again.
+    /// A token or a proven access key, which every decision verifies again.
     Token(Bearer),
 }
 
@@ -109,7 +110,8 @@ impl Policy {
             None => "is unknown, revoked or expired",
         };
         let advice = "nothing was changed; ask an administrator for a new one";
-        Err(Error::unauthenticated(format!("token {} {why}; {advice}", bearer.id)))
+        let noun = if is_marked(&bearer.hash) { "access key" } else { "token" };
+        Err(Error::unauthenticated(format!("{noun} {} {why}; {advice}", public_id(bearer.id, &bearer.hash))))
     }
 }
 

@@ -4,6 +4,7 @@
 //! the catalog is down. Anything that it could not check becomes a warning.
 
 mod cluster;
+mod cluster_key;
 mod fixes;
 mod healing;
 mod moves;

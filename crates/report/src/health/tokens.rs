@@ -1,8 +1,9 @@
-//! Warns of the tokens in use that expire soon or have expired.
+//! Warns of the tokens and access keys in use that expire soon or have expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_catalog::access::TokenId;
 use drover_wire::proto::v1::ExpiringToken;
 
 use super::cluster::Cluster;
@@ -19,14 +20,15 @@ fn warning(ExpiringToken { id, user, remaining_ms }: &ExpiringToken) -> String {
     let seconds = remaining_ms.unsigned_abs() / 1_000;
     let unit = [3_600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
     let time = humantime::format_duration(Duration::from_secs(seconds / unit * unit));
+    let (noun, command) = if TokenId::parse(id).is_some() { ("token", "token") } else { ("access key", "access-key") };
     match remaining_ms {
         1.. => format!(
-            "token {id} of user {user} is in use and expires in {time}; run `drover token extend {id}`, or replace and \
-             revoke it"
+            "{noun} {id} of user {user} is in use and expires in {time}; run `drover {command} extend {id}`, or \
+             replace and revoke it"
         ),
         _ => format!(
-            "token {id} of user {user} is in use but expired {time} ago; give its clients a new one from `drover token \
-             create {user}`, then run `drover token revoke {id}`"
+            "{noun} {id} of user {user} is in use but expired {time} ago; give its clients a new one from `drover \
+             {command} create {user}`, then run `drover {command} revoke {id}`"
         ),
     }
 }

@@ -134,6 +134,8 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Auth/CreateToken", ADMIN),
     ("/drover.v1.Auth/ListTokens", ADMIN),
     ("/drover.v1.Auth/RevokeToken", ADMIN),
+    ("/drover.v1.Auth/CreateAccessKey", ADMIN),
+    ("/drover.v1.Auth/ListAccessKeys", ADMIN),
     ("/drover.v1.Auth/ExtendToken", ADMIN),
     ("/drover.v1.Auth/ExportTokens", ADMIN),
     ("/drover.v1.Auth/ImportTokens", ADMIN),

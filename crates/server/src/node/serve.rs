@@ -111,7 +111,7 @@ pub fn start(
     let (reflection, reflection_alpha) =
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
     let routes = Routes::new(kv)
-        .add_service(AuthServer::new(AuthService(Arc::clone(&front))))
+        .add_service(AuthServer::new(AuthService(Arc::clone(&front), Arc::clone(ingress.authority()))))
         .add_service(ActivityServer::new(ActivityService))
         .add_service(balance)
         .add_service(cluster)

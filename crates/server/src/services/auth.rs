@@ -1,4 +1,4 @@
-//! `drover.v1.Auth`: manages users, roles and tokens.
+//! `drover.v1.Auth`: manages users, roles, tokens and access keys.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_front::token::{self, Bearer};
-use drover_front::{Caller, Front, Identity, source};
+use drover_front::{Authority, Caller, Front, Identity, access_key, source};
 use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, auth_server::Auth};
@@ -18,7 +18,7 @@ use super::call::{Reply, Sessions, respond};
 use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
 
 /// `drover.v1.Auth`.
-pub(crate) struct AuthService(pub(crate) Arc<Front>);
+pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
 
 impl AuthService {
     async fn change(
@@ -61,19 +61,24 @@ impl AuthService {
         Ok(v1::ListAccessResponse { tokens, ..users_and_roles(access) })
     }
 
-    async fn issue(&self, caller: Caller, request: v1::CreateTokenRequest) -> Result<v1::CreateTokenResponse, Error> {
+    async fn issue(
+        &self,
+        caller: Caller,
+        request: &v1::CreateTokenRequest,
+        Bearer { id, user, hash, .. }: Bearer,
+    ) -> Result<v1::TokenInfo, Error> {
         let deadline = deadline(request.timeout_ms);
         let created = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
-        let (Bearer { id, user, hash, .. }, text) = token::generate(&request.user);
         let token =
             Token { id, user, hash, created, expires: expiry(created, ttl(request.ttl_ms, request.never_expires)?) };
-        let info = Some(token_info(&token));
+        let info = token_info(&token);
         self.propose(caller, AccessCommand::CreateToken(token), RequestId(rand::random()), deadline).await?;
-        Ok(v1::CreateTokenResponse { token: text, info })
+        Ok(info)
     }
 
-    async fn tokens(&self, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
-        let mut tokens: Vec<_> = self.unexpired(deadline).await?.tokens.values().map(token_info).collect();
+    async fn tokens(&self, wanted: fn(&TokenHash) -> bool, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
+        let all = self.unexpired(deadline).await?.tokens;
+        let mut tokens: Vec<_> = all.values().filter(|token| wanted(&token.hash)).map(token_info).collect();
         tokens.sort_by_key(|token| token.created_unix_ms);
         Ok(v1::ListTokensResponse { tokens })
     }
@@ -96,7 +101,7 @@ fn users_and_roles(Access { users, roles, .. }: Access) -> v1::ListAccessRespons
 
 fn token_info(token: &Token) -> v1::TokenInfo {
     v1::TokenInfo {
-        id: token.id.to_string(),
+        id: access_key::public_id(token.id, &token.hash),
         user: token.user.clone(),
         created_unix_ms: token.created.unix_ms(),
         expires_unix_ms: token.expires.unix_ms(),
@@ -105,8 +110,17 @@ fn token_info(token: &Token) -> v1::TokenInfo {
 
 /// The error leaves `id` out, because it may be a whole token.
 fn token_id(id: &str) -> Result<TokenId, Error> {
-    let message = "a token's id is the 16 hexadecimal digits after \"drover_\"; nothing was changed";
-    TokenId::parse(id).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
+    let message = "a token's id is the 16 hexadecimal digits after \"drover_\", and an access key's starts with \
+                   DRVK; nothing was changed";
+    let digits = id.strip_prefix(access_key::PREFIX).unwrap_or(id);
+    TokenId::parse(digits).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
+}
+
+/// Rewords a refusal of the catalog, which knows an access key only as a token.
+fn naming(id: &str, error: Error) -> Error {
+    let Some(digits) = id.strip_prefix(access_key::PREFIX) else { return error };
+    let message = error.message.replace(&format!("token {digits}"), &format!("access key {id}"));
+    Error { message: message.replace("drover token", "drover access-key"), ..error }
 }
 
 fn ttl(ttl_ms: u64, never_expires: bool) -> Result<Option<u64>, WireError> {
@@ -167,16 +181,34 @@ impl Auth for AuthService {
     }
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateTokenResponse> {
-        respond(self.issue(Sessions::FromPort.caller(&request)?, request.into_inner()).await)
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (bearer, token) = token::generate(&request.user);
+        let issued = self.issue(caller, &request, bearer).await;
+        respond(issued.map(|info| v1::CreateTokenResponse { token, info: Some(info) }))
+    }
+
+    async fn create_access_key(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateAccessKeyResponse> {
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let issuing = async {
+            require_version(&self.0, access_key::SINCE, deadline(request.timeout_ms)).await?;
+            let (bearer, secret) = self.1.generate_access_key(&request.user)?;
+            Ok(v1::CreateAccessKeyResponse { secret, info: Some(self.issue(caller, &request, bearer).await?) })
+        };
+        respond(issuing.await)
+    }
+
+    async fn list_access_keys(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
+        respond(self.tokens(access_key::is_marked, deadline(request.get_ref().timeout_ms)).await)
     }
 
     async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
-        respond(self.tokens(deadline(request.get_ref().timeout_ms)).await)
+        respond(self.tokens(|hash| !access_key::is_marked(hash), deadline(request.get_ref().timeout_ms)).await)
     }
 
     async fn extend_token(&self, request: Request<v1::ExtendTokenRequest>) -> Reply<v1::AccessChanged> {
         let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
-        respond(self.change(caller, extension(&request), &request.request_id, request.timeout_ms).await)
+        let changed = self.change(caller, extension(&request), &request.request_id, request.timeout_ms).await;
+        respond(changed.map_err(|error| naming(&request.id, error)))
     }
 
     async fn export_tokens(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
@@ -190,6 +222,7 @@ impl Auth for AuthService {
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {
         let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
-        respond(self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await)
+        let changed = self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await;
+        respond(changed.map_err(|error| naming(&request.id, error)))
     }
 }

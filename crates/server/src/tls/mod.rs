@@ -24,7 +24,7 @@ const PROBES: [&str; 5] =
 /// A node's certificates and stage. The default is plaintext on loopback.
 #[derive(Debug, Default)]
 pub struct NodeTls {
-    certificates: Option<Arc<Certificates>>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
     stage: Option<TlsStage>,
     dialer: Dialer,
     is_exposed: bool,

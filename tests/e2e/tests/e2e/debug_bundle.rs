@@ -55,7 +55,8 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     assert!(read(&part, "node-1/warnings.txt").contains("cannot read the users"));
 
     let (all, key) = (read(&whole, "") + &read(&part, ""), fs::read_to_string(cluster.certs().dir().join("node.key")));
-    for secret in ["planted", &token[token.len() - 16..], key.unwrap().lines().nth(2).unwrap()] {
+    let cluster_key = fs::read_to_string(cluster.certs().dir().join("cluster.key")).unwrap();
+    for secret in ["planted", cluster_key.trim(), &token[token.len() - 16..], key.unwrap().lines().nth(2).unwrap()] {
         assert_eq!(all.lines().find(|line| line.contains(secret)), None);
     }
 }

@@ -1,8 +1,9 @@
-//! `drover user`, `drover role` and `drover token`.
+//! `drover user`, `drover role`, `drover token` and `drover access-key`.
 //!
 //! Each noun has its own file, and this one has the output that they share. The nodes authorize every change. If its
 //! outcome is unknown, the command names the listing that shows whether it applied.
 
+pub mod key;
 pub mod role;
 pub mod token;
 pub mod user;
@@ -26,7 +27,7 @@ async fn apply(
 ) -> anyhow::Result<Exit> {
     let outcome = change(Settle::Check(format!("{noun} list")), call).await?;
     match global.json {
-        true => output.json(&json!({ noun: name, "outcome": outcome }))?,
+        true => output.json(&json!({ noun.replace('-', "_"): name, "outcome": outcome }))?,
         false => output.line(&format!("{noun} {name}: {outcome}"))?,
     }
     Ok(Exit::Done)

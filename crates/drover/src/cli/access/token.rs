@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use drover_catalog::access::NEVER_UNIX_MS;
-use drover_client::Client;
+use drover_client::TokenInfo;
 use futures::TryFutureExt;
 use serde_json::json;
 
@@ -47,9 +47,9 @@ pub enum Command {
 
 /// `None` if the token never expires.
 #[derive(Debug, Clone, Copy)]
-pub struct Ttl(Option<Duration>);
+pub struct Ttl(pub Option<Duration>);
 
-fn parse_ttl(text: &str) -> Result<Ttl, String> {
+pub(super) fn parse_ttl(text: &str) -> Result<Ttl, String> {
     (text != "never").then(|| parse_duration(text)).transpose().map(Ttl)
 }
 
@@ -78,24 +78,28 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(Exit::Done)
         }
         Command::Extend { id, ttl } => {
-            let outcome = |changed| if changed { "extended" } else { "unchanged" };
-            apply(global, output, ("token", id), client.extend_token(id, ttl.0).map_ok(outcome)).await
+            apply(global, output, ("token", id), client.extend_token(id, ttl.0).map_ok(extended)).await
         }
-        Command::List => list(global, &client, output).await,
+        Command::List => list(global, "tokens", client.tokens().await?, output),
         Command::Revoke { id } => {
             apply(global, output, ("token", id), client.revoke_token(id).map_ok(|()| "revoked")).await
         }
     }
 }
 
-async fn list(global: &Global, client: &Client, output: &mut Output) -> anyhow::Result<Exit> {
-    let tokens = client.tokens().await?.into_iter();
+pub(super) fn extended(changed: bool) -> &'static str {
+    if changed { "extended" } else { "unchanged" }
+}
+
+/// Prints tokens or access keys, in JSON as `member`.
+pub(super) fn list(global: &Global, member: &str, tokens: Vec<TokenInfo>, output: &mut Output) -> anyhow::Result<Exit> {
+    let tokens = tokens.into_iter();
     if global.json {
         let tokens = tokens.map(|token| {
             let (created, expires) = (token.created_unix_ms, token.expires_unix_ms);
             json!({ "id": token.id, "user": token.user, "created_unix_ms": created, "expires_unix_ms": expires })
         });
-        output.json(&json!({ "tokens": tokens.collect::<Vec<_>>() }))?;
+        output.json(&json!({ member: tokens.collect::<Vec<_>>() }))?;
     } else {
         let rows = tokens.map(|token| {
             vec![token.id, token.user, format_time(token.created_unix_ms), format_time(token.expires_unix_ms)]

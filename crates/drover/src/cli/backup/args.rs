@@ -67,7 +67,7 @@ pub struct SpeedArgs {
 
 #[derive(Debug, Args)]
 pub struct TakeArgs {
-    /// Include the hashes of the tokens; needs role admin and a --recipient
+    /// Include the tokens and access keys, without their secrets; needs role admin and a --recipient
     #[arg(long)]
     pub with_tokens: bool,
     /// The repository's name in metrics and `drover backup status` [default: a digest of its location and the range]
@@ -185,7 +185,7 @@ pub struct RestoreArgs {
     /// Also restore users, roles, and the balance and keyspace policies
     #[arg(long)]
     pub with_settings: bool,
-    /// Like --with-settings, and also restore the tokens, even those revoked since the backup
+    /// Like --with-settings, and also restore the tokens and access keys, even those revoked since the backup
     #[arg(long)]
     pub with_tokens: bool,
     /// Finish an interrupted restore

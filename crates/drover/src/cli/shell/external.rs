@@ -12,7 +12,7 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 30] = [
+pub const COMMANDS: [&str; 31] = [
     "health",
     "slow",
     "clients",
@@ -26,6 +26,7 @@ pub const COMMANDS: [&str; 30] = [
     "user",
     "role",
     "token",
+    "access-key",
     "load",
     "dump",
     "backup",

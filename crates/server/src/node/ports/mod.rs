@@ -25,7 +25,12 @@ use crate::status::Nodes;
 use crate::tls::NodeTls;
 
 /// How each of [`PORTS`] starts.
-const STARTS: [(&str, Start); PORTS.len()] = [("etcd", etcd::start), ("redis", redis::start), ("aws", start_aws)];
+const STARTS: [(&str, Start); PORTS.len()] = [
+    ("etcd", etcd::start),
+    ("redis", redis::start),
+    ("aws", start_aws),
+    ("s3", |config, bound| drover_s3::start(config, bound).into()),
+];
 
 type Start = fn(&Config, Bound) -> Started;
 /// Runs once the node has joined its cluster, with a configuration that has the ids.
@@ -71,6 +76,9 @@ impl Ports {
     pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
         let stop = CancellationToken::new();
         let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
+        if let Some(certificates) = &tls.certificates {
+            authority.follow_cluster_key(Arc::clone(certificates));
+        }
         let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
         let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
         let served = config.ports().flat_map(|(port, _)| port.serves).map(|one| (one.protocol.name, one.name(config)));

@@ -46,6 +46,8 @@ pub fn cases() -> Vec<Case> {
             CreateTokenRequest { user: "u".into(), ttl_ms: 1, never_expires: false, timeout_ms: 5 },
         ),
         case("CreateTokenResponse/all", CreateTokenResponse { token: "t".into(), info: Some(token.clone()) }),
+        case("CreateAccessKeyResponse/all", CreateAccessKeyResponse { secret: "t".into(), info: Some(token.clone()) }),
+        case("NodeStatus/cluster_key_id", NodeStatus { cluster_key_id: Some("k".into()), ..Default::default() }),
         case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),
         case("ListTokensResponse/all", ListTokensResponse { tokens: vec![token] }),
         case("CreateTokenRequest/never", CreateTokenRequest { never_expires: true, ..Default::default() }),

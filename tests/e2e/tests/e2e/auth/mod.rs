@@ -1,5 +1,6 @@
 //! Users, roles and tokens on nodes that require TLS.
 
+mod access_keys;
 mod aws;
 mod etcd;
 mod isolation;
@@ -7,6 +8,7 @@ mod keyspaces;
 mod lifecycle;
 mod objects;
 mod redis;
+mod s3;
 mod tokens;
 mod walk;
 mod watch;

@@ -35,7 +35,7 @@ async fn expiry_metric(redis: &Redis, id: &str) -> Option<u64> {
 }
 
 /// Makes every token a month older, and keeps its expiry.
-async fn backdate(root: &Client) {
+pub(super) async fn backdate(root: &Client) {
     let mut exported = ListAccessResponse::decode(root.export_access_with_tokens().await.unwrap()).unwrap();
     for token in exported.tokens.iter_mut().flat_map(|token| &mut token.info) {
         token.created_unix_ms -= 30 * 86_400_000;

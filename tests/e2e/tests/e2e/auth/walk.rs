@@ -56,6 +56,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("History", "ReleaseHold") => "backup operator admin root node",
         ("History", "SetHold" | "RenewHold") | ("Auth", "ListAccess") => "backup admin root node",
         ("Auth", "ChangeUser" | "ChangeRole" | "CreateToken" | "ListTokens" | "RevokeToken") => "admin root node",
+        ("Auth", "CreateAccessKey" | "ListAccessKeys") => "admin root node",
         ("Auth", "ExtendToken" | "ExportTokens" | "ImportTokens") => "admin root node",
         ("History", "RecordBackup") => "backup admin root node",
         ("History", "ListLastBackups") => "backup monitor operator admin root node",

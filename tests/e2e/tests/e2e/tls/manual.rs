@@ -69,6 +69,7 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
     let before = contents();
     let table = [
         ("ca", 5, "already exists"),
+        ("cluster-key", 5, "ends all access keys"),
         ("node a", 5, "--overwrite"),
         ("client root", 5, "--overwrite"),
         ("ca --rotate --ca-key certs/node.key", 5, "belongs to no CA"),
@@ -81,10 +82,11 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
         assert!(cert(line, code).contains(cause), "{line}");
     }
     assert!(contents() == before, "a refused command changed a file");
-    for key in ["ca.key", "node.key", "client.root.key"] {
+    for key in ["ca.key", "cluster.key", "node.key", "client.root.key"] {
         assert_eq!(temp.path().join("certs").join(key).metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
-    for line in ["ca --rotate --lifetime 1y", "node '*.db.example' ::1 --overwrite", "list"] {
+    for line in ["ca --rotate --lifetime 1y", "node '*.db.example' ::1 --overwrite", "cluster-key --overwrite", "list"]
+    {
         cert(line, 0);
     }
     assert!(cert("ca --retire", 5).contains("an old CA issued certs/client.root.crt;"));

@@ -171,6 +171,8 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         }
         versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
         assert_version(old_version).await;
+        let refusal = client.create_access_key("app", None).await.unwrap_err();
+        assert!(!is_deep || refusal.message.contains("0.5"), "{refusal}");
 
         // Roll back completely before unfreezing, so that the cluster version cannot rise.
         for id in cluster.node_ids() {

@@ -1,0 +1,133 @@
+//! Signature Version 4, in the `Authorization` header or in a presigned URL.
+//!
+//! # Model
+//!
+//! ```text
+//! head ── Signed::parse ── Connection::claim ── Signed::verify ── Session, ChunkVerifier
+//!         (pure)           the access key       (pure)
+//! ```
+//!
+//! An S3 request declares its [`Payload`] in its head, so [`authenticate`] needs no body. The signature of a DynamoDB or
+//! SQS request covers the body itself, so it stays `Pending` until that is read.
+//!
+//! # Invariants
+//!
+//! - A signature covers the service, the method, the path, the query, the host and the `x-amz-*` headers. Any region is valid.
+//! - `+` is a space in the query, and itself in the path. A port must decode them alike.
+//! - A request that names a Drover access key never falls back on the connection's certificate.
+//! - Signatures are compared in constant time. No error has a secret or a signature.
+
+mod canonical;
+mod chunks;
+mod error;
+mod payload;
+mod signed;
+#[cfg(test)]
+mod tests;
+
+use std::time::SystemTime;
+
+pub use chunks::ChunkVerifier;
+use drover_front::access_key::Claim;
+use drover_front::{Connection, Session};
+use drover_socket::ConnectionInfo;
+pub use error::{Refusal, SignatureError};
+use hyper::http::request::Parts;
+pub use payload::Payload;
+use ring::digest::{SHA256, digest};
+pub(crate) use signed::Signed;
+
+use crate::head::session_token;
+
+const S3: &str = "s3";
+
+/// An S3 request whose head is authentic.
+#[non_exhaustive]
+pub struct Authenticated {
+    /// The caller's session.
+    pub session: Session,
+    /// What the head says of the body. The port must check that.
+    pub payload: Payload,
+    /// Set if the body has signed chunks and the caller used an access key. Otherwise their signatures mean nothing.
+    pub chunks: Option<ChunkVerifier>,
+}
+
+/// Authenticates an S3 request by its access key, or else by its connection's certificate. A node that does not enforce
+/// authentication admits every caller. `head` must be as it arrived.
+///
+/// # Errors
+/// A [`Refusal`], or the error of a node that cannot decide or has too many clients.
+pub async fn authenticate(
+    head: &Parts,
+    slot: &Connection,
+    info: &ConnectionInfo,
+) -> Result<Authenticated, SignatureError> {
+    let declared = payload::declared(head);
+    let payload = declared.as_deref().map_or(Ok(Payload::Unsigned), Payload::parse)?;
+    if info.enforces && session_token(head).is_some() {
+        let why = "S3 takes no session token, since a presigned URL would reveal it; unset AWS_SESSION_TOKEN, and use a \
+                   key from `drover access-key create`";
+        return Err(Refusal::InvalidToken.because(why));
+    }
+    if !info.enforces || (info.subject.is_some() && !names_access_key(head)) {
+        let session = slot.authenticate(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
+        return Ok(Authenticated { session, payload, chunks: None });
+    }
+    let pending = Pending::start(head, S3, slot, info).await?;
+    let declared = declared.as_deref().or(pending.signed.is_presigned().then_some(payload::UNSIGNED));
+    let declared = declared.ok_or_else(|| Refusal::InvalidRequest.because("x-amz-content-sha256 is missing"))?;
+    let (session, chunks) = pending.finish(declared).await?;
+    let chunks = matches!(payload, Payload::Chunked { is_signed: true, .. }).then_some(chunks);
+    Ok(Authenticated { session, payload, chunks })
+}
+
+/// Whether the request claims a Drover access key. Clients with a token or a certificate sign with a dummy.
+pub(crate) fn names_access_key(head: &Parts) -> bool {
+    signed::claimed_id(head).is_some_and(|id| id.starts_with(drover_front::access_key::PREFIX))
+}
+
+/// A timely request that names an existing access key. It has proven nothing yet.
+pub(crate) struct Pending<'a> {
+    signed: Signed<'a>,
+    claim: Claim<'a>,
+}
+
+impl<'a> Pending<'a> {
+    pub async fn start(
+        head: &'a Parts,
+        service: &'static str,
+        slot: &'a Connection,
+        info: &ConnectionInfo,
+    ) -> Result<Self, SignatureError> {
+        let signed = Signed::parse(head, service)?;
+        signed.check_time(SystemTime::now())?;
+        let claim = slot.claim(info.credentials(), &signed.key_id).await;
+        Ok(Self { signed, claim: claim.map_err(|error| Refusal::InvalidAccessKeyId.of(error))? })
+    }
+
+    /// Verifies the signature, given the last line of the canonical request.
+    pub async fn finish(self, payload: &str) -> Result<(Session, ChunkVerifier), SignatureError> {
+        let proven = self.claim.prove(|secret| self.signed.verify(secret, payload)).await;
+        proven.map_err(|error| Refusal::InvalidAccessKeyId.of(error))?.ok_or_else(|| {
+            let why = "the signature does not match; check the secret, and that no proxy changes Host or the URL";
+            Refusal::SignatureDoesNotMatch.because(why)
+        })
+    }
+}
+
+pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+    hex(digest(&SHA256, bytes).as_ref())
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
+fn parse_digest(text: &[u8]) -> Option<[u8; 32]> {
+    let (text, mut bytes) = (<&[u8; 64]>::try_from(text).ok()?, [0; 32]);
+    for (index, digit) in text.iter().enumerate() {
+        bytes[index / 2] = bytes[index / 2] << 4 | char::from(*digit).to_digit(16)? as u8;
+    }
+    Some(bytes)
+}

@@ -1,0 +1,248 @@
+//! Access keys and their signatures, on the S3 port and the AWS port.
+
+use std::fs;
+use std::time::SystemTime;
+
+use drover_testkit::cluster::ClusterBuilder;
+use ring::{digest, hmac};
+use serde::Deserialize;
+
+use super::*;
+use crate::aws::Aws;
+use crate::cli::Cli;
+use crate::programs::{Process, confined, program, script};
+use crate::s3::{Client as Http, Reply, S3};
+
+#[derive(Clone, Deserialize)]
+struct Key {
+    id: String,
+    secret: String,
+}
+
+impl Key {
+    /// Presigns a request to the host `h`.
+    fn presign(&self, service: &str, method: &str, path: &str, payload: &str) -> String {
+        let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
+        let scope = format!("{}/anywhere/{service}/aws4_request", &time[..8]);
+        let query = format!(
+            "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}%2F{}&X-Amz-Date={time}&X-Amz-Expires=3600&\
+             X-Amz-SignedHeaders=host",
+            self.id,
+            scope.replace('/', "%2F")
+        );
+        let request = sha256(&format!("{method}\n{path}\n{query}\nhost:h\n\nhost\n{payload}"));
+        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request}");
+        format!("{path}?{query}&X-Amz-Signature={}", self.sign(&scope, &text))
+    }
+
+    fn sign(&self, scope: &str, text: &str) -> String {
+        let signature =
+            scope.split('/').chain([text]).fold(format!("AWS4{}", self.secret).into_bytes(), |key, part| {
+                hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
+            });
+        hex(&signature)
+    }
+
+    fn link(&self, path: &str) -> String {
+        self.presign("s3", "GET", path, "UNSIGNED-PAYLOAD")
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn sha256(text: &str) -> String {
+    hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
+}
+
+/// Both ports, and a key of the user `shop`, who may use the names that start with `shop`.
+struct Site {
+    cluster: Cluster,
+    cli: Cli,
+    root: Client,
+    key: Key,
+}
+
+impl Site {
+    async fn start(builder: ClusterBuilder) -> Self {
+        let aws = Aws::of(S3::start(builder.data_groups(1).with_tls().aws()).await.cluster);
+        aws.wait_serving().await;
+        let (cli, root) = (Cli::of(&aws.cluster), as_user(&aws.cluster, 1, "root").await);
+        create(&root, "shop", &[Grant::ReadIn, Grant::WriteIn].map(|grant| grant("*".into(), "shop".into()))).await;
+        let key = serde_json::from_value(cli.json("access-key create shop --ttl 1d").await).unwrap();
+        Self { cluster: aws.cluster, cli, root, key }
+    }
+
+    fn s3(&self, node: u64, certificate: Option<&str>) -> Http {
+        Http::new(self.cluster.certs().dialer(certificate), &self.cluster.node(NodeId(node)).s3_address())
+    }
+
+    async fn get(&self, node: u64, url: &str) -> Reply {
+        self.s3(node, None).send("GET", url, &[("host", "h")], "").await
+    }
+
+    async fn wait_code(&self, node: u64, url: &str, code: &str) {
+        let poll = async || {
+            let reply = self.get(node, url).await;
+            if reply.code() == code { Ok(()) } else { Err(reply.text().to_owned()) }
+        };
+        wait_until(code, TIMEOUT, poll).await.unwrap();
+    }
+
+    async fn wait_health(&self, holds: impl Fn(&str) -> bool) {
+        let poll = async || {
+            let shown = self.cli.run("health").await.out;
+            if holds(&shown) { Ok(()) } else { Err(shown) }
+        };
+        wait_until("the warnings", TIMEOUT, poll).await.unwrap();
+    }
+}
+
+/// Hazard H90.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
+    let site = Site::start(Cluster::builder().nodes(1)).await;
+    let (Site { cluster, cli, root, key }, as_root) = (&site, site.s3(1, Some("root")));
+    for (path, body) in [("/shop", ""), ("/bank", ""), ("/shop/a", "paid"), ("/bank/a", "gold")] {
+        as_root.put(path, body).await;
+    }
+    let (url, token) = (key.link("/shop/a"), root.create_token("shop", DAY).await.unwrap());
+    assert_eq!(site.get(1, &url).await.text(), "paid");
+    assert_eq!(site.get(1, "/shop/a").await.code(), "AccessDenied");
+
+    // Not even the holder of the cluster key can use a token's row as an access key.
+    let (id, file) = (format!("DRVK{}", token.id), fs::read(cluster.certs().dir().join("cluster.key")).unwrap());
+    let secret = hex(&hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &file[..64]), id.as_bytes()).as_ref()[..20]);
+    for (url, code) in [
+        (url.replace("/a?", "/b?"), "SignatureDoesNotMatch"),
+        (Key { secret: "wrong".into(), ..key.clone() }.link("/shop/a"), "SignatureDoesNotMatch"),
+        (key.link("/bank/a"), "AccessDenied"),
+        (Key { id, secret }.link("/shop/a"), "InvalidAccessKeyId"),
+        (format!("{url}&X-Amz-Security-Token={}", token.token), "InvalidToken"),
+    ] {
+        // Root's certificate must not make up for the key.
+        assert_eq!(as_root.send("GET", &url, &[("host", "h")], "").await.code(), code, "{url}");
+    }
+    let as_token = format!("drover_{}_{:0<64}_shop", &key.id[4..], key.secret);
+    assert_eq!(outcome(as_bearer(cluster, 1, &as_token).await), "UNAUTHENTICATED");
+
+    let sqs = Http::new(cluster.certs().dialer(None), &cluster.node(NodeId(1)).aws_address());
+    let (form, headers) = ("Action=ListQueues", [("host", "h"), ("content-type", "application/x-www-form-urlencoded")]);
+    let list = key.presign("sqs", "POST", "/", &sha256(form));
+    sqs.ok("POST", &list, &headers, form).await;
+    let changed = sqs.send("POST", &list, &headers, "Action=CreateQueue&QueueName=shop").await;
+    assert_eq!(changed.code(), "SignatureDoesNotMatch");
+
+    cli.text(&format!("access-key revoke {}", key.id)).await;
+    site.wait_code(1, &url, "InvalidAccessKeyId").await;
+    assert_eq!(sqs.send("POST", &list, &headers, form).await.code(), "InvalidClientTokenId");
+    let (log, cluster_key) = (cluster.node(NodeId(1)).log(), str::from_utf8(&file[..64]).unwrap());
+    assert!(log.contains(&key.id) && !log.contains(&key.secret) && !log.contains(cluster_key));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_access_key_expires_and_is_announced_extended_and_exported_like_a_token() {
+    let site = Site::start(Cluster::builder().nodes(1)).await;
+    let (Site { cli, root, key, .. }, id) = (&site, &site.key.id);
+    assert_eq!(cli.json("access-key list").await["access_keys"][0]["id"], **id);
+    assert_eq!(root.tokens().await.unwrap(), []);
+    let exported = root.export_access_with_tokens().await.unwrap();
+    assert!(!String::from_utf8_lossy(&exported).contains(&key.secret));
+    assert_eq!(root.import_access_with_tokens(&exported).await.unwrap().expired_tokens, []);
+
+    super::tokens::backdate(root).await;
+    site.wait_code(1, &key.link("/"), "").await;
+    site.wait_health(|shown| shown.contains(&format!("expires in 23h; run `drover access-key extend {id}`"))).await;
+    assert_eq!(cli.json(&format!("access-key extend {id} --ttl never")).await["outcome"], "extended");
+    site.wait_health(|shown| !shown.contains(id)).await;
+
+    let short: Key = serde_json::from_value(cli.json("access-key create shop --ttl 1s").await).unwrap();
+    site.wait_code(1, &short.link("/"), "InvalidAccessKeyId").await;
+    cli.text(&format!("access-key revoke {}", short.id)).await;
+    let refusal = cli.run(&format!("access-key extend {}", short.id)).await.err;
+    assert!(refusal.contains(&format!("no access key {}: see `drover access-key list`", short.id)), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_cluster_key_refuses_access_keys_and_says_so_until_it_gets_the_file() {
+    let site = Site::start(Cluster::builder().nodes(2)).await;
+    let (node, own, url) = (site.cluster.node(NodeId(2)), site.cluster.dir().join("own"), site.key.link("/"));
+    let copy = |name| _ = fs::copy(site.cluster.certs().dir().join(name), own.join(name)).unwrap();
+    fs::create_dir(&own).unwrap();
+    ["ca.crt", "node.crt", "node.key"].into_iter().for_each(copy);
+    node.add_flags(&["--certs-dir", own.to_str().unwrap()]);
+    node.restart().unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
+    let refused = format!("node 2: access key {} of user shop is refused", site.key.id);
+    site.wait_health(|shown| shown.contains("missing on node 2") && shown.contains(&refused)).await;
+    let issued = as_user(&site.cluster, 2, "root").await.create_access_key("shop", None).await;
+    assert_eq!(outcome(issued), "FAILED_PRECONDITION");
+
+    drover_ca::Authority::new(&own, None).create_cluster_key(drover_ca::Existing::Refuse).unwrap();
+    site.wait_health(|shown| shown.contains("cluster.key differs") && !shown.contains("missing on")).await;
+    assert!(site.get(2, &url).await.text().contains("lacks the cluster.key"));
+    site.wait_code(1, &url, "").await;
+
+    copy("cluster.key");
+    site.wait_code(2, &url, "").await;
+    site.wait_health(|shown| !shown.contains("cluster.key")).await;
+    fs::write(own.join("cluster.key"), "cut").unwrap();
+    site.wait_health(|shown| shown.contains("cluster.key must have")).await;
+    assert_eq!(site.get(2, &url).await.status, 200);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn boto3_signs_for_all_three_protocols_as_root() {
+    confined(async {
+        let Site { cluster, root, key, .. } = Site::start(Cluster::builder().nodes(1)).await;
+        let (mut python, node) = (program("boto3"), cluster.node(NodeId(1)));
+        let token = root.create_token("shop", DAY).await.unwrap().token;
+        python.env("AWS_EC2_METADATA_DISABLED", "true").arg(script("aws/with_access_key.py"));
+        python.arg(cluster.certs().dir()).args([node.s3_address(), node.aws_address(), key.id, key.secret, token]);
+        Process::start(python, cluster.dir().join("boto3.log")).succeeds(3 * TIMEOUT).await;
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_chunk_and_the_trailer_of_a_signed_body_are_verified() {
+    const MODE: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
+    const TRAILER: &str = "x-amz-checksum-crc32:y/Q5Jg==";
+    let site = Site::start(Cluster::builder().nodes(1)).await;
+    site.s3(1, Some("root")).put("/shop", "").await;
+    let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
+    let scope = format!("{}/anywhere/s3/aws4_request", &time[..8]);
+    let sign =
+        |kind, lines: String| site.key.sign(&scope, &format!("AWS4-HMAC-SHA256{kind}\n{time}\n{scope}\n{lines}"));
+    let signed = [
+        ("host", "h"),
+        ("x-amz-content-sha256", MODE),
+        ("x-amz-date", &time),
+        ("x-amz-decoded-content-length", "9"),
+        ("x-amz-trailer", "x-amz-checksum-crc32"),
+    ];
+    let (names, lines) =
+        (signed.map(|one| one.0).join(";"), signed.map(|one| format!("{}:{}\n", one.0, one.1)).concat());
+    let seed = sign("", sha256(&format!("PUT\n/shop/k\n\n{lines}\n{names}\n{MODE}")));
+    let chunk = |previous: &str, data| sign("-PAYLOAD", [previous, &sha256(""), &sha256(data)].join("\n"));
+    let first = chunk(&seed, "123456789");
+    let last = chunk(&first, "");
+    let end = sign("-TRAILER", format!("{last}\n{}", sha256(&format!("{TRAILER}\n"))));
+    let body = format!(
+        "9;chunk-signature={first}\r\n123456789\r\n0;chunk-signature={last}\r\n{TRAILER}\r\n\
+         x-amz-trailer-signature:{end}\r\n\r\n"
+    );
+    let proof = format!("AWS4-HMAC-SHA256 Credential={}/{scope},SignedHeaders={names},Signature={seed}", site.key.id);
+    let (client, headers) = (site.s3(1, None), [&signed[..], &[("authorization", &proof)]].concat());
+    for (from, to) in [("123456789", "987654321"), (&last, &first), (&end, "")] {
+        assert_eq!(
+            client.send("PUT", "/shop/k", &headers, body.replace(from, to)).await.code(),
+            "SignatureDoesNotMatch"
+        );
+    }
+    let link = site.key.link("/shop/k");
+    assert_eq!(site.get(1, &link).await.code(), "NoSuchKey");
+    client.ok("PUT", "/shop/k", &headers, body).await;
+    assert_eq!(client.ok("GET", &link, &[("host", "h"), ("accept-language", "en")], "").await.text(), "123456789");
+}
