@@ -35,6 +35,7 @@ pub const PORTS: &[PortSpec] = &[
     port!(etcd: "etcd", "2379", ["http", "https"], serves etcd: ETCD),
     port!(redis: "Redis", "6379", ["redis", "rediss"], serves redis: REDIS),
     port!(aws: "DynamoDB and SQS", "8000", ["http", "https"], serves dynamodb: DYNAMODB, sqs: SQS),
+    port!(s3: "S3", "9000", ["http", "https"], serves s3: S3),
 ];
 
 /// An optional port.

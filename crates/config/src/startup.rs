@@ -238,6 +238,7 @@ mod tests {
             ("redis.listen = '127.0.0.1:5'", None, false),
             ("redis.listen = '0.0.0.0:5'", None, true),
             ("aws.listen = '0.0.0.0:5'", None, true),
+            ("s3.listen = '0.0.0.0:5'", None, true),
             ("etcd.listen = '0.0.0.0:5'", Some("a:5"), true),
             ("etcd = { listen = '[::]:5', advertise = 'b:6' }", Some("b:6"), true),
         ] {

@@ -543,6 +543,20 @@ group = 3
         "max_sampled_queues" => max_sampled_queues: u64, default "100", range 0..=1000;
     }
 
+    /// The port for S3 clients; see `docs/using/s3.md`.
+    s3: S3 in Extensions {
+        /// Listen address for S3's API, such as `127.0.0.1:9000`. The port is off without it.
+        "listen" => listen: Option<SocketAddr>;
+        /// Address in the catalog. Defaults to `s3.listen`, with the advertised gRPC host for a wildcard.
+        "advertise" => advertise: Option<Address>;
+        /// Keyspace of all buckets; created if the name is free. Defaults to `s3`.
+        "keyspace" => keyspace: Option<KeyspaceName>;
+        /// Domains of virtual hosts. With `s3.example.com`, the host `state.s3.example.com` is the bucket `state`.
+        "domains" => domains: HostNames;
+        /// Largest object or part that this node accepts.
+        "max_object_bytes" => max_object_bytes: ByteSize, default "1GiB", range MIB..=5 * GIB;
+    }
+
     /// The slow log of all ports; see `docs/operating/slow.md`.
     slow: Slow in Extensions {
         /// A command that takes at least this long is logged. Time that it blocks on purpose does not count.

@@ -39,6 +39,12 @@ impl Coordinator {
             // A leader of an earlier release could not decode the command, and so could not explain its refusal.
             let (features, since) = match command {
                 ServedCommand::SetQuota { .. } => ("quotas", QUOTAS_SINCE),
+                ServedCommand::Create { ref protocol, .. } => match drover_protocols::Protocol::named(protocol).since {
+                    (major, minor) if Version::new(major, minor) > SERVED_SINCE => {
+                        ("this protocol's keyspaces", Version::new(major, minor))
+                    }
+                    _ => ("served keyspaces", SERVED_SINCE),
+                },
                 _ => ("served keyspaces", SERVED_SINCE),
             };
             self.check_features(features, since, deadline).await?;

@@ -24,6 +24,7 @@ pub struct Flow {
     pub(super) memory: Memory,
     pub(super) slow_client_timeout: Duration,
     stream_window_bytes: usize,
+    reads_ahead: bool,
     progress: Arc<Progress>,
     waiting_streams: Semaphore,
 }
@@ -35,6 +36,7 @@ impl Flow {
             memory: slot.memory().clone(),
             slow_client_timeout: settings.slow_client_timeout,
             stream_window_bytes: settings.stream_window_bytes,
+            reads_ahead: settings.reads_ahead,
             progress: Arc::default(),
             waiting_streams: Semaphore::new(WAITING_STREAMS),
         })
@@ -77,10 +79,16 @@ impl Flow {
 
     /// Completes when the client has stopped reading and the node needs the memory of its responses.
     async fn blocks_others(&self) {
+        let holds_requests = || self.reads_ahead && self.memory.are_requests_exhausted();
+        self.stalls_while(|| holds_requests() || self.memory.are_responses_exhausted()).await;
+    }
+
+    /// Completes when the client has stopped reading, and others need what it holds.
+    pub async fn stalls_while(&self, is_needed: impl Fn() -> bool) {
         loop {
             let due = self.progress.due();
             tokio::time::sleep(self.slow_client_timeout).await;
-            if self.progress.sent() < due && self.memory.are_responses_exhausted() {
+            if self.progress.sent() < due && is_needed() {
                 return;
             }
         }

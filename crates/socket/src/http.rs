@@ -57,6 +57,8 @@ pub struct HttpSettings {
     pub http2: http2::Builder<TokioExecutor>,
     /// The time that a client has to start speaking HTTP.
     pub handshake_timeout: Duration,
+    /// Whether a response streams from data that is charged as a request, so that a slow reader holds both pools.
+    pub reads_ahead: bool,
     pub(super) slow_client_timeout: Duration,
     pub(super) stream_window_bytes: usize,
 }
@@ -77,6 +79,7 @@ impl HttpSettings {
         Self {
             http2,
             handshake_timeout: server.handshake_timeout,
+            reads_ahead: false,
             slow_client_timeout: server.slow_client_timeout,
             stream_window_bytes: stream_window as usize,
         }
@@ -88,6 +91,8 @@ impl HttpSettings {
 pub enum Version {
     /// HTTP/1.0 or 1.1. An idle connection stays open, because closing it would race with the client's next write.
     Http1,
+    /// The same, with the names of response headers in lower case.
+    Http1LowerCase,
     /// HTTP/2.
     Http2(http2::Builder<TokioExecutor>),
 }
@@ -117,9 +122,9 @@ pub fn serve_http(
     let (cork, calls) = (Cork::new(stream), Calls::default());
     let service = Adapter { service, calls: calls.clone() };
     match version {
-        Version::Http1 => {
+        Version::Http1 | Version::Http1LowerCase => {
             let (mut http1, io) = (http1::Builder::new(), TokioIo::new(cork.clone()));
-            http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(true);
+            http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(matches!(version, Version::Http1));
             drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed()
         }
         Version::Http2(http2) => {

@@ -49,12 +49,14 @@ pub struct Inbound {
     unread: Bytes,
     may_wait: bool,
     lingers: bool,
+    /// The bytes of the latest parts, and the time spent waiting for them.
+    pace: Option<(usize, Duration)>,
 }
 
 impl Inbound {
     /// Wraps a body without reading it.
     pub fn new(flow: Arc<Flow>, body: Incoming) -> Self {
-        Self { flow, body: Some(body), unread: Bytes::new(), may_wait: false, lingers: false }
+        Self { flow, body: Some(body), unread: Bytes::new(), may_wait: false, lingers: false, pace: None }
     }
 
     /// Discards the rest of the body after a drop. Otherwise HTTP/1 closes the connection, and a client that is still
@@ -165,6 +167,33 @@ impl Inbound {
         }
     }
 
+    /// Reads the next bytes of a stream. The port must have charged its buffer, as a request or as backlog.
+    ///
+    /// # Errors
+    /// The body is then unusable.
+    pub async fn next_part(&mut self) -> Result<Option<Bytes>, ReadError> {
+        // Only the time in this method counts against the client.
+        let mut pace = self.pace.filter(|(bytes, _)| *bytes < MIN_PROGRESS_BYTES);
+        loop {
+            let ((bytes, waited), start) = (pace.take().unwrap_or_default(), Instant::now());
+            match timeout(self.flow.slow_client_timeout.saturating_sub(waited), self.has_data()).await {
+                Ok(has_data) => {
+                    return Ok(has_data?.then(|| {
+                        self.pace = Some((bytes + self.unread.len(), waited + start.elapsed()));
+                        std::mem::take(&mut self.unread)
+                    }));
+                }
+                Err(_) if self.flow.memory.backlog().is_exhausted() => return Err(too_slow()),
+                Err(_) => self.tolerate_slowness()?,
+            }
+        }
+    }
+
+    /// Whether [`Inbound::next_part`] has returned any bytes.
+    pub fn has_parts(&self) -> bool {
+        self.pace.is_some()
+    }
+
     /// Grows a message's capacity and its charge to at least `bytes`.
     fn reserve(
         &self,
@@ -187,12 +216,7 @@ impl Inbound {
     }
 
     fn tolerate_slowness(&self) -> Result<(), ReadError> {
-        if !self.flow.memory.are_requests_exhausted() {
-            return Ok(());
-        }
-        let message = "the request arrived too slowly while this node needed its memory \
-                       (server.slow_client_timeout_ms); nothing was changed, try again later";
-        Err(ReadError::Overloaded(Error::definite(Reason::Overloaded, message)))
+        if self.flow.memory.are_requests_exhausted() { Err(too_slow()) } else { Ok(()) }
     }
 
     /// Extends `message` to `length` bytes. Loses nothing if it is cancelled.
@@ -217,6 +241,12 @@ impl Inbound {
         }
         Ok(true)
     }
+}
+
+fn too_slow() -> ReadError {
+    let message = "the request arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
+                   nothing was changed, try again later";
+    ReadError::Overloaded(Error::definite(Reason::Overloaded, message))
 }
 
 impl Drop for Inbound {

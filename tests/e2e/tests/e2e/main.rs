@@ -67,6 +67,7 @@ mod rejoin;
 mod replicas;
 mod reverted_disk;
 mod routes;
+mod s3;
 mod serializable;
 mod shell;
 mod slow;

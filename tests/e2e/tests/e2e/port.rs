@@ -1,4 +1,4 @@
-//! What the tests of the etcd, Redis and AWS ports share.
+//! What the tests of the etcd, Redis, AWS and S3 ports share.
 
 use std::marker::PhantomData;
 
@@ -77,12 +77,12 @@ async fn wait_serving<P: Protocol>(cluster: &Cluster) {
     }
 }
 
-/// Gives the nodes every port.
+/// Gives the nodes every port that release 0.4 has.
 pub fn with_all_ports(builder: ClusterBuilder) -> ClusterBuilder {
     builder.etcd().redis().aws().set_default("limits.default_deadline_ms", 30_000)
 }
 
-/// Waits until every port of every running node serves.
+/// Waits until those ports of every running node serve.
 pub async fn wait_all_serving(cluster: &Cluster) {
     wait_serving::<crate::etcd::EtcdApi>(cluster).await;
     wait_serving::<crate::redis::Resp>(cluster).await;

@@ -33,6 +33,7 @@ pub struct ClusterBuilder {
     pub(super) etcd_except: Option<Vec<NodeId>>,
     pub(super) with_redis: bool,
     pub(super) with_aws: bool,
+    pub(super) with_s3: bool,
     pub(super) first_port: Option<u16>,
 }
 
@@ -50,6 +51,7 @@ impl Default for ClusterBuilder {
             etcd_except: None,
             with_redis: false,
             with_aws: false,
+            with_s3: false,
             first_port: None,
         }
     }
@@ -154,6 +156,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the nodes an S3 port, except those of [`Cluster::join`]; see [`Node::s3_address`].
+    #[must_use]
+    pub fn s3(mut self) -> Self {
+        self.with_s3 = true;
+        self
+    }
+
     /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
@@ -228,6 +237,9 @@ impl ClusterBuilder {
         }
         if node.serves_aws() {
             put(&mut root, "aws.listen", node.aws_address().into());
+        }
+        if node.serves_s3() {
+            put(&mut root, "s3.listen", node.s3_address().into());
         }
         let own = self.node_settings.get(&node.id()).into_iter().flatten();
         for (path, value) in self.settings.iter().chain(own) {

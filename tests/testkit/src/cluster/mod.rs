@@ -231,6 +231,7 @@ impl Cluster {
         }
         node.redis = self.builder.with_redis.then(Port::take).transpose()?;
         node.aws = self.builder.with_aws.then(Port::take).transpose()?;
+        node.s3 = self.builder.with_s3.then(Port::take).transpose()?;
         if let Some(library) = &self.library {
             node.set_preload(library)?;
         }

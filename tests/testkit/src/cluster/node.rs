@@ -38,6 +38,7 @@ pub struct Node {
     pub(super) etcd: Option<Port>,
     pub(super) redis: Option<Port>,
     pub(super) aws: Option<Port>,
+    pub(super) s3: Option<Port>,
     config_path: PathBuf,
     data_dir: PathBuf,
     log_path: PathBuf,
@@ -78,6 +79,7 @@ impl Node {
             etcd: None,
             redis: None,
             aws: None,
+            s3: None,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
@@ -179,6 +181,19 @@ impl Node {
     /// Whether the node has an AWS port.
     pub fn serves_aws(&self) -> bool {
         self.aws.is_some()
+    }
+
+    /// The address of the S3 port, as `host:port`.
+    ///
+    /// # Panics
+    /// If the node has none; see [`ClusterBuilder::s3`](super::ClusterBuilder::s3).
+    pub fn s3_address(&self) -> String {
+        self.s3.as_ref().expect("the node was built with an S3 port").address()
+    }
+
+    /// Whether the node has an S3 port.
+    pub fn serves_s3(&self) -> bool {
+        self.s3.is_some()
     }
 
     /// The path of the configuration file.

@@ -1,0 +1,95 @@
+//! Copies. Each is a get and a put inside the node, with the grants of both.
+
+use std::ops::Range;
+
+use drover_front::trace::{self, Phase};
+use futures::TryStreamExt;
+
+use super::Call;
+use crate::error::{Error, Result};
+use crate::store::{self, Digests, Found, Metadata, Path, Writer};
+use crate::wire::checksum::{self, Algorithm, Hasher};
+use crate::wire::head::Head;
+use crate::wire::reply::Reply;
+use crate::wire::xml::Xml;
+use crate::wire::{conditions, metadata, range};
+
+pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
+    let Call { head, user, storage, .. } = call;
+    let (path, given, mut conditions) = (head.copy_source()?, metadata::read(head)?, conditions::of_write(head)?);
+    let (source, requested) = (open(&call, &path).await?, Algorithm::requested(head)?);
+    let (old, has_headers) = (&source.object, replaces(head, "x-amz-metadata-directive")?);
+    let has_tags = replaces(head, "x-amz-tagging-directive")?;
+    let metadata = Metadata {
+        headers: if has_headers { given.headers } else { old.metadata.headers.clone() },
+        tags: if has_tags { given.tags } else { old.metadata.tags.clone() },
+    };
+    let is_in_place = path.bucket() == head.bucket && path.key() == head.key;
+    if is_in_place {
+        if !has_headers && requested.is_none() {
+            return Err(Error::request("a copy of an object onto itself must replace its metadata or checksum"));
+        }
+        // It must not bring back data that another client has replaced since the read.
+        conditions::is_wanted(head, "", old)?;
+        conditions.if_match = vec![old.digests.etag.clone()];
+    }
+    let written = if is_in_place && requested.is_none() {
+        storage.set_metadata(user, &path, metadata, has_tags, conditions).await
+    } else {
+        let mut writer = call.writer(Some(old.size)).await?;
+        let algorithm = requested.or(Algorithm::of(old.digests.checksum.as_ref())?);
+        let digests = transfer(&source, 0..old.size, &mut writer, algorithm).await?;
+        writer.put(digests, metadata, conditions).await
+    };
+    let new = written.map_err(|error| match error {
+        // Only the added condition can have failed first, so the client should try again.
+        store::Error::PreconditionFailed if is_in_place && head.header("if-none-match").is_none() => {
+            store::Error::Collected
+        }
+        error => error,
+    })?;
+    let mut xml = Xml::new("CopyObjectResult");
+    xml.digests(&new.digests).optional("ChecksumType", new.digests.checksum.as_ref().map(checksum::type_name));
+    Ok(xml.time("LastModified", new.modified_ms).into())
+}
+
+pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
+    let (number, source) = (range::part_number(call.head)?, open(&call, &call.head.copy_source()?).await?);
+    let range = range::of_copy(call.head, source.object.size)?;
+    let mut writer = call.writer(Some(range.end - range.start)).await?;
+    let algorithm = Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?;
+    let digests = transfer(&source, range, &mut writer, algorithm).await?;
+    let part = writer.put_part(number, digests).await?;
+    Ok(Xml::new("CopyPartResult").digests(&part.digests).time("LastModified", part.modified_ms).into())
+}
+
+async fn open(call: &Call<'_>, path: &Path) -> Result<Found> {
+    let has_stray_range =
+        call.head.header("x-amz-copy-source-range").is_some() && call.head.parameter("uploadId").is_none();
+    if call.body.checksum.is_some() || call.body.size > Some(0) || has_stray_range {
+        return Err(Error::request("a copy takes no body or checksum value, and only that of a part takes a range"));
+    }
+    let source = call.storage.get(call.user, path).await?;
+    match conditions::is_wanted(call.head, "x-amz-copy-source-", &source.object)? {
+        true => Ok(source),
+        false => Err(store::Error::PreconditionFailed.into()),
+    }
+}
+
+async fn transfer(from: &Found, range: Range<u64>, to: &mut Writer, algorithm: Option<Algorithm>) -> Result<Digests> {
+    let _transfer = trace::span(Phase::Blocked);
+    let (mut chunks, mut hasher) = (from.read(range).await?, Hasher::new(algorithm));
+    while let Some(data) = chunks.try_next().await? {
+        hasher.update(&data);
+        to.write(&data).await?;
+    }
+    Ok(hasher.finish())
+}
+
+fn replaces(head: &Head, directive: &str) -> Result<bool> {
+    match head.header(directive) {
+        None | Some("COPY") => Ok(false),
+        Some("REPLACE") => Ok(true),
+        Some(_) => Err(Error::argument(format!("{directive} must be COPY or REPLACE"))),
+    }
+}

@@ -1,0 +1,144 @@
+//! Serves one socket, and takes each request to its operation.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+
+use drover_aws::signature::{self, Authenticated};
+use drover_front::Connection as Slot;
+use drover_front::trace::{self, Command, RequestResult};
+use drover_guards::{self as guards, Guard};
+use drover_protocols::S3;
+use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
+use drover_tls::Protocol;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_SECURITY_POLICY, EXPECT, USER_AGENT, X_CONTENT_TYPE_OPTIONS};
+use hyper::{Request, Response};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::{Server, UNKNOWN};
+use crate::body::Body;
+use crate::error::{Error, Result};
+use crate::operations::{Call, Operation};
+use crate::wire::head::Head;
+use crate::wire::reply::{Content, Reply};
+use crate::wire::supported;
+
+struct Connection {
+    server: Arc<Server>,
+    slot: Arc<Slot>,
+    flow: Arc<Flow>,
+    info: Arc<ConnectionInfo>,
+}
+
+pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot, stop: CancellationToken) {
+    let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
+    let shared = Arc::clone(&server);
+    let is_full = || shared.storage.cached().is_some_and(|(_, storage)| storage.are_downloads_full());
+    let serving = pin!(async {
+        let opening = timeout(server.http.handshake_timeout, server.acceptor.accept(socket, Protocol::Http));
+        let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
+        let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
+        let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
+        let connection = Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info };
+        // SDKs take the names of user metadata from the headers as they are.
+        serve_http(Box::new(stream), Version::Http1LowerCase, Box::new(Router(Arc::new(connection))), stop).await
+    });
+    tokio::select! {
+        () = flow.supervise(&slot, serving) => {}
+        () = flow.stalls_while(is_full) => slot.record_close("slow_client"),
+    }
+}
+
+struct Router(Arc<Connection>);
+
+impl drover_socket::Service for Router {
+    fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>> {
+        Box::pin(Arc::clone(&self.0).respond(request))
+    }
+}
+
+impl Connection {
+    async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Outbound> {
+        let (parts, body) = request.into_parts();
+        let (expects_continue, mut body) =
+            (parts.headers.contains_key(EXPECT), Inbound::new(Arc::clone(&self.flow), body));
+        body.linger();
+        self.slot.name_client(|| Some(parts.headers.get(USER_AGENT)?.as_bytes()));
+        let routed = Head::parse(parts, &self.server.domains).and_then(|head| Ok((Operation::find(&head)?, head)));
+        let name = routed.as_ref().map_or(UNKNOWN, |(operation, _)| operation.name);
+        let (timer, mut command) = (self.server.time(name), Command::start(self.slot.memory(), S3.name, name));
+        let result = match routed {
+            Ok((operation, head)) => command.run(pin!(self.run(operation, head, &mut body))).await,
+            Err(error) => Err(error),
+        };
+        command.finish(result.as_ref().map_or_else(|error| error.result, |_| RequestResult::Ok));
+        let reply = result.inspect_err(|error| timer.fail(error.code)).unwrap_or_else(Reply::from);
+        // Without a `100 Continue`, the client's next bytes could be either the body or another request.
+        self.send(if expects_continue && !body.has_parts() { reply.header("connection", "close") } else { reply })
+    }
+
+    async fn run(&self, operation: &Operation, mut head: Head, inbound: &mut Inbound) -> Result<Reply> {
+        let Authenticated { session, payload, chunks, .. } = self.authenticate(&head).await?;
+        if !head.bucket.is_empty() {
+            trace::key(format!("{}/{}", head.bucket, head.key).as_bytes());
+        }
+        head.adopt_parameters()?;
+        supported::check(&head, operation.takes_conditions)?;
+        let body = Body::new(&head, inbound, payload, chunks)?;
+        let (attachment, storage) = self.server.storage.current(None).await?;
+        let (user, max_object_bytes) = (&attachment.bind(&session), self.server.max_object_bytes);
+        operation.run(Call { head: &head, body, user, storage: &storage, max_object_bytes }).await
+    }
+
+    /// A browser lends its place in the network and its certificate to any page, so it needs a signature.
+    async fn authenticate(&self, head: &Head) -> Result<Authenticated> {
+        let how = "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE";
+        self.server.acceptor.check_transport(&self.info, how)?;
+        let mut info = ConnectionInfo::clone(&self.info);
+        if head.is_from_browser() && guards::on(Guard::PagesConfined) {
+            if !info.enforces {
+                let why = "a node without TLS refuses web pages; omit Origin, Sec-Fetch-Site and Accept-Language";
+                return Err(Error::refused(403, "AccessDenied", why));
+            }
+            info.subject = None;
+        }
+        Ok(signature::authenticate(&head.parts, &self.slot, &info).await?)
+    }
+
+    fn send(&self, Reply { mut head, content }: Reply) -> Response<Outbound> {
+        if guards::on(Guard::PagesConfined) {
+            head = head.header(X_CONTENT_TYPE_OPTIONS, "nosniff").header(CONTENT_SECURITY_POLICY, "sandbox");
+        }
+        head.body(self.charge(content)).unwrap_or_else(|error| {
+            self.send(Error::new(500, "InternalError", &format!("a stored header is invalid: {error}")).into())
+        })
+    }
+
+    fn charge(&self, content: Content) -> Outbound {
+        let flow = Arc::clone(&self.flow);
+        match content {
+            Content::Text(text) => {
+                // The call has run, so its response cannot wait for memory. The charge holds back later requests instead.
+                let charge = self.slot.memory().charge_computed_response(text.capacity());
+                Full::new(flow.charge(text.into(), Some(charge))).map_err(|never| match never {}).boxed_unsync()
+            }
+            Content::Data(data) => {
+                let slot = Arc::clone(&self.slot);
+                BodyExt::boxed_unsync(StreamBody::new(data.map(move |bytes| match bytes {
+                    Ok(bytes) => Ok(Frame::data(flow.charge(bytes, None))),
+                    // The status is sent, so only a broken connection can tell the client.
+                    Err(error) => {
+                        slot.record_close("failed_download");
+                        Err(io::Error::other(Error::from(error).message).into())
+                    }
+                })))
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Reads the head of a request. A key is decoded once, and never normalized.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use drover_guards::{self as guards, Guard};
+use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use percent_encoding::percent_decode_str;
+
+use crate::error::{Error, Result};
+use crate::store::Path;
+
+pub(crate) const COPY_SOURCE: &str = "x-amz-copy-source";
+/// The memory budget does not see a head.
+const MAX_PARAMETERS: usize = 100;
+
+pub(crate) struct Head {
+    /// As it arrived, until [`Head::adopt_parameters`].
+    pub parts: Parts,
+    /// Empty if the request is for the service.
+    pub bucket: String,
+    /// Empty if the request is not for an object.
+    pub key: String,
+    pub parameters: BTreeMap<String, String>,
+}
+
+impl Head {
+    /// A host below one of the lower-case `domains` names the bucket.
+    pub fn parse(parts: Parts, domains: &[String]) -> Result<Self> {
+        let path = parts.uri.path().strip_prefix('/').ok_or_else(|| Error::bad("InvalidURI", "the URL has no path"))?;
+        let (bucket, key) = match hosted_bucket(&parts, domains) {
+            Some(bucket) => (bucket, decode(path)?),
+            None => split(path)?,
+        };
+        let key = if guards::on(Guard::ObjectKeysVerbatim) { key } else { key.replace("//", "/").replace('+', " ") };
+        Ok(Self { bucket, key, parameters: pairs(parts.uri.query().unwrap_or_default())?, parts })
+    }
+
+    /// A presigned URL may have its `x-amz-*` headers as parameters. Call this once the signature is verified.
+    pub fn adopt_parameters(&mut self) -> Result<()> {
+        for (name, value) in self.parameters.extract_if(.., |name, _| is_amz(name)) {
+            let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
+            let (name, value) = header.ok_or_else(|| Error::argument(format!("the parameter {name} is invalid")))?;
+            self.parts.headers.insert(name, value);
+        }
+        Ok(())
+    }
+
+    pub fn is_read(&self) -> bool {
+        self.parts.method.is_safe()
+    }
+
+    /// A page cannot remove these headers. A browser sends the last even after DNS rebinding, and no SDK does.
+    pub fn is_from_browser(&self) -> bool {
+        ["origin", "sec-fetch-site", "accept-language"].iter().any(|name| self.parts.headers.contains_key(*name))
+    }
+
+    /// `supported::check` has refused the values that this would miss.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        str::from_utf8(self.parts.headers.get(name)?.as_bytes()).ok()
+    }
+
+    pub fn header_number(&self, name: &str) -> Result<Option<u64>> {
+        number(name, self.header(name))
+    }
+
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str)
+    }
+
+    /// A parameter, or the empty string.
+    pub fn text(&self, name: &str) -> &str {
+        self.parameter(name).unwrap_or_default()
+    }
+
+    pub fn number(&self, name: &str) -> Result<Option<u32>> {
+        number(name, self.parameter(name).filter(|text| !text.is_empty()))
+    }
+
+    pub fn path(&self) -> Result<Path> {
+        Ok(Path::new(&self.bucket, &self.key)?)
+    }
+
+    pub fn copy_source(&self) -> Result<Path> {
+        let source = self.header(COPY_SOURCE).unwrap_or_default();
+        let (path, version) = source.split_once("?versionId=").unwrap_or((source, "null"));
+        check_version(Some(version))?;
+        let path = decode(path)?;
+        let names = path.strip_prefix('/').unwrap_or(&path).split_once('/').filter(|(_, key)| !key.is_empty());
+        let (bucket, key) = names.ok_or_else(|| Error::argument("x-amz-copy-source must be BUCKET/KEY"))?;
+        Ok(Path::new(bucket, key)?)
+    }
+}
+
+pub(crate) fn is_amz(name: &str) -> bool {
+    name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"))
+}
+
+pub(crate) fn check_version(version: Option<&str>) -> Result<()> {
+    match version {
+        None | Some("" | "null") => Ok(()),
+        Some(_) => Err(Error::argument("buckets have no versioning, so the only version id is null")),
+    }
+}
+
+/// Decodes a query. A signature does not cover the order of its pairs, so a name may occur only once.
+pub(super) fn pairs(query: &str) -> Result<BTreeMap<String, String>> {
+    let mut pairs = BTreeMap::new();
+    for pair in query.replace('+', " ").split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        if pairs.insert(decode(name)?, decode(value)?).is_some() || pairs.len() > MAX_PARAMETERS {
+            return Err(Error::argument(format!("a query has at most {MAX_PARAMETERS} parameters, each only once")));
+        }
+    }
+    Ok(pairs)
+}
+
+fn number<T: FromStr>(name: &str, text: Option<&str>) -> Result<Option<T>> {
+    text.map(str::parse).transpose().map_err(|_| Error::argument(format!("{name} must be a whole number in its range")))
+}
+
+fn hosted_bucket(parts: &Parts, domains: &[String]) -> Option<String> {
+    let host = parts.headers.get(HOST).filter(|_| !domains.is_empty())?.to_str().ok()?;
+    let host = host.split(':').next()?.trim_end_matches('.').to_ascii_lowercase();
+    let buckets = domains.iter().filter_map(|domain| host.strip_suffix(domain)?.strip_suffix('.'));
+    buckets.min_by_key(|bucket| bucket.len()).filter(|_| !domains.contains(&host)).map(str::to_owned)
+}
+
+fn split(path: &str) -> Result<(String, String)> {
+    let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
+    Ok((decode(bucket)?, decode(key)?))
+}
+
+fn decode(text: &str) -> Result<String> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map(String::from).map_err(|_| Error::bad("InvalidURI", "a name is not percent-encoded UTF-8"))
+}

@@ -1,0 +1,19 @@
+//! S3's formats. Nothing here does I/O.
+
+pub mod checksum;
+pub mod chunked;
+pub mod conditions;
+pub mod document;
+pub mod head;
+pub mod metadata;
+pub mod range;
+pub mod reply;
+pub mod supported;
+pub mod xml;
+
+/// The owner of every bucket, as on the AWS port.
+pub(crate) const ACCOUNT: &str = "123456789012";
+
+fn time(ms: u64) -> chrono::DateTime<chrono::Utc> {
+    chrono::DateTime::from_timestamp_millis(ms.cast_signed()).unwrap_or(chrono::DateTime::<chrono::Utc>::MAX_UTC)
+}

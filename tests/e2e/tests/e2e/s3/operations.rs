@@ -1,0 +1,150 @@
+//! What each operation replies.
+
+use drover_client::{CompatAction, NodeId};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use futures::future::join_all;
+
+use super::{Client, S3, completion, content};
+use crate::cli::Cli;
+use crate::upgrade::{cluster_version, replace};
+
+const SOURCE: &str = "x-amz-copy-source";
+const WITH_CHECKSUM: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_goes_through_every_kind_of_operation() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("slow.threshold_ms", 0);
+    let s3 = S3::start(builder.set("s3.domains", "test,s3.test")).await;
+    let client = &s3.client(1);
+    client.put("/state", "").await;
+    assert_eq!(client.get("/").await.all("Name"), ["state"]);
+    assert_eq!(client.send("GET", "/state?policy", &[], "").await.code(), "NoSuchBucketPolicy");
+    assert_eq!(client.send("GET", "/absent?versioning", &[], "").await.code(), "NoSuchBucket");
+    take_a_lock(client).await;
+    read_and_copy(client).await;
+    upload_in_parts(client).await;
+
+    let first = client.get("/state?list-type=2&delimiter=/&prefix=&max-keys=2").await;
+    assert_eq!((first.all("Key"), first.all("Prefix")), (vec!["big"], vec!["", "dir/"]));
+    let token = first.all("NextContinuationToken")[0];
+    let second = client.get(&format!("/state?list-type=2&delimiter=/&continuation-token={token}")).await;
+    assert_eq!((second.all("Key"), second.all("IsTruncated")), (vec!["whole"], vec!["false"]));
+    assert_eq!(client.get("/state/?prefix=dir/&marker=dir/a").await.all("Key"), ["dir/b"]);
+    assert!(Cli::of(&s3.cluster).text("slow --protocol s3 --limit 1000").await.contains("ListObjectsV2"));
+
+    assert_eq!(client.send("DELETE", "/state", &[], "").await.code(), "BucketNotEmpty");
+    let all = client.get("/state?versions").await;
+    assert_eq!(client.ok("POST", "/state?delete", &[], deletion(&all.all("Key"))).await.all("Deleted").len(), 4);
+    client.ok("DELETE", "/state", &[], "").await;
+}
+
+/// The body of `DeleteObjects` for these escaped keys.
+pub fn deletion(keys: &[&str]) -> String {
+    format!("<Delete><Object><Key>{}</Key></Object></Delete>", keys.join("</Key></Object><Object><Key>"))
+}
+
+async fn take_a_lock(client: &Client) {
+    let tries = (0..8).map(|seed| client.send("PUT", "/state/lock", &[("if-none-match", "*")], content(seed, 4096)));
+    let mut replies = join_all(tries).await;
+    replies.retain(|reply| reply.status != 412);
+    let [winner] = &replies[..] else { panic!("{replies:?}") };
+    let held = [("if-match", winner.etag())];
+    let renewed = client.ok("PUT", "/state/lock", &held, "renewed").await;
+    for method in ["PUT", "DELETE", "GET", "HEAD"] {
+        assert_eq!(client.send(method, "/state/lock", &held, "").await.status, 412, "{method}");
+    }
+    let batch = "<Delete><Quiet>true</Quiet><Object><Key>lock</Key><ETag>other</ETag></Object></Delete>";
+    assert_eq!(client.ok("POST", "/state?delete", &[], batch).await.code(), "PreconditionFailed");
+    client.ok("DELETE", "/state/lock", &[("if-match", renewed.etag())], "").await;
+    assert_eq!(client.send("GET", "/state/lock", &[], "").await.code(), "NoSuchKey");
+}
+
+async fn read_and_copy(client: &Client) {
+    let headers = [("host", "State.s3.test:1"), ("x-amz-tagging", "a=b+c"), ("cache-control", "a, b")];
+    client.ok("PUT", "/dir/a?X-Amz-Meta-Owner=%C3%A9", &headers, "123456789").await;
+    let head = client.ok("HEAD", "/state/dir/a", &[("host", "s3.test")], "").await;
+    assert_eq!(
+        ["etag", "content-length", "cache-control", "x-amz-meta-owner"].map(|name| head.header(name)),
+        ["\"25f9e794323b453885f5181f1b624d0b\"", "9", "a, b", "é"]
+    );
+    let (past, now) = ("Sat, 29 Oct 1994 19:43:31 GMT", head.header("last-modified"));
+    for (headers, status, text) in [
+        (&[("range", "bytes=1-2")][..], 206, "23"),
+        (&[("range", "bytes=-2")], 206, "89"),
+        (&[("range", "bytes=8-18446744073709551615")], 206, "9"),
+        (&[("range", "bytes=9-")], 416, "InvalidRange"),
+        (&[("range", "bytes=1-2"), ("if-range", "\"old\"")], 200, "123456789"),
+        (&[("if-none-match", head.etag()), ("if-modified-since", past)], 304, ""),
+        (&[("if-modified-since", now)], 304, ""),
+        (&[("if-unmodified-since", past)], 412, "PreconditionFailed"),
+        (&[("if-unmodified-since", past), ("if-match", head.etag())], 200, "123456789"),
+    ] {
+        let reply = client.send("GET", "/state/dir/a", headers, "").await;
+        assert_eq!(
+            (reply.status, if status < 400 { reply.text() } else { reply.code() }),
+            (status, text),
+            "{headers:?}"
+        );
+        match status {
+            ..400 => assert_eq!(reply.header("cache-control"), "a, b"),
+            _ => assert_eq!(reply.all("RequestId"), [reply.header("x-amz-request-id")]),
+        }
+    }
+    let copy = [(SOURCE, "state%2Fdir%2Fa"), ("if-none-match", "*")];
+    client.ok("PUT", "/state/dir/b", &copy, "").await;
+    let onto_itself = [(SOURCE, "/state/dir/b"), ("x-amz-metadata-directive", "REPLACE"), ("if-match", "old")];
+    for headers in [&copy[..], &[copy[0], ("x-amz-copy-source-if-match", "old")], &onto_itself] {
+        assert_eq!(client.send("PUT", "/state/dir/b", headers, "").await.status, 412, "{headers:?}");
+    }
+    client.ok("PUT", "/state/dir/b", &onto_itself[..2], "").await;
+    let read = client.get("/state/dir/b?response-content-type=a/b").await;
+    assert_eq!([read.text(), read.header("cache-control"), read.header("content-type")], ["123456789", "", "a/b"]);
+    assert_eq!(client.get("/state/dir/b?tagging").await.all("Value"), ["b c"]);
+}
+
+async fn upload_in_parts(client: &Client) {
+    let kind = [("x-amz-checksum-algorithm", "CRC32C"), ("x-amz-checksum-type", "FULL_OBJECT")];
+    let (upload, data) = (client.start_upload("/state/big", &kind).await, content(1, (5 << 20) + 100));
+    let whole = client.ok("PUT", "/state/whole", &kind[..1], &data).await;
+    let first = client.put(&format!("{upload}&partNumber=1"), &data[..5 << 20]).await;
+    let second = client.put(&format!("{upload}&partNumber=2"), &data[5 << 20..]).await;
+    let same = [(SOURCE, "state/whole"), ("x-amz-copy-source-range", "bytes=5242880-5242979")];
+    client.ok("PUT", &format!("{upload}&partNumber=2"), &same, "").await;
+    assert_eq!(client.get(&upload).await.all("Size"), ["5242880", "100"]);
+    assert_eq!(client.get("/state?uploads").await.all("Key"), ["big"]);
+
+    let (parts, crc) = (completion(&[first, second]), "x-amz-checksum-crc32c");
+    for wrong in [(crc, "AAAAAA=="), ("x-amz-mp-object-size", "1")] {
+        assert_eq!(client.send("POST", &upload, &[wrong], &parts).await.code(), "BadDigest");
+    }
+    client.ok("POST", &upload, &[(crc, whole.header(crc))], &parts).await;
+    let read = client.ok("GET", "/state/big", &[WITH_CHECKSUM], "").await;
+    assert!(read.body == data && read.etag().ends_with("-2\"") && read.header(crc) == whole.header(crc));
+    let part = client.ok("GET", "/state/big?partNumber=2", &[WITH_CHECKSUM], "").await;
+    assert_eq!((&part.body[..], part.header("x-amz-mp-parts-count"), part.header(crc)), (&data[5 << 20..], "2", ""));
+
+    let upload = client.start_upload("/state/big", &[("x-amz-checksum-algorithm", "CRC32")]).await;
+    let parts = completion(&[client.put(&format!("{upload}&partNumber=1"), "123456789").await]);
+    assert_eq!(client.send("POST", &upload, &[("if-none-match", "*")], &parts).await.status, 412);
+    assert_eq!(client.ok("POST", &upload, &[], &parts).await.all("ChecksumCRC32"), ["7kxlUA==-1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_cluster_that_may_roll_back_to_release_0_4_stores_nothing() {
+    let s3 = S3::of(Cluster::builder().nodes(1).data_groups(1).s3().prepare().unwrap());
+    let (cluster, node) = (&s3.cluster, s3.cluster.node(NodeId(1)));
+    node.set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&native, "0.4").await;
+    native.compat(CompatAction::Freeze, "").await.unwrap();
+    replace(cluster, node.id(), &None).await;
+
+    let reply = s3.client(1).send("PUT", "/state", &[], "").await;
+    assert!(reply.status == 400 && reply.text().contains("drover compat unfreeze"), "{reply:?}");
+    assert_eq!(native.keyspaces(false).await.unwrap().keyspaces.len(), 1);
+    native.compat(CompatAction::Unfreeze, "").await.unwrap();
+    s3.wait_serving().await;
+}
