@@ -1,7 +1,9 @@
-# Installs the programs that test the AWS port, for scripts/setup.
+# Installs the programs that test the AWS and S3 ports, for scripts/setup.
 # shellcheck shell=bash
 
 DEBIAN_AWS_RELEASE=2.9.19
+RCLONE_RELEASE=1.73.3
+RESTIC_RELEASE=0.18.1
 VAULT_RELEASE=1.21.4
 
 # Unpacks Debian 12's AWS CLI, which speaks SQS's query protocol, with its Python and its libraries.
@@ -18,12 +20,20 @@ install_debian_aws() (
     touch "$directory/.complete-$release"
 )
 
-install_vault() {
-    local release="$VAULT_RELEASE"
-    conda_install "$CACHE/vault-$release" "vault=$release" ||
-        die "the deep tier needs Vault $release; install micromamba to get it from conda-forge"
+# Installs a package of conda-forge as $AWS_CLIENTS/NAME.
+#   install_conda_client NAME RELEASE
+install_conda_client() {
+    local name="$1" release="$2"
+    conda_install "$CACHE/$name-$release" "$name=$release" ||
+        die "the deep tier needs $name $release; install micromamba to get it from conda-forge"
     mkdir -p "$AWS_CLIENTS"
-    ln -sfn "$CACHE/vault-$release" "$AWS_CLIENTS/vault"
+    ln -sfn "$CACHE/$name-$release" "$AWS_CLIENTS/$name"
+}
+
+install_s3_clients() {
+    install_conda_client rclone "$RCLONE_RELEASE"
+    install_conda_client restic "$RESTIC_RELEASE"
+    python_environment "$AWS_CLIENTS/deltalake" tests/e2e/programs/s3/requirements.txt
 }
 
 # Installs bin/tofu, and the AWS provider in the filesystem mirror plugins/. They take 1.5 GB.
@@ -32,10 +42,11 @@ install_opentofu() {
         die "cannot install OpenTofu from conda-forge; it needs micromamba, mamba or conda"
 }
 
-# Installs boto3, the AWS CLI, PynamoDB and Celery, and moto's test suites. None of them goes on the PATH.
+# Installs all these, boto3, the AWS CLI, PynamoDB, Celery and moto's test suites. None of them goes on the PATH.
 install_aws_clients() {
     install_opentofu
-    install_vault
+    install_conda_client vault "$VAULT_RELEASE"
+    install_s3_clients
     install_debian_aws
     python_environment "$AWS_CLIENTS/python" tests/e2e/programs/aws/requirements.txt
     python_sources "$AWS_CLIENTS" tests/e2e/programs/aws/sources.txt

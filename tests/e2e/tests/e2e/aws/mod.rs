@@ -9,7 +9,7 @@ mod lifecycle;
 mod many_values;
 pub mod move_tasks;
 mod opentofu;
-mod programs;
+pub mod programs;
 mod queues;
 mod tables;
 mod undo;

@@ -20,10 +20,10 @@ use crate::programs::jobs::{self, JOBS};
 use crate::programs::{Process, balancer, confined, program, python_path, script, wrapper};
 
 /// The pause after each move and merge.
-pub(super) const REST: Duration = Duration::from_millis(500);
+pub const REST: Duration = Duration::from_millis(500);
 
 /// A command whose SDK finds no other endpoint, and no real credentials.
-pub(super) fn client(mut client: Command, endpoint: &str) -> Command {
+pub fn client(mut client: Command, endpoint: &str) -> Command {
     client.env("PYTHONPATH", python_path("aws")).envs([
         ("AWS_ENDPOINT_URL", endpoint),
         ("AWS_ACCESS_KEY_ID", "dummy"),

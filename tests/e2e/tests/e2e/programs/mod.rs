@@ -1,4 +1,4 @@
-//! Runs the foreign programs that test the etcd, Redis and AWS ports.
+//! Runs the foreign programs that test the ports.
 
 pub mod balancer;
 pub mod jobs;

@@ -7,7 +7,7 @@ use super::table::{DIRECTORIES, TABLE, in_checkout};
 
 const PAGE: &str = "docs/reference/programs.md";
 const MARKER: &str = "<!-- The rest is generated from tests/e2e/programs/programs.toml -->\n";
-const PORTS: [&str; 4] = ["etcd", "Redis", "DynamoDB", "SQS"];
+const PORTS: [&str; 5] = ["etcd", "Redis", "DynamoDB", "SQS", "S3"];
 
 fn section(port: &str) -> String {
     let programs = TABLE.values().filter(|row| row.ports.iter().any(|own| own == port));
