@@ -12,7 +12,7 @@ use crate::status::{Readiness, ReadinessReport};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 15] = [
+const SERVICES: [&str; 16] = [
     "",
     "drover.v1.Activity",
     "drover.v1.Auth",
@@ -24,6 +24,7 @@ const SERVICES: [&str; 15] = [
     "drover.v1.Objects",
     "drover.v1.Reservations",
     "drover.v1.Cluster",
+    "drover.v1.Diagnostics",
     "drover.v1.Distribution",
     "drover.v1.Merge",
     "drover.v1.Compat",
