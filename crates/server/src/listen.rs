@@ -77,6 +77,13 @@ pub async fn listen_for_nodes(setting: &'static str, address: SocketAddr) -> Res
     }
 }
 
+/// The protocols that a probe of `name` covers: all those of a port, or one.
+pub(crate) fn probed_protocols(name: &str) -> impl Iterator<Item = &'static str> {
+    let all =
+        drover_config::PORTS.iter().flat_map(|port| port.serves.iter().map(|served| (port.name, served.protocol.name)));
+    all.filter(move |(port, protocol)| *port == name || *protocol == name).map(|(_, protocol)| protocol)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::KeyspaceState;
-use drover_config::PORTS;
 use drover_front::Front;
 use drover_metrics::latency_buckets;
 use drover_metrics::traffic::INTERVAL_MS;
@@ -58,12 +57,6 @@ fn keyspace_state(routes: &RouteMap, port: &PortStatus) -> State {
         Some(_) if keyspace.is_legacy_pending() => State::Waiting,
         Some(_) => State::Ready,
     }
-}
-
-/// The protocols that a probe of `name` covers: all those of a port, or one.
-pub(crate) fn probed_protocols(name: &str) -> impl Iterator<Item = &'static str> {
-    let all = PORTS.iter().flat_map(|port| port.serves.iter().map(|served| (port.name, served.protocol.name)));
-    all.filter(move |(port, protocol)| *port == name || *protocol == name).map(|(_, protocol)| protocol)
 }
 
 /// Checks that one of `ports` serves `protocol`.

@@ -96,7 +96,8 @@ impl ReadinessSlot {
     /// Reports the readiness of a port or a protocol. `None` if `name` is neither.
     pub(crate) fn report_port(&self, name: &str) -> Option<ReadinessReport> {
         let statuses = self.ports();
-        let checks: Vec<Check> = ports::probed_protocols(name).map(|one| ports::check(&statuses, one)).collect();
+        let checks: Vec<Check> =
+            crate::listen::probed_protocols(name).map(|one| ports::check(&statuses, one)).collect();
         (!checks.is_empty()).then(|| ReadinessReport::new([checks, self.report().for_traffic().checks].concat()))
     }
 

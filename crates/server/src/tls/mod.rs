@@ -15,7 +15,7 @@ use drover_socket::Acceptor;
 pub use drover_socket::ConnectionInfo;
 use drover_tls::{Certificates, Dialer, Files};
 
-use crate::status::ports::probed_protocols;
+use crate::listen::probed_protocols;
 
 /// The paths that Kubernetes probes, which it does in plaintext.
 const PROBES: [&str; 5] =
