@@ -80,6 +80,11 @@ impl Coordinator {
         self.admit(Some(start_ts), deadline).await?;
         let txn = TxnRef { id, attempt: Attempt::MAX };
         let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
+        // A rollback under another of its keys would remove that key's lock, even after the commit point.
+        if let Some(primary) = Box::pin(self.other_primary(keyspace, id, &primary, deadline)).await? {
+            self.txn_step(TxnWrite::Rollback(TxnRollback { primary: primary.clone(), ..rollback }), deadline).await?;
+            return self.stored_status(id, &primary, deadline).await;
+        }
         match self.roll_back(keyspace, rollback, deadline).await? {
             Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
             Outcome::TxnCommitted { .. } => self.txn_status_in(keyspace, id, &primary, deadline).await,
@@ -119,6 +124,25 @@ impl Coordinator {
             Err(error) if error.reason == Reason::TxnAborted => self.stored_status(id, &primary, deadline).await,
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the route key of the transaction's primary, if it has locked `key` and that is not its primary.
+    async fn other_primary(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        key: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<Bytes>, Error> {
+        let (TxnStatus::Prepared { .. }, key) = self.find_txn(Scope::Keyspace(keyspace), id, key, deadline).await?
+        else {
+            return Ok(None);
+        };
+        let (locks, _) = self.locks(key.clone(), 1, deadline).await?;
+        Ok(locks
+            .into_iter()
+            .find(|lock| lock.txn.id == id && lock.key == key && lock.primary != key)
+            .map(|lock| lock.primary))
     }
 
     /// Returns a transaction's status, and the route key that has it.

@@ -68,6 +68,18 @@ async fn the_sweep_and_manual_resolution_both_roll_back_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_abort_under_a_secondary_key_keeps_a_committed_write() {
+    let fixture = Fixture::new().await;
+    let start_ts = fixture.now().await;
+    let txn = fixture.prepare(7, start_ts, &["a", "z"]).await;
+    let commit_ts = fixture.now().await;
+    fixture.decide(txn, start_ts, &["a"], commit_ts).await;
+    let status = fixture.coordinator.abort(txn.id, "z".into(), start_ts, soon()).await;
+    assert_eq!(status, Ok(TxnStatus::Committed { attempt: txn.attempt, commit_ts }));
+    assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refresh_conflicts_immediately_with_the_lock_of_an_older_transaction() {
     let fixture = Fixture::new().await;
     let earlier = fixture.now().await;
