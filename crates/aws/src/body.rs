@@ -9,6 +9,7 @@ use drover_kv::Reason;
 use drover_socket::{Inbound, ReadError};
 use flate2::bufread::MultiGzDecoder;
 use hyper::Uri;
+use ring::digest::{Context, SHA256};
 use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
@@ -16,18 +17,19 @@ use tokio::time::timeout;
 use crate::head::Head;
 use crate::json::Plan;
 use crate::query::form::Form;
-use crate::signature::sha256_hex;
-use crate::strangers::Strangers;
+use crate::signature::{hex, sha256_hex};
+use crate::strangers::{Strangers, Unverified};
 use crate::tree::Paths;
 use crate::turns::Turns;
 use crate::{Error, Result};
 
 /// DynamoDB's limit for a batch.
-const MAX_BODY_BYTES: usize = 16 << 20;
+pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 /// Parsing a larger body would delay the other tasks of its thread.
 const INLINE_BYTES: usize = 64 << 10;
 /// A request that takes longer to arrive gives up its turn, so that a stalled client does not hold up the others.
 const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
+const UNVERIFIED_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) enum Format {
     /// With these bulky members.
@@ -64,15 +66,12 @@ impl<'a> Upload<'a> {
         Ok(Self { text: read.map_err(unreadable)?, turn })
     }
 
-    /// Holds a stranger's space instead of a turn, until [`Upload::take_turn`].
-    pub async fn read_as_stranger(head: &Head, mut body: Inbound, strangers: &'a Strangers) -> Result<Self> {
-        let (space, read) = strangers.read(head.content_length(), body.whole(MAX_BODY_BYTES)).await?;
-        Ok(Self { text: read.map_err(unreadable)?, turn: Some(space) })
-    }
-
-    pub async fn take_turn(&mut self, turns: &'a Turns, memory: &Memory) -> Result<()> {
-        self.turn = turns.wait(self.bytes().len(), memory).await?;
-        Ok(())
+    /// Moves a stranger's body into the memory budget, once its signature is verified.
+    pub async fn admit(body: Unverified<'_>, turns: &'a Turns, memory: &Memory) -> Result<Self> {
+        let turn = turns.wait(body.kept_bytes(), memory).await?;
+        let text = body.take().ok_or_else(|| overloaded("too many new connections sent large requests at once"))?;
+        let charge = (!text.is_empty()).then(|| memory.receive(text.capacity())).transpose()?;
+        Ok(Self { text: charge.map(|charge| (text, charge)), turn })
     }
 
     /// The SHA-256, in hexadecimal.
@@ -88,6 +87,34 @@ impl<'a> Upload<'a> {
     fn bytes(&self) -> &[u8] {
         self.text.as_ref().map_or(&[], |(text, _)| text)
     }
+}
+
+/// Returns the SHA-256 too. It is complete even if the body was discarded, so a client's retry is not a stranger's.
+pub(crate) async fn read_unverified<'a>(
+    head: &Head,
+    mut body: Inbound,
+    strangers: &'a Strangers,
+) -> Result<(Unverified<'a>, String)> {
+    let checked = |bytes| match bytes {
+        ..=MAX_BODY_BYTES => Ok(bytes),
+        _ => Err(unreadable(ReadError::Oversized { bytes, limit: MAX_BODY_BYTES })),
+    };
+    let text = strangers.start(checked(head.content_length().unwrap_or(MAX_BODY_BYTES))?);
+    let reading = async {
+        let (mut digest, mut bytes) = (Context::new(&SHA256), 0);
+        while let Some(part) = body.next_part().await.map_err(unreadable)? {
+            bytes = checked(bytes + part.len())?;
+            digest.update(&part);
+            text.append(&part);
+        }
+        Ok((text, hex(digest.finish().as_ref())))
+    };
+    let read = timeout(UNVERIFIED_TIMEOUT, reading).await;
+    read.map_err(|_| overloaded("the connection's first signed request did not arrive in 30 s"))?
+}
+
+fn overloaded(cause: &str) -> Error {
+    drover_kv::Error::definite(Reason::Overloaded, format!("{cause}; nothing was changed, try again")).into()
 }
 
 pub(crate) async fn decode<'a>(

@@ -170,15 +170,16 @@ impl Connection {
         body: Inbound,
     ) -> Result<(Session, Upload<'_>)> {
         let (turns, memory) = (&self.server.turns, self.slot.memory());
-        let mut upload = match self.has_signed.load(Ordering::Relaxed) {
-            true => Upload::read(head, body, turns, memory).await?,
-            false => Upload::read_as_stranger(head, body, &self.server.strangers).await?,
-        };
-        let (session, _) = pending.finish(&upload.digest().await?).await.map_err(|error| error.in_dialect(dialect))?;
-        if !self.has_signed.swap(true, Ordering::Relaxed) {
-            upload.take_turn(turns, memory).await?;
+        if self.has_signed.load(Ordering::Relaxed) {
+            let mut upload = Upload::read(head, body, turns, memory).await?;
+            let (session, _) =
+                pending.finish(&upload.digest().await?).await.map_err(|error| error.in_dialect(dialect))?;
+            return Ok((session, upload));
         }
-        Ok((session, upload))
+        let (text, digest) = body::read_unverified(head, body, &self.server.strangers).await?;
+        let (session, _) = pending.finish(&digest).await.map_err(|error| error.in_dialect(dialect))?;
+        self.has_signed.store(true, Ordering::Relaxed);
+        Ok((session, Upload::admit(text, turns, memory).await?))
     }
 
     async fn log_in<'a>(&'a self, dialect: Dialect, head: &'a Head) -> Result<Login<'a>> {

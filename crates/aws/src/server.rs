@@ -51,7 +51,7 @@ impl Server {
             acceptor,
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
-            strangers: Strangers::new(),
+            strangers: Strangers::default(),
             turns: Turns::new(config.limits.default_deadline),
             echoes_protections: config.aws.echo_protections,
             listener: Listener::new(stop, DRAIN_TIMEOUT),

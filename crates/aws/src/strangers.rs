@@ -1,60 +1,96 @@
-//! Bounds the bodies of connections that have not sent a valid signature yet.
+//! Keeps the bodies of connections that have not sent a valid signature yet.
 //!
-//! A signature covers the body, and the id of an access key is public. Without a bound, anyone who has seen a presigned
-//! URL could take the node's memory and its turns from all other clients.
+//! A signature covers the body, and the id of an access key is public. Anyone who has seen a presigned URL can therefore
+//! send such a body, so it must hold nothing that another request waits for. It takes space only as it arrives, apart
+//! from the node's memory budget, and the oldest bodies are discarded when that space is full.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
 
-use drover_kv::{Error, Reason};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
+use crate::body::MAX_BODY_BYTES;
 
-/// Larger bodies are read one at a time.
-const LARGE_BYTES: usize = 64 << 10;
-/// The limit for all smaller bodies together.
-const SMALL_TOTAL_BYTES: usize = 2 << 20;
-/// For the wait and the upload together.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TOTAL_BYTES: usize = 2 * MAX_BODY_BYTES;
 
-pub(crate) struct Strangers {
-    small: Semaphore,
-    large: Semaphore,
+#[derive(Default)]
+pub(crate) struct Strangers(Mutex<Bodies>);
+
+#[derive(Default)]
+struct Bodies {
+    by_age: BTreeMap<u64, Vec<u8>>,
+    last_id: u64,
+    /// The sum of their capacities.
+    bytes: usize,
 }
 
 impl Strangers {
-    pub fn new() -> Self {
-        Self { small: Semaphore::new(SMALL_TOTAL_BYTES), large: Semaphore::new(1) }
+    /// Starts a body of at most `max_bytes`.
+    pub fn start(&self, max_bytes: usize) -> Unverified<'_> {
+        let mut bodies = self.lock();
+        bodies.last_id += 1;
+        let id = bodies.last_id;
+        bodies.by_age.insert(id, Vec::new());
+        Unverified { strangers: self, id, max_bytes }
     }
 
-    /// Runs `reading` once there is space for a body of `bytes`, or of an unknown size.
-    pub async fn read<T>(
-        &self,
-        bytes: Option<usize>,
-        reading: impl Future<Output = T>,
-    ) -> Result<(SemaphorePermit<'_>, T), Error> {
-        let space = match bytes {
-            Some(bytes @ ..=LARGE_BYTES) => self.small.acquire_many(bytes as u32),
-            _ => self.large.acquire_many(1),
-        };
-        let read = async { (space.await.expect("the semaphores are never closed"), reading.await) };
-        timeout(TIMEOUT, read).await.map_err(|_| {
-            let message = "the connection's first signed request was not read in 30 s; nothing was changed, try again";
-            Error::definite(Reason::Overloaded, message)
-        })
+    fn lock(&self) -> MutexGuard<'_, Bodies> {
+        self.0.lock().expect("no holder of the lock panics")
+    }
+}
+
+/// A body that newer ones may displace at any time.
+pub(crate) struct Unverified<'a> {
+    strangers: &'a Strangers,
+    id: u64,
+    max_bytes: usize,
+}
+
+impl Unverified<'_> {
+    pub fn append(&self, part: &[u8]) {
+        let bodies = &mut *self.strangers.lock();
+        let Some(text) = bodies.by_age.get_mut(&self.id) else { return };
+        let (before, capacity) = (text.capacity(), (text.len() + part.len()).next_power_of_two().min(self.max_bytes));
+        text.reserve_exact(capacity.saturating_sub(text.len()));
+        text.extend_from_slice(part);
+        bodies.bytes += text.capacity() - before;
+        while bodies.bytes > TOTAL_BYTES
+            && let Some((_, oldest)) = bodies.by_age.pop_first()
+        {
+            bodies.bytes -= oldest.capacity();
+        }
+    }
+
+    pub fn kept_bytes(&self) -> usize {
+        self.strangers.lock().by_age.get(&self.id).map_or(0, Vec::len)
+    }
+
+    /// Returns `None` if the body was discarded.
+    pub fn take(&self) -> Option<Vec<u8>> {
+        let mut bodies = self.strangers.lock();
+        bodies.by_age.remove(&self.id).inspect(|text| bodies.bytes -= text.capacity())
+    }
+}
+
+impl Drop for Unverified<'_> {
+    fn drop(&mut self) {
+        self.take();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
 
-    #[tokio::test]
-    async fn one_large_body_and_a_few_small_ones_are_read_at_a_time() {
-        let strangers = Strangers::new();
-        let admit = |bytes| Vec::from_iter((0..40).filter_map(|_| strangers.read(bytes, async {}).now_or_never()));
-        let admitted = [None, Some(LARGE_BYTES + 1), Some(LARGE_BYTES)].map(admit);
-        assert_eq!(admitted.map(|permits| permits.len()), [1, 0, 32]);
+    #[test]
+    fn only_bytes_that_arrive_displace_a_body_and_the_oldest_goes_first() {
+        let strangers = Strangers::default();
+        let bodies = [(); 4].map(|()| strangers.start(MAX_BODY_BYTES));
+        bodies.iter().for_each(|body| body.append(b"{"));
+        bodies[0].append(&vec![0; MAX_BODY_BYTES - 1]);
+        assert_eq!(bodies.each_ref().map(Unverified::kept_bytes), [MAX_BODY_BYTES, 1, 1, 1]);
+        bodies[2].append(&vec![0; MAX_BODY_BYTES - 1]);
+        bodies[..2].iter().for_each(|body| body.append(b"}"));
+        assert_eq!([bodies[0].take(), bodies[1].take()], [None, Some(b"{}".to_vec())]);
+        drop(bodies);
+        assert_eq!(strangers.lock().bytes, 0);
     }
 }

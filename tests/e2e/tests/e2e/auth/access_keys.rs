@@ -6,12 +6,16 @@ use std::time::SystemTime;
 use drover_testkit::cluster::ClusterBuilder;
 use ring::{digest, hmac};
 use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::aws::Aws;
 use crate::cli::Cli;
 use crate::programs::{Process, confined, program, script};
+use crate::recovery::{apply_and_start, plan};
 use crate::s3::{Client as Http, Reply, S3};
+
+const FORM: &str = "application/x-www-form-urlencoded";
 
 #[derive(Clone, Deserialize)]
 struct Key {
@@ -128,7 +132,7 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     assert_eq!(outcome(as_bearer(cluster, 1, &as_token).await), "UNAUTHENTICATED");
 
     let sqs = Http::new(cluster.certs().dialer(None), &cluster.node(NodeId(1)).aws_address());
-    let (form, headers) = ("Action=ListQueues", [("host", "h"), ("content-type", "application/x-www-form-urlencoded")]);
+    let (form, headers) = ("Action=ListQueues", [("host", "h"), ("content-type", FORM)]);
     let list = key.presign("sqs", "POST", "/", &sha256(form));
     sqs.ok("POST", &list, &headers, form).await;
     let changed = sqs.send("POST", &list, &headers, "Action=CreateQueue&QueueName=shop").await;
@@ -139,6 +143,57 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     assert_eq!(sqs.send("POST", &list, &headers, form).await.code(), "InvalidClientTokenId");
     let (log, cluster_key) = (cluster.node(NodeId(1)).log(), str::from_utf8(&file[..64]).unwrap());
     assert!(log.contains(&key.id) && !log.contains(&key.secret) && !log.contains(cluster_key));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_bodies_do_not_delay_the_first_request_of_another_connection() {
+    let Site { cluster, key, .. } = Site::start(Cluster::builder().nodes(1)).await;
+    let (dialer, address) = (cluster.certs().dialer(None), cluster.node(NodeId(1)).aws_address());
+    let (url, mut unfinished) = (key.presign("sqs", "POST", "/", "wrong"), Vec::new());
+    for bytes in [16 << 20, 64 << 10].repeat(33) {
+        let mut stream = dialer.open(&address, drover_tls::Protocol::Http).await.unwrap();
+        let head = format!(
+            "POST {url} HTTP/1.1\r\nhost: h\r\ncontent-type: {FORM}\r\nexpect: 100-continue\r\n\
+             content-length: {bytes}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut status = [0; 25];
+        tokio::time::timeout(TIMEOUT / 4, stream.read_exact(&mut status)).await.unwrap().unwrap();
+        assert_eq!(&status, b"HTTP/1.1 100 Continue\r\n\r\n", "the node reads the body");
+        stream.write_all(b"A").await.unwrap();
+        unfinished.push(stream);
+    }
+    let (sqs, headers) = (Http::new(dialer, &address), [("host", "h"), ("content-type", FORM)]);
+    let send = format!("Action=SendMessage&QueueUrl=shop&MessageBody={}", "%76".repeat(100_000));
+    for form in ["Action=CreateQueue&QueueName=shop", &send] {
+        sqs.ok("POST", &key.presign("sqs", "POST", "/", &sha256(form)), &headers, form).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_access_key_survives_a_restore_and_a_recovery_also_keeps_quotas_and_the_last_backup() {
+    let start = || Site::start(Cluster::builder().nodes(1));
+    let (old, new) = tokio::join!(start(), start());
+    for (path, body) in [("/shop", ""), ("/shop/a", "paid")] {
+        old.s3(1, Some("root")).put(path, body).await;
+    }
+    let ((to, restore), url) = (super::tokens::encrypted_repository(&old.cluster), old.key.link("/shop/a"));
+    old.cli.json(&format!("backup create {to} --with-tokens")).await;
+    new.root.delete_user("shop").await.unwrap();
+    let restored = new.cli.run(&format!("{restore} --with-tokens")).await;
+    assert_eq!(restored.code, 0, "{}", restored.err);
+    assert!(new.get(1, &url).await.text().contains("lacks the cluster.key"));
+    fs::copy(old.cluster.certs().dir().join("cluster.key"), new.cluster.certs().dir().join("cluster.key")).unwrap();
+    new.wait_code(1, &url, "").await;
+
+    old.root.set_keyspace_quota("s3", Some(1), "test").await.unwrap();
+    let backup = old.root.last_backups().await.unwrap().remove(0);
+    old.cluster.node(NodeId(1)).terminate(TIMEOUT).await.unwrap();
+    apply_and_start(&old.cluster, &plan(&old.cluster, &[1]).await).await;
+    old.wait_code(1, &url, "").await;
+    let kept = as_user(&old.cluster, 1, "root").await.last_backups().await.unwrap().remove(0);
+    assert_eq!((kept.repository, kept.id, kept.at), (backup.repository, backup.id, backup.at));
+    old.wait_health(|shown| shown.contains("keyspace s3 is over its quota")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

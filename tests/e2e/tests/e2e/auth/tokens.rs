@@ -15,6 +15,14 @@ async fn serve() -> (Redis, Cli, Client) {
     (redis, cli, root)
 }
 
+/// The arguments of a backup, and the command that restores it.
+pub(super) fn encrypted_repository(cluster: &Cluster) -> (String, String) {
+    let (dir, recipient) = (cluster.dir().display(), IDENTITY.split_whitespace().find(|word| word.starts_with("age1")));
+    std::fs::write(format!("{dir}/key"), IDENTITY).unwrap();
+    let repository = format!("{dir}/backups --timeout 60s");
+    (format!("{repository} --recipient {}", recipient.unwrap()), format!("restore {repository} --identity {dir}/key"))
+}
+
 async fn create_shop(root: &Client) {
     create(root, "shop", &[Grant::ReadIn, Grant::WriteIn].map(|grant| grant("redis".into(), "".into()))).await;
 }
@@ -98,11 +106,7 @@ async fn an_expired_token_is_announced_while_a_client_presents_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
     let ((source, cli, root), (target, new_cli, new_root)) = tokio::join!(serve(), serve());
-    let (dir, recipient) =
-        (source.cluster.dir().display(), IDENTITY.split_whitespace().find(|word| word.starts_with("age1")).unwrap());
-    std::fs::write(format!("{dir}/key"), IDENTITY).unwrap();
-    let to = format!("{dir}/backups --timeout 60s --recipient {recipient}");
-    let restore = format!("restore {dir}/backups --timeout 60s --identity {dir}/key");
+    let (dir, (to, restore)) = (source.cluster.dir().display(), encrypted_repository(&source.cluster));
     create_shop(&root).await;
     for (cluster, root) in [(&source.cluster, &root), (&target.cluster, &new_root)] {
         create(root, "nightly", &[Grant::Backup, Grant::ReadIn("*".into(), "".into())]).await;
