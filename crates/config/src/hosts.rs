@@ -1,9 +1,9 @@
-//! The value of `admin.hosts`.
+//! The value of `admin.hosts` and `s3.domains`.
 
 use super::value::{Kind, SettingValue};
 
 /// DNS names. One that starts with `*.` covers every name with one label in that place.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct HostNames(Vec<String>);
 
 impl HostNames {

@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! - Unknown names in the file are errors, as are unknown variables with the prefix of a section, except those that
-//!   Kubernetes injects.
+//!   Kubernetes injects. For a section that release 0.4 lacks, they are only [`Sources::warnings`].
 //! - Loading reports all problems together, each with its file position, variable or flag.
 //! - Errors do not cascade. Constraints apply only between valid settings, a misspelled setting is not also reported as
 //!   missing, and parsing of the file stops at the first TOML syntax error.
@@ -38,6 +38,7 @@ mod table;
 mod tiling;
 mod tls;
 mod value;
+mod variables;
 
 use std::path::Path;
 

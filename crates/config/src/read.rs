@@ -8,11 +8,11 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{Origin, Problem};
-use super::kubernetes::is_service_link;
 use super::preset::{PRESET, Preset, TIMERS};
 use super::startup::SHORT_FLAGS;
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
+use super::variables::{UnknownVariable, setting_of};
 
 /// The sources of settings.
 #[derive(Debug, Clone, Default)]
@@ -279,22 +279,14 @@ impl<'i> Reader<'i> {
     }
 
     fn read_variables(&mut self, env: &[(String, String)]) {
-        let names: Vec<(String, &'static str)> = table::all().map(|s| (s.variable(), s.path)).collect();
         for (variable, text) in env {
             let origin = Origin::Variable(variable.clone());
-            if let Some((_, path)) = names.iter().find(|(name, _)| name == variable) {
-                self.set_raw(path, origin, Raw::Text(text.clone()));
-            } else if !is_service_link(variable, text)
-                && SECTIONS.iter().any(|section| {
-                    variable.strip_prefix("DROVER_").is_some_and(|rest| {
-                        rest.strip_prefix(&section.name.to_uppercase()).is_some_and(|rest| rest.starts_with('_'))
-                    })
-                })
+            if let Some(setting) = setting_of(variable) {
+                self.set_raw(setting.path, origin, Raw::Text(text.clone()));
+            } else if let Some(UnknownVariable { is_error: true, message, suggested }) =
+                UnknownVariable::of(variable, text)
             {
-                let near = nearest(variable, names.iter().map(|(name, _)| name.as_str()));
-                let suggested = names.iter().find(|(name, _)| Some(name.as_str()) == near);
-                self.suggested.extend(suggested.map(|(_, path)| (*path).to_owned()));
-                let message = unknown("variable", variable, near);
+                self.suggested.extend(suggested.map(|setting| setting.path.to_owned()));
                 self.problems.push(Problem { field: String::new(), origin, message });
             }
         }
@@ -343,7 +335,7 @@ pub(super) fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> O
 }
 
 /// The message for an unknown name, with a suggestion if there is one.
-fn unknown(what: &str, name: &str, nearest: Option<&str>) -> String {
+pub(super) fn unknown(what: &str, name: &str, nearest: Option<&str>) -> String {
     match nearest {
         Some(other) => format!("there is no {what} {name}; did you mean {other}?"),
         None => format!("there is no {what} {name}"),

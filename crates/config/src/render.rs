@@ -44,7 +44,8 @@ The file is UTF-8, or UTF-16 with a byte-order mark, with any line breaks and at
 
 If the configuration is invalid, the node lists every problem with its file position, variable or flag, and exits.
 Unknown names are errors, including variables with a section prefix such as `DROVER_RAFT_HEARTBEAT`. The variables
-that Kubernetes injects for a Service, such as `DROVER_CLUSTER_SERVICE_HOST`, are ignored.
+that Kubernetes injects for a Service, such as `DROVER_CLUSTER_SERVICE_HOST`, are ignored. An unknown variable
+that starts with `DROVER_LUA_`, `DROVER_S3_` or `DROVER_SLOW_` is ignored with a warning.
 ";
 
 /// The example file.

@@ -15,6 +15,7 @@ pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
+    s3(config, reader);
     times(config, reader);
     migration(config, reader);
 }
@@ -203,6 +204,23 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
     for (field, others, holds, message) in table {
         if !holds {
             reader.refuse_constraint(field, others, message);
+        }
+    }
+}
+
+/// The S3 port's rows and transactions have fixed sizes.
+fn s3(config: &Config, reader: &mut Reader<'_>) {
+    let (limits, txn) = (&config.limits, &config.txn);
+    for (setting, holds, least) in [
+        ("limits.key_bytes", limits.key_bytes.0 >= 3 << 10, "3KiB for an upload to the longest key"),
+        ("limits.value_bytes", limits.value_bytes.0 >= 512 << 10, "512KiB for a chunk of an object"),
+        ("limits.batch_bytes", limits.batch_bytes.0 >= 1 << 20, "1MiB to write a chunk together with its object"),
+        ("txn.max_mutations", txn.max_mutations >= 100, "100 to delete an object's chunks"),
+        ("txn.max_reads", txn.max_reads >= 100, "100 for its transactions"),
+    ] {
+        if !holds && config.s3.listen.is_some() {
+            let message = format!("the S3 port needs at least {least}; raise this limit, or turn off s3.listen");
+            reader.refuse_constraint(setting, &["s3.listen"], message);
         }
     }
 }

@@ -278,6 +278,22 @@ fn relations_between_settings_are_checked_and_name_the_setting_to_change() {
 }
 
 #[test]
+fn limits_below_the_rows_of_s3_are_refused_only_with_its_port() {
+    let low = [
+        ("limits.key_bytes", "1KiB"),
+        ("limits.value_bytes", "511KiB"),
+        ("limits.batch_bytes", "512KiB"),
+        ("txn.max_mutations", "64"),
+        ("txn.max_reads", "2"),
+    ];
+    parse(&render::example(), &[], &low).unwrap();
+    let error = parse(&render::example(), &[], &[&low[..], &[("s3.listen", "127.0.0.1:9000")]].concat()).unwrap_err();
+    for (setting, _) in low {
+        assert!(error.to_string().contains(&format!("{setting}: the S3 port needs at least")), "{error}");
+    }
+}
+
+#[test]
 fn invalid_migration_settings_are_refused_with_line_and_field() {
     let table = [
         ("chunk_bytes", "0"),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, TlsStage, Zone};
+use drover_config::{Address, Addresses, Config, HostNames, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -40,6 +40,7 @@ pub struct StartRecord {
     #[serde(flatten)]
     ports: RecordedPorts,
     etcd_timestamp_step: Option<u64>,
+    s3_domains: Option<HostNames>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -65,6 +66,7 @@ impl StartRecord {
             zone,
             ports: RecordedPorts::of(config),
             etcd_timestamp_step: config.etcd.timestamp_step,
+            s3_domains: s3_domains(config),
             certs_dir,
             tls_stage,
             insecure,
@@ -83,6 +85,8 @@ impl StartRecord {
         let has_any_address = has_addresses || config.ports().next().is_some();
         let etcd = &mut config.etcd;
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
+        // Without its domain, a request to a virtual host would take the key's first folder for the bucket.
+        config.s3.domains = s3_domains(config).or(self.s3_domains).unwrap_or_default();
         self.ports.restore(config, has_addresses);
         // Only `--insecure` turns TLS off, and new addresses need it again.
         let tls = &mut config.tls;
@@ -113,6 +117,10 @@ impl StartRecord {
     }
 }
 
+fn s3_domains(config: &Config) -> Option<HostNames> {
+    config.s3.domains.iter().next().map(|_| config.s3.domains.clone())
+}
+
 #[cfg(test)]
 mod tests {
     use drover_config::{Sources, Startup};
@@ -125,6 +133,7 @@ grpc_advertise = "a:1"
 admin_listen = "0.0.0.0:2"
 admin_advertise = "a:2"
 zone = "z"
+s3_domains = ["s3.a", "b"]
 certs_dir = "/c"
 tls_stage = "dial"
 join = ["a:1", "b:1"]
@@ -178,6 +187,19 @@ join = ["a:1", "b:1"]
             StartRecord::new(Role::Founder, &first).restore(&mut next, false);
             assert_eq!((next.aws.listen.unwrap().port(), next.tls.insecure), (port, insecure));
             assert_eq!((next.dynamodb_keyspace(), next.sqs_keyspace()), ("a", "b"));
+        }
+    }
+
+    #[test]
+    fn the_domains_of_s3_stay_until_others_are_given() {
+        let first = config(&[("s3.listen", "[::1]:1"), ("s3.domains", "old")]);
+        for (mut next, has_addresses, domain) in [
+            (config(&[]), false, "old"),
+            (config(&[("s3.listen", "[::1]:2")]), true, "old"),
+            (config(&[("s3.domains", "new")]), false, "new"),
+        ] {
+            StartRecord::new(Role::Founder, &first).restore(&mut next, has_addresses);
+            assert_eq!(Vec::from_iter(next.s3.domains.iter()), [domain]);
         }
     }
 

@@ -194,10 +194,12 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     let mut options = StartOptions::default();
     (options.found, options.expect_cluster) = (args.found, expect_cluster);
     if args.check {
+        sources.warnings().iter().for_each(|warning| notice(&format!("warning: {warning}")));
         return check(startup, options);
     }
     init_logging(startup.log())?;
     abort_on_panic();
+    sources.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     match raise_open_files() {
         Ok(Some(files)) if files < FEW_OPEN_FILES => {
             tracing::warn!(files, "few files may be open at a time; raise the open file limit")

@@ -184,7 +184,7 @@ pub enum Command {
     /// All key commands, with escapes such as \xNN in their arguments
     #[command(subcommand)]
     Kv(kv::Command),
-    /// Browse Redis keys, etcd keys, tables and queues
+    /// Browse Redis and etcd keys, tables, queues and buckets
     #[command(subcommand)]
     Objects(objects::Command),
     /// Manage isolated sets of keys, and move a live prefix into one
@@ -203,7 +203,7 @@ pub enum Command {
     Restore(backup::RestoreArgs),
     /// Put a range back as it was, from the cluster's own history
     ///
-    /// It shows what would change and asks. It never overwrites a write made after it began, and prints how to undo it.
+    /// It shows what would change and asks. It never overwrites a write made after it began.
     Revert(revert::Args),
     /// Move the data of an etcd cluster into Drover
     #[command(subcommand)]

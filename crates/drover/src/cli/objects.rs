@@ -15,7 +15,7 @@ const PAGE: u64 = 1_000;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the keys, tables or queues that you may read
+    /// List the keys, tables, queues or buckets that you may read
     List {
         #[command(flatten)]
         range: RangeArgs,

@@ -41,6 +41,13 @@ async fn a_check_runs_beside_the_node_and_writes_nothing() {
     ] {
         expect(&cli, &flags, code, part).await;
     }
+    // Release 0.4 starts with all of these.
+    let own = ["S3_BUCKET", "S3_DOMAIN", "LUA_PATH", "SLOW_TESTS", "S3_SERVICE_HOST"];
+    let own = own.map(|name| (format!("DROVER_{name}"), "secret"));
+    let output = cli.command(&format!("server --check {data}")).envs(own).output().await.unwrap();
+    let warnings = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && warnings.matches("warning: ignoring").count() == 4, "{warnings}");
+    assert!(warnings.contains("did you mean DROVER_S3_DOMAINS?") && !warnings.contains("secret"), "{warnings}");
     assert_eq!(listing(cluster.dir()), before);
     fs::write(node.data_dir().join("REVERTED"), "evidence").unwrap();
     expect(&cli, &data, 5, "restored from an older copy").await;
