@@ -97,6 +97,15 @@ async function run(page) {
   await check("Content", MARKUP, "sqs-queue");
   await page.reload();
   await shows(card("Content"), /In flight 0 .* mistake \d.*s 0$/);
+
+  await choose("s3");
+  await check("Objects", /script> object 7 B .*never shop-orders\/large object 58\d.* KiB/, "s3");
+  await visit("shop-orders/large");
+  await check("Content", "longlong", "s3-large");
+  await visit("s3");
+  await visit(`shop-orders/${MARKUP}`);
+  await check("Content", "Tag keep seconds never mistake", "s3-object");
+  await revertToFirst(MARKUP, "s3-past");
 }
 
 withPage(run, CERTIFICATE);

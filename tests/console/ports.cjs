@@ -25,8 +25,8 @@ async function run(page) {
     Health: `^Healthy .* Requests ${RATE} Errors 0/s`,
     Throughput: `redis ${RATE}`,
     "Latency (p99)": String.raw`redis \d`,
-    Ports: `redis Ready on 1 of 1 ${RATE} 0/s ${RATE}`,
-    Nodes: "etcd ?redis ?dynamodb ?sqs",
+    Ports: `redis Ready on 1 of 1 ${RATE} 0/s ${RATE} .*s3 Ready on 1 of 1`,
+    Nodes: "etcd ?redis ?dynamodb ?sqs ?s3",
   });
   await check("Node 1", "node", { Ports: String.raw`redis Ready rediss://\S+ redis [1-9]` });
   await check("Activity", "activity", { Clients: `root redis 1 1 ${RATE} 0 [1-9]`, "Slow log": "strlen hidden root" });

@@ -868,6 +868,9 @@ guards! {
     /// H92: a slow put would publish chunks that the sweeper has deleted.
     SweptBlobUnpublished:
         "drover-s3" "store::tests::a_blob_is_either_published_or_swept";
+    /// H92: a marker that a recovery has brought back would cost an object its chunks.
+    SweeperSparesObjects:
+        "drover-s3" "store::tests::no_row_that_a_recovery_brings_back_costs_an_object_its_chunks";
     /// H92: a slow download would skip the chunks that have been collected.
     MissingChunkFailsRead:
         "drover-s3" "store::tests::a_missing_or_short_chunk_fails_the_read";

@@ -77,8 +77,8 @@ protocols! {
         // Buckets, data, markers and uploads.
         restore: Restore::Rows { keep_internal: &[b"\0\0b", b"\0\0d", b"\0\0m", b"\0\0u"] },
         damage: Damage::Warn(
-            "Keyspace {keyspace} may lack recent S3 buckets, and objects over 64 KiB may lack or lose data, which fails \
-             their downloads. Create the buckets again, abort all multipart uploads, and after three minutes upload \
+            "Keyspace {keyspace} may lack recent S3 buckets, and objects over 64 KiB may lack data, which fails \
+             their downloads. Create the buckets again, abort all multipart uploads, and upload \
              each unreadable object again; or restore a backup.",
         ),
     };

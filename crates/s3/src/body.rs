@@ -37,7 +37,7 @@ pub(crate) struct Body<'a> {
 
 enum Sink<'a> {
     Store(&'a mut Writer),
-    Text { text: &'a mut Vec<u8>, limit: usize },
+    Text(&'a mut Vec<u8>),
 }
 
 impl<'a> Body<'a> {
@@ -81,10 +81,12 @@ impl<'a> Body<'a> {
 
     /// Reads an XML document of up to `limit` bytes.
     pub async fn document(self, root: &'static str, limit: usize, memory: &Memory) -> Result<(Element, Received)> {
-        let bytes = self.size.map_or(limit, |size| usize::try_from(size).unwrap_or(usize::MAX));
-        check_length(bytes, limit)?;
+        let bytes = usize::try_from(self.size.ok_or_else(missing_length)?).unwrap_or(usize::MAX);
+        if bytes > limit {
+            return Err(ReadError::Oversized { bytes, limit }.into());
+        }
         let (charge, mut text) = (memory.receive(Element::memory_bytes(bytes))?, Vec::with_capacity(bytes));
-        self.read(Sink::Text { text: &mut text, limit }).await?;
+        self.read(Sink::Text(&mut text)).await?;
         let parse = move || Ok((Element::parse(&text, root)?, charge));
         if bytes <= SHORT_XML_BYTES {
             return parse();
@@ -102,10 +104,7 @@ impl<'a> Body<'a> {
             }
             match &mut sink {
                 Sink::Store(writer) => writer.write(&data).await?,
-                Sink::Text { text, limit } => {
-                    check_length(text.len() + data.len(), *limit)?;
-                    text.extend_from_slice(&data);
-                }
+                Sink::Text(text) => text.extend_from_slice(&data),
             }
         }
         let digests = hasher.finish();
@@ -154,8 +153,4 @@ pub(crate) fn missing_length() -> Error {
         "MissingContentLength",
         "a body needs Content-Length, or x-amz-decoded-content-length for chunks",
     )
-}
-
-fn check_length(bytes: usize, limit: usize) -> Result<(), ReadError> {
-    if bytes > limit { Err(ReadError::Oversized { bytes, limit }) } else { Ok(()) }
 }

@@ -1,6 +1,6 @@
 //! Why a request failed, and how the client learns of it.
 //!
-//! SDKs resend a request after the statuses 500 and 503. A resent conditional write would lose against its own first
+//! SDKs resend a request after the statuses 500 and 503. A resent conditional write could lose against its own first
 //! attempt, so only a request that had no effect may get one of those.
 
 use std::fmt::Display;
@@ -16,6 +16,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A message may quote the client's input, so it is cut here.
 const MAX_MESSAGE_CHARS: usize = 1024;
+const UNKNOWN: &str = "OutcomeUnknown";
 const UNAVAILABLE: (u16, &str) = (503, "ServiceUnavailable");
 
 #[derive(Debug, Clone, PartialEq)]
@@ -23,6 +24,8 @@ pub(crate) struct Error {
     pub status: u16,
     pub code: &'static str,
     pub message: String,
+    /// The header that caused a 412.
+    pub condition: Option<String>,
     /// Whose fault it is.
     pub result: RequestResult,
 }
@@ -31,7 +34,7 @@ impl Error {
     pub fn new(status: u16, code: &'static str, message: &str) -> Self {
         let message = message.chars().filter(|one| !one.is_control()).take(MAX_MESSAGE_CHARS).collect();
         let result = if matches!(status, 500 | 503) { RequestResult::ServerError } else { RequestResult::ClientError };
-        Self { status, code, message, result }
+        Self { status, code, message, condition: None, result }
     }
 
     pub fn refused(status: u16, code: &'static str, why: impl Display) -> Self {
@@ -58,6 +61,18 @@ impl Error {
         Self::bad("MalformedXML", format_args!("the XML is invalid: {why}"))
     }
 
+    /// s3fs chooses its exception by the condition, and by the word "pre-conditions".
+    pub fn precondition(name: String) -> Self {
+        let why = "one of the request's pre-conditions does not hold";
+        Self { condition: Some(name), ..Self::refused(412, "PreconditionFailed", why) }
+    }
+
+    /// The form that may follow the status 200, where some clients take any other code for a success. SDKs retry it, so an
+    /// unknown outcome has none.
+    pub fn late(&self) -> Option<Self> {
+        (self.code != UNKNOWN).then(|| Self::new(500, "InternalError", &format!("{}: {}", self.code, self.message)))
+    }
+
     pub fn unsupported(feature: impl Display) -> Self {
         Self::refused(501, "NotImplemented", format_args!("Drover does not support {feature}"))
     }
@@ -77,7 +92,7 @@ impl From<store::Error> for Error {
             BucketExists => ((409, "BucketAlreadyOwnedByYou"), "the bucket exists"),
             BucketNotEmpty => ((409, "BucketNotEmpty"), "the bucket is not empty"),
             NoSuchUpload => ((404, "NoSuchUpload"), "the upload does not exist; it may be complete or aborted"),
-            PreconditionFailed => ((412, "PreconditionFailed"), "a condition of the request does not hold"),
+            PreconditionFailed(name) => return Self::precondition(name.into()),
             InvalidPart => ((400, "InvalidPart"), "a part is absent, or has another ETag or checksum"),
             InvalidPartOrder => ((400, "InvalidPartOrder"), "the parts must be in ascending order"),
             PartTooSmall => ((400, "EntityTooSmall"), "each part but the last needs at least 5 MiB"),
@@ -85,6 +100,7 @@ impl From<store::Error> for Error {
             BadDigest => ((400, "BadDigest"), "the parts do not have the size or checksum given for the object"),
             Abandoned => ((400, "RequestTimeout"), "the body arrived too slowly; send it again"),
             Collected => (UNAVAILABLE, "the object was replaced or deleted during the read; try again"),
+            Damaged => ((500, "InternalError"), "a part of the object's data is lost; upload it again, or delete it"),
         };
         Self::refused(status, code, why)
     }
@@ -93,7 +109,7 @@ impl From<store::Error> for Error {
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
         let (status, code) = match error.reason {
-            _ if error.is_unknown() => (400, "OutcomeUnknown"),
+            _ if error.is_unknown() => (400, UNKNOWN),
             _ if error.is_permission_denied() || error.is_unauthenticated() => (403, "AccessDenied"),
             Reason::Overloaded => (503, "SlowDown"),
             _ if error.is_transient() => UNAVAILABLE,
@@ -159,7 +175,7 @@ mod tests {
         for &reason in Reason::ALL {
             let unknown = Error::from(store::Error::Cluster(drover_kv::Error::unknown(reason, "")));
             assert_eq!((unknown.status, unknown.code), (400, "OutcomeUnknown"), "{reason}");
-            assert!(!unknown.message.contains("nothing"));
+            assert!(!unknown.message.contains("nothing") && unknown.late().is_none());
             let definite = drover_kv::Error::definite(reason, "");
             assert!(!definite.is_transient() || Error::from(definite).status == 503, "{reason}");
         }

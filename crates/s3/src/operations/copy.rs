@@ -7,16 +7,26 @@ use futures::TryStreamExt;
 
 use super::Call;
 use crate::error::{Error, Result};
-use crate::store::{self, Digests, Found, Metadata, Path, Writer};
+use crate::store::{self, CHUNK_BYTES, Digests, Found, Metadata, Object, Path, Writer};
 use crate::wire::checksum::{self, Algorithm, Hasher};
 use crate::wire::head::Head;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
 
+/// A copy of up to this size always has the status of its result.
+const SHORT_BYTES: u64 = CHUNK_BYTES as u64;
+
 pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     let Call { head, user, storage, .. } = call;
-    let (path, given, mut conditions) = (head.copy_source()?, metadata::read(head)?, conditions::of_write(head)?);
+    let (path, given) = (head.copy_source()?, metadata::read(head)?);
+    let mut conditions = conditions::of_put(head, user.caller().name(), &given)?;
+    // The source may have changed since the first attempt.
+    if conditions.is_resend
+        && let Some(own) = storage.find_own(user, &head.path()?, conditions.clone()).await?
+    {
+        return Ok(result(&own));
+    }
     let (source, requested) = (open(&call, &path).await?, Algorithm::requested(head)?);
     let (old, has_headers) = (&source.object, replaces(head, "x-amz-metadata-directive")?);
     let has_tags = replaces(head, "x-amz-tagging-directive")?;
@@ -30,27 +40,34 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
             return Err(Error::request("a copy of an object onto itself must replace its metadata or checksum"));
         }
         // It must not bring back data that another client has replaced since the read.
-        conditions::is_wanted(head, "", old)?;
+        if !conditions::is_wanted(head, "", old)? {
+            return Err(Error::precondition("If-None-Match".into()));
+        }
         conditions.if_match = vec![old.digests.etag.clone()];
     }
     let written = if is_in_place && requested.is_none() {
         storage.set_metadata(user, &path, metadata, has_tags, conditions).await
     } else {
+        if old.size > SHORT_BYTES && !is_in_place {
+            storage.check_conditions(user, &head.path()?, conditions.clone()).await?;
+        }
         let mut writer = call.writer(Some(old.size)).await?;
         let algorithm = requested.or(Algorithm::of(old.digests.checksum.as_ref())?);
-        let digests = transfer(&source, 0..old.size, &mut writer, algorithm).await?;
+        let digests = transfer(&call, &source, 0..old.size, &mut writer, algorithm).await?;
         writer.put(digests, metadata, conditions).await
     };
     let new = written.map_err(|error| match error {
-        // Only the added condition can have failed first, so the client should try again.
-        store::Error::PreconditionFailed if is_in_place && head.header("if-none-match").is_none() => {
-            store::Error::Collected
-        }
+        // This is the added condition, so the client should try again.
+        store::Error::PreconditionFailed("If-Match") if is_in_place => store::Error::Collected,
         error => error,
     })?;
+    Ok(result(&new))
+}
+
+fn result(new: &Object) -> Reply {
     let mut xml = Xml::new("CopyObjectResult");
     xml.digests(&new.digests).optional("ChecksumType", new.digests.checksum.as_ref().map(checksum::type_name));
-    Ok(xml.time("LastModified", new.modified_ms).into())
+    xml.time("LastModified", new.modified_ms).into()
 }
 
 pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
@@ -58,7 +75,7 @@ pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
     let range = range::of_copy(call.head, source.object.size)?;
     let mut writer = call.writer(Some(range.end - range.start)).await?;
     let algorithm = Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?;
-    let digests = transfer(&source, range, &mut writer, algorithm).await?;
+    let digests = transfer(&call, &source, range, &mut writer, algorithm).await?;
     let part = writer.put_part(number, digests).await?;
     Ok(Xml::new("CopyPartResult").digests(&part.digests).time("LastModified", part.modified_ms).into())
 }
@@ -70,15 +87,25 @@ async fn open(call: &Call<'_>, path: &Path) -> Result<Found> {
         return Err(Error::request("a copy takes no body or checksum value, and only that of a part takes a range"));
     }
     let source = call.storage.get(call.user, path).await?;
-    match conditions::is_wanted(call.head, "x-amz-copy-source-", &source.object)? {
-        true => Ok(source),
-        false => Err(store::Error::PreconditionFailed.into()),
+    if conditions::is_wanted(call.head, "x-amz-copy-source-", &source.object)? {
+        return Ok(source);
     }
+    let name = call.head.header("x-amz-copy-source-if-none-match").map_or("If-Modified-Since", |_| "If-None-Match");
+    Err(Error::precondition(format!("x-amz-copy-source-{name}")))
 }
 
-async fn transfer(from: &Found, range: Range<u64>, to: &mut Writer, algorithm: Option<Algorithm>) -> Result<Digests> {
+async fn transfer(
+    call: &Call<'_>,
+    from: &Found,
+    range: Range<u64>,
+    to: &mut Writer,
+    algorithm: Option<Algorithm>,
+) -> Result<Digests> {
     let _transfer = trace::span(Phase::Blocked);
-    let (mut chunks, mut hasher) = (from.read(range).await?, Hasher::new(algorithm));
+    let (mut chunks, mut hasher) = (from.read(range.clone()).await?, Hasher::new(algorithm));
+    if range.end - range.start > SHORT_BYTES {
+        call.accepted.notify_one();
+    }
     while let Some(data) = chunks.try_next().await? {
         hasher.update(&data);
         to.write(&data).await?;

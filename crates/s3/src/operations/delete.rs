@@ -40,5 +40,5 @@ fn entry(object: &Element) -> Result<(String, Conditions)> {
     object.allow_only(&["Key", "VersionId", "ETag"])?;
     check_version(object.optional("VersionId")?)?;
     let if_match = object.optional("ETag")?.into_iter().map(unquote).collect();
-    Ok((object.required("Key")?.to_owned(), Conditions { if_match, if_none_match: Vec::new() }))
+    Ok((object.required("Key")?.to_owned(), Conditions { if_match, ..Conditions::default() }))
 }

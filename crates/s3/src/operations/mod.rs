@@ -12,6 +12,7 @@ mod table;
 use drover_front::Session;
 pub(crate) use table::Operation;
 pub use table::operations;
+use tokio::sync::Notify;
 
 use crate::body::{Body, missing_length};
 use crate::error::Result;
@@ -28,6 +29,8 @@ pub(crate) struct Call<'a> {
     pub user: &'a Session,
     pub storage: &'a Storage,
     pub max_object_bytes: u64,
+    /// Tells the port that a long call has passed its checks, so that its status may precede its result.
+    pub accepted: &'a Notify,
 }
 
 impl Call<'_> {

@@ -33,7 +33,7 @@ pub(super) async fn abort(Call { head, user, storage, .. }: Call<'_>) -> Result<
     Ok(Reply::new(204))
 }
 
-pub(super) async fn complete(Call { head, mut body, user, storage, max_object_bytes }: Call<'_>) -> Result<Reply> {
+pub(super) async fn complete(Call { head, mut body, user, storage, max_object_bytes, .. }: Call<'_>) -> Result<Reply> {
     // This checksum is the object's, not the body's.
     let (given, size) = (body.checksum.take(), head.header_number("x-amz-mp-object-size")?);
     let (given_type, conditions) = (head.header(checksum::TYPE).map(str::to_owned), conditions::of_write(head)?);

@@ -14,7 +14,8 @@ use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
 
 pub(super) async fn put(call: Call<'_>) -> Result<Reply> {
-    let (metadata, conditions) = (metadata::read(call.head)?, conditions::of_write(call.head)?);
+    let metadata = metadata::read(call.head)?;
+    let conditions = conditions::of_put(call.head, call.user.caller().name(), &metadata)?;
     let mut writer = call.writer(call.body.size).await?;
     let digests = call.body.store(&mut writer).await?;
     let object = writer.put(digests, metadata, conditions).await?;
@@ -45,7 +46,7 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     if head.parts.method == Method::GET {
         // An early failure can still have its own status.
         let mut data = found.read(range).await?.fuse();
-        reply.content = Content::Data(stream::iter(data.try_next().await?).map(Ok).chain(data).boxed());
+        reply.content = Content::Data(stream::iter(data.try_next().await?).map(Ok).chain(data.err_into()).boxed());
     }
     Ok(reply)
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_aws::signature::{self, Authenticated};
 use drover_front::Connection as Slot;
@@ -11,14 +12,15 @@ use drover_guards::{self as guards, Guard};
 use drover_protocols::S3;
 use drover_socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
 use drover_tls::Protocol;
-use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_SECURITY_POLICY, EXPECT, USER_AGENT, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Server, UNKNOWN};
@@ -28,6 +30,9 @@ use crate::operations::{Call, Operation};
 use crate::wire::head::Head;
 use crate::wire::reply::{Content, Reply};
 use crate::wire::supported;
+
+/// How long an accepted call may keep its client without a status.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 struct Connection {
     server: Arc<Server>,
@@ -65,25 +70,43 @@ impl drover_socket::Service for Router {
 
 impl Connection {
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Outbound> {
+        let (expects_continue, accepted) = (request.headers().contains_key(EXPECT), Arc::new(Notify::new()));
+        let mut call = Box::pin(Arc::clone(&self).answer(request, Arc::clone(&accepted)));
+        let (reply, has_read) = tokio::select! {
+            biased;
+            (result, has_read) = &mut call => (result.unwrap_or_else(Reply::from), has_read),
+            () = accepted.notified().then(|()| sleep(MAX_SILENCE)) => {
+                (Reply::pending(call.map(|(result, _)| result).boxed()), false)
+            }
+        };
+        // Without a `100 Continue`, the client's next bytes could be either the body or another request.
+        self.send(if expects_continue && !has_read { reply.header("connection", "close") } else { reply })
+    }
+
+    /// Runs and records a request. Also returns whether it read any of the body.
+    async fn answer(self: Arc<Self>, request: Request<Incoming>, accepted: Arc<Notify>) -> (Result<Reply>, bool) {
         let (parts, body) = request.into_parts();
-        let (expects_continue, mut body) =
-            (parts.headers.contains_key(EXPECT), Inbound::new(Arc::clone(&self.flow), body));
+        let mut body = Inbound::new(Arc::clone(&self.flow), body);
         body.linger();
         self.slot.name_client(|| Some(parts.headers.get(USER_AGENT)?.as_bytes()));
         let routed = Head::parse(parts, &self.server.domains).and_then(|head| Ok((Operation::find(&head)?, head)));
         let name = routed.as_ref().map_or(UNKNOWN, |(operation, _)| operation.name);
         let (timer, mut command) = (self.server.time(name), Command::start(self.slot.memory(), S3.name, name));
         let result = match routed {
-            Ok((operation, head)) => command.run(pin!(self.run(operation, head, &mut body))).await,
+            Ok((operation, head)) => command.run(pin!(self.run(operation, head, &mut body, &accepted))).await,
             Err(error) => Err(error),
         };
         command.finish(result.as_ref().map_or_else(|error| error.result, |_| RequestResult::Ok));
-        let reply = result.inspect_err(|error| timer.fail(error.code)).unwrap_or_else(Reply::from);
-        // Without a `100 Continue`, the client's next bytes could be either the body or another request.
-        self.send(if expects_continue && !body.has_parts() { reply.header("connection", "close") } else { reply })
+        (result.inspect_err(|error| timer.fail(error.code)), body.has_parts())
     }
 
-    async fn run(&self, operation: &Operation, mut head: Head, inbound: &mut Inbound) -> Result<Reply> {
+    async fn run(
+        &self,
+        operation: &Operation,
+        mut head: Head,
+        inbound: &mut Inbound,
+        accepted: &Notify,
+    ) -> Result<Reply> {
         let Authenticated { session, payload, chunks, .. } = self.authenticate(&head).await?;
         if !head.bucket.is_empty() {
             trace::key(format!("{}/{}", head.bucket, head.key).as_bytes());
@@ -93,7 +116,7 @@ impl Connection {
         let body = Body::new(&head, inbound, payload, chunks)?;
         let (attachment, storage) = self.server.storage.current(None).await?;
         let (user, max_object_bytes) = (&attachment.bind(&session), self.server.max_object_bytes);
-        operation.run(Call { head: &head, body, user, storage: &storage, max_object_bytes }).await
+        operation.run(Call { head: &head, body, user, storage: &storage, max_object_bytes, accepted }).await
     }
 
     /// A browser lends its place in the network and its certificate to any page, so it needs a signature.
@@ -135,7 +158,7 @@ impl Connection {
                     // The status is sent, so only a broken connection can tell the client.
                     Err(error) => {
                         slot.record_close("failed_download");
-                        Err(io::Error::other(Error::from(error).message).into())
+                        Err(io::Error::other(error.message).into())
                     }
                 })))
             }

@@ -16,7 +16,8 @@ pub(crate) enum Error {
     BucketNotEmpty,
     NoSuchKey,
     NoSuchUpload,
-    PreconditionFailed,
+    /// Has the condition's name, such as `If-Match`.
+    PreconditionFailed(&'static str),
     /// A part is absent, or has another ETag or checksum.
     InvalidPart,
     InvalidPartOrder,
@@ -30,6 +31,8 @@ pub(crate) enum Error {
     Abandoned,
     /// The object was replaced or deleted during the read, and its chunks are gone.
     Collected,
+    /// A chunk is missing at its object's own snapshot, as after a recovery.
+    Damaged,
 }
 
 impl From<drover_kv::Error> for Error {

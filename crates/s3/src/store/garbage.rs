@@ -13,7 +13,7 @@ use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
 use super::records::{self, Marker};
-use super::{Error, Result, Storage, keys, load, now_ms, save};
+use super::{Error, Object, Result, Storage, keys, load, now_ms, save};
 
 /// How long a pending marker lasts without a renewal.
 pub(super) const PENDING_MS: u64 = 120_000;
@@ -23,9 +23,9 @@ const PARALLEL: usize = 16;
 /// The rows that one transaction deletes. The leader reads each chunk to find its key.
 const STEP_ROWS: usize = 64;
 
-/// Hands data that no writer can extend to the sweeper.
-pub(super) fn discard(txn: &mut Txn, prefix: &[u8]) -> Result<()> {
-    save(txn, keys::marker(prefix), &Marker { is_dead: true, ..Marker::default() })
+/// Hands data that no writer can extend to the sweeper. `object` is the row of one that may have had it.
+pub(super) fn discard(txn: &mut Txn, prefix: &[u8], object: Option<Bytes>) -> Result<()> {
+    save(txn, keys::marker(prefix), &Marker { is_dead: true, object, ..Marker::default() })
 }
 
 /// Writes a pending marker, and returns its deadline.
@@ -73,6 +73,10 @@ impl Sweep {
             (false, true) => abandon(txn, &self.prefix).await?,
             (true, _) => {}
         }
+        if self.is_in_use(txn, &marker).await? && guards::on(Guard::SweeperSparesObjects) {
+            txn.delete(key)?;
+            return Ok(None);
+        }
         let (rows, rest) = txn.key_page(self.rest.clone(), false, STEP_ROWS).await?;
         rows.into_iter().try_for_each(|row| txn.delete(row))?;
         // Until the deadline, a chunk that was in flight may still arrive.
@@ -80,6 +84,13 @@ impl Sweep {
             txn.delete(key)?;
         }
         Ok(rest.map(|rest| Self { prefix: self.prefix.clone(), rest, started_ms: Some(started_ms) }))
+    }
+
+    /// True only after a recovery. The object needs no validation, because it gives up its data with another marker.
+    async fn is_in_use(&self, txn: &mut Txn, marker: &Marker) -> Result<bool> {
+        let Some(key) = &marker.object else { return Ok(false) };
+        let Some(row) = txn.peek(key).await? else { return Ok(false) };
+        Ok(Object::from_row(&row.value)?.blobs.iter().any(|blob| blob.id.starts_with(&self.prefix)))
     }
 }
 

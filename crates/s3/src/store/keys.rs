@@ -115,6 +115,8 @@ pub(super) fn uploads(names: &Interval) -> Interval {
 pub(super) struct UploadKeys {
     pub id: String,
     pub row: Bytes,
+    /// The row of its object.
+    pub object: Bytes,
     pub area: [u8; AREA_BYTES],
 }
 
@@ -127,7 +129,7 @@ impl UploadKeys {
     pub fn new(name: &[u8], id: &str) -> Result<Self> {
         let digits = id.get(12..).filter(|digits| digits.len() == 2 * AREA_BYTES);
         let area = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok()).ok_or(Error::NoSuchUpload)?;
-        Ok(Self { id: id.to_owned(), row: upload(name, id), area: area.to_be_bytes() })
+        Ok(Self { id: id.to_owned(), row: upload(name, id), object: name.to_vec().into(), area: area.to_be_bytes() })
     }
 
     pub fn new_blob(&self) -> Bytes {

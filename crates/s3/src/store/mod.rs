@@ -16,7 +16,8 @@
 //! # Invariants
 //!
 //! - A chunk never changes, and belongs to an object, an upload or a marker. One transaction hands it over.
-//! - A dead marker never revives, and the sweeper deletes only what lies under one.
+//! - A dead marker never revives, and the sweeper deletes only what lies under one. It spares an object's chunks even
+//!   there, because a recovery can bring back an old marker or object.
 //! - A bound session needs no grant for `00 00` rows. So each call checks the grant on `bucket/key`, and reaches data only
 //!   through that object's or upload's row.
 

@@ -17,6 +17,10 @@ const DELETIONS: usize = 100;
 pub(crate) struct Conditions {
     pub if_match: Vec<String>,
     pub if_none_match: Vec<String>,
+    /// The same for all attempts of one put or copy, and for no other. Empty if the client sent no id.
+    pub request: Vec<u8>,
+    /// Whether an earlier attempt of `request` may have committed.
+    pub is_resend: bool,
 }
 
 impl Conditions {
@@ -25,8 +29,11 @@ impl Conditions {
             return if self.if_match.is_empty() { Ok(()) } else { Err(Error::NoSuchKey) };
         };
         let matches = |etags: &[String]| etags.iter().any(|etag| etag == "*" || *etag == present.digests.etag);
-        let holds = (self.if_match.is_empty() || matches(&self.if_match)) && !matches(&self.if_none_match);
-        if holds || !guards::on(Guard::ObjectConditionsHold) { Ok(()) } else { Err(Error::PreconditionFailed) }
+        let differs = !self.if_match.is_empty() && !matches(&self.if_match);
+        if (differs || matches(&self.if_none_match)) && guards::on(Guard::ObjectConditionsHold) {
+            return Err(Error::PreconditionFailed(if differs { "If-Match" } else { "If-None-Match" }));
+        }
+        Ok(())
     }
 }
 
@@ -46,9 +53,17 @@ impl Target {
         Ok(present)
     }
 
+    /// The object, if an earlier attempt of this write has published it.
+    pub async fn own(&self, txn: &mut Txn) -> Result<Option<Object>> {
+        if !self.conditions.is_resend {
+            return Ok(None);
+        }
+        Ok(find(txn, &self.path).await?.filter(|object| object.request == self.conditions.request))
+    }
+
     pub async fn publish(&self, txn: &mut Txn, object: Object) -> Result<Object> {
         let present = self.open(txn).await?;
-        replace(txn, &self.path, present.as_ref(), object)
+        replace(txn, &self.path, present.as_ref(), Object { request: self.conditions.request.clone(), ..object })
     }
 
     pub async fn delete(&self, txn: &mut Txn) -> Result<()> {
@@ -70,7 +85,7 @@ pub(crate) async fn find(txn: &mut Txn, path: &Path) -> Result<Option<Object>> {
 /// Writes an object whose data is new.
 pub(crate) fn replace(txn: &mut Txn, path: &Path, present: Option<&Object>, mut object: Object) -> Result<Object> {
     if let Some(area) = present.and_then(Object::area) {
-        garbage::discard(txn, area)?;
+        garbage::discard(txn, area, Some(path.row()))?;
     }
     object.modified_ms = now_ms(txn);
     txn.put(path.row(), object.to_row(), None)?;
@@ -80,7 +95,7 @@ pub(crate) fn replace(txn: &mut Txn, path: &Path, present: Option<&Object>, mut 
 pub(crate) fn remove(txn: &mut Txn, path: &Path, present: &Object) -> Result<()> {
     txn.admit_as(Purpose::Frees);
     txn.delete(path.row())?;
-    present.area().map_or(Ok(()), |area| garbage::discard(txn, area))
+    present.area().map_or(Ok(()), |area| garbage::discard(txn, area, Some(path.row())))
 }
 
 impl Storage {
@@ -88,6 +103,23 @@ impl Storage {
     pub(super) async fn target(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Target> {
         self.check(user, &[], &[path.range()]).await?;
         Ok(Target { path: path.clone(), lease: self.lease(user, path.bucket()).await?, conditions })
+    }
+
+    /// The object, if an earlier attempt of this write has published it.
+    pub async fn find_own(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Option<Object>> {
+        let target = self.target(user, path, conditions).await?;
+        self.run(user, vec![path.row()], target, |txn, target| Box::pin(target.own(txn))).await
+    }
+
+    /// Fails if the write's conditions would refuse it now.
+    pub async fn check_conditions(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<()> {
+        let target = self.target(user, path, conditions).await?;
+        let checked = self.run(user, vec![path.row()], target, |txn, target| {
+            Box::pin(
+                async move { if target.own(txn).await?.is_some() { Ok(()) } else { target.open(txn).await.map(drop) } },
+            )
+        });
+        checked.await
     }
 
     pub async fn set_tags(&self, user: &Session, path: &Path, tags: BTreeMap<String, String>) -> Result<()> {
@@ -113,6 +145,7 @@ impl Storage {
                 let now_ms = now_ms(txn);
                 Box::pin(target.edit(txn, move |object| {
                     (object.metadata.headers, object.modified_ms) = (metadata.headers.clone(), now_ms);
+                    object.request.clone_from(&target.conditions.request);
                     if *has_tags {
                         object.metadata.tags.clone_from(&metadata.tags);
                     }

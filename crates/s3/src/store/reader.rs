@@ -89,11 +89,13 @@ impl Found {
 impl Source {
     async fn fetch(&self, piece: Piece) -> Result<Bytes> {
         let reader = self.storage.reader(&self.session);
-        let chunk = match reader.at(self.at).get(piece.row.clone()).await {
-            Err(error) if error.reason == Reason::SnapshotTooOld => reader.get(piece.row.clone()).await?,
-            chunk => chunk?,
+        let (chunk, if_missing) = match reader.at(self.at).get(piece.row.clone()).await {
+            Err(error) if error.reason == Reason::SnapshotTooOld => {
+                (reader.get(piece.row.clone()).await?, Error::Collected)
+            }
+            chunk => (chunk?, Error::Damaged),
         };
-        piece.cut(chunk.map(|chunk| chunk.value))
+        piece.cut(chunk.map(|chunk| chunk.value)).or(Err(if_missing))
     }
 }
 

@@ -80,6 +80,9 @@ pub(crate) struct Object {
     /// A digest of the list of parts that completed that upload.
     #[prost(bytes = "vec", tag = "8")]
     pub completion: Vec<u8>,
+    /// Identifies the put or copy that wrote it. Empty if the client sent no id.
+    #[prost(bytes = "vec", tag = "9")]
+    pub request: Vec<u8>,
 }
 
 impl Object {
@@ -181,6 +184,9 @@ pub(crate) struct Marker {
     pub copy: Vec<u8>,
     #[prost(uint64, tag = "4")]
     pub copied_chunks: u64,
+    /// The row of the only object that had the data, or may get it.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub object: Option<Bytes>,
 }
 
 pub(crate) fn encode(record: &impl Message) -> Bytes {

@@ -49,7 +49,8 @@ impl World {
     /// Does a writer's work, with one byte for each chunk.
     fn body(&mut self, id: Bytes, stored_chunks: u64) -> Body {
         for index in 0..stored_chunks {
-            garbage::keep(&mut self.txn, &id, Marker::default()).unwrap();
+            let marker = Marker { object: Some(self.target.path.row()), ..Marker::default() };
+            garbage::keep(&mut self.txn, &id, marker).unwrap();
             self.txn.put(keys::chunk(&id, index), "x".into(), None).unwrap();
         }
         Body { blob: Blob { id, size: stored_chunks * CHUNK + 4 }, stored_chunks, tail: "tail".into() }
@@ -113,10 +114,10 @@ impl World {
 fn of_two_writers_with_the_same_condition_only_the_first_succeeds() {
     let mut world = World::new();
     world.target.conditions.if_none_match = vec!["*".into()];
-    assert_eq!(["a", "b"].map(|tag| world.put(0, tag).err()), [None, Some(Error::PreconditionFailed)]);
+    assert_eq!(["a", "b"].map(|tag| world.put(0, tag).err()), [None, Some(Error::PreconditionFailed("If-None-Match"))]);
     world.target.conditions = Conditions { if_match: vec!["a".into()], ..Conditions::default() };
-    assert_eq!(["b", "c"].map(|tag| world.put(0, tag).err()), [None, Some(Error::PreconditionFailed)]);
-    assert_eq!(ready(world.target.delete(&mut world.txn)), Err(Error::PreconditionFailed));
+    assert_eq!(["b", "c"].map(|tag| world.put(0, tag).err()), [None, Some(Error::PreconditionFailed("If-Match"))]);
+    assert_eq!(ready(world.target.delete(&mut world.txn)), Err(Error::PreconditionFailed("If-Match")));
     world.target.conditions.if_match.push("b".into());
     assert_eq!([(); 2].map(|()| ready(world.target.delete(&mut world.txn))), [Ok(()), Err(Error::NoSuchKey)]);
     assert_eq!(world.put(0, "d"), Err(Error::NoSuchKey));
@@ -290,14 +291,21 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
     let blob = Blob { id: upload.area.to_vec().into(), size: 5 };
     let small = Object { size: 2, modified_ms: 7, digests: etag("e"), inline: "hi".into(), ..Object::default() };
     let (digests, blobs) = (Digests { checksum: checksum.clone(), ..etag("e") }, vec![blob.clone()]);
-    let large =
-        Object { size: 5, digests, blobs, upload_id: Some("u".into()), completion: vec![8], ..Object::default() };
+    let large = Object {
+        size: 5,
+        digests,
+        blobs,
+        upload_id: Some("u".into()),
+        completion: vec![8],
+        request: vec![6],
+        ..Object::default()
+    };
     let values: [(Bytes, &[u8]); 6] = [
         (small.to_row(), b"\x01\0\0\0\0\0\0\x02\0\0\0\0\0\x07\0\x01e\0\x1a\0\x22\0\x2a\x02hi"),
         (
             large.to_row(),
             b"\x01\0\0\0\0\0\0\x05\0\0\0\0\0\0\x01\x01e\x01C\x1a\x05\x12\x03\x12\x01\x09\x22\0\
-              \x32\x14\n\x10AAAAAAAAAAAAAAAA\x10\x05\x3a\x01u\x42\x01\x08",
+              \x32\x14\n\x10AAAAAAAAAAAAAAAA\x10\x05\x3a\x01u\x42\x01\x08\x4a\x01\x06",
         ),
         (
             records::encode(&Bucket { created_ms: 1, generation: 2, suspended_ms: 3 }),
@@ -312,8 +320,14 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
             b"\x01\x08\x01\x10\x02\x1a\x03\n\x01e\x22\x14\n\x10AAAAAAAAAAAAAAAA\x10\x05",
         ),
         (
-            records::encode(&Marker { deadline_ms: 1, is_dead: true, copy: vec![3], copied_chunks: 4 }),
-            b"\x01\x08\x01\x10\x01\x1a\x01\x03\x20\x04",
+            records::encode(&Marker {
+                deadline_ms: 1,
+                is_dead: true,
+                copy: vec![3],
+                copied_chunks: 4,
+                object: Some("o".into()),
+            }),
+            b"\x01\x08\x01\x10\x01\x1a\x01\x03\x20\x04\x2a\x01o",
         ),
     ];
     for (value, golden) in values {
@@ -361,13 +375,43 @@ proptest! {
     }
 }
 
+/// Hazard H92.
 #[test]
-fn aborting_an_upload_that_a_recovery_brought_back_spares_its_object() {
+fn no_row_that_a_recovery_brings_back_costs_an_object_its_chunks() {
     let mut world = World::new();
+    // A pending marker.
+    let object = world.put(2, "a").unwrap();
+    world.body(object.blobs[0].id.clone(), 2);
+    world.assert_only_the_object_stays();
+    // A deleted object.
+    ready(world.target.delete(&mut world.txn)).unwrap();
+    world.txn.put(world.target.path.row(), object.to_row(), None).unwrap();
+    world.assert_only_the_object_stays();
+
+    // A completed upload, which a client aborts, or completes with another part.
     let upload = world.upload();
-    world.part(&upload, 1, 2, "a").unwrap();
+    let part = world.part(&upload, 1, 2, "a").unwrap();
     world.complete(&upload, &[(1, "a")]).unwrap();
     save(&mut world.txn, upload.row.clone(), &Upload::default()).unwrap();
-    ready(uploads::abort_unless_published(&mut world.txn, &world.target.path, &upload)).unwrap();
+    ready(uploads::abort(&mut world.txn, &upload)).unwrap();
+    world.assert_only_the_object_stays();
+    save(&mut world.txn, upload.row.clone(), &Upload::default()).unwrap();
+    save(&mut world.txn, upload.part(1), &part).unwrap();
+    let other = world.part(&upload, 1, 2, "b").unwrap();
+    world.sweep();
+    assert_eq!(world.rows(keys::data(&part.blob.id)).len(), 3);
+    world.complete(&upload, &[(1, "b")]).unwrap();
+    world.sweep();
+    assert_eq!(world.rows(keys::data(&other.blob.id)).len(), 3);
+    ready(world.target.delete(&mut world.txn)).unwrap();
+    world.assert_only_the_object_stays();
+}
+
+#[test]
+fn a_resent_put_changes_nothing_and_its_chunks_are_swept() {
+    let mut world = World::new();
+    world.target.conditions = Conditions { request: vec![1], is_resend: true, ..Conditions::default() };
+    let first = world.put(2, "a").unwrap();
+    assert_eq!(world.put(2, "a"), Ok(first));
     world.assert_only_the_object_stays();
 }

@@ -47,11 +47,7 @@ impl Storage {
     pub async fn abort_upload(&self, user: &Session, path: &Path, id: &str) -> Result<()> {
         self.target(user, path, Conditions::default()).await?;
         let upload = UploadKeys::new(&path.row(), id)?;
-        let rows = vec![upload.row.clone(), path.row()];
-        let aborted = self.run(user, rows, (path.clone(), upload), |txn, (path, upload)| {
-            Box::pin(abort_unless_published(txn, path, upload))
-        });
-        aborted.await
+        self.run(user, vec![upload.row.clone()], upload, |txn, upload| Box::pin(abort(txn, upload))).await
     }
 
     /// Returns the parts after the number `after`, and whether there are more. Needs either grant.
@@ -103,17 +99,6 @@ async fn open(txn: &mut Txn, upload: &UploadKeys) -> Result<Upload> {
     found.or_else(|| (!guards::on(Guard::UploadEndsOnce)).then(Upload::default)).ok_or(Error::NoSuchUpload)
 }
 
-/// A recovery can bring back the row of a completed upload, whose data now belongs to the object.
-pub(super) async fn abort_unless_published(txn: &mut Txn, path: &Path, upload: &UploadKeys) -> Result<()> {
-    if objects::find(txn, path).await?.is_none_or(|object| object.upload_id.as_ref() != Some(&upload.id)) {
-        return abort(txn, upload).await;
-    }
-    txn.admit_as(Purpose::Frees);
-    open(txn, upload).await?;
-    txn.delete(upload.row.clone())?;
-    garbage::discard(txn, &upload.parts())
-}
-
 pub(super) async fn abort(txn: &mut Txn, upload: &UploadKeys) -> Result<()> {
     txn.admit_as(Purpose::Frees);
     open(txn, upload).await?;
@@ -123,7 +108,7 @@ pub(super) async fn abort(txn: &mut Txn, upload: &UploadKeys) -> Result<()> {
 /// A part in flight has its own marker.
 pub(super) fn discard(txn: &mut Txn, upload: &UploadKeys) -> Result<()> {
     txn.delete(upload.row.clone())?;
-    garbage::discard(txn, &upload.area)
+    garbage::discard(txn, &upload.area, Some(upload.object.clone()))
 }
 
 pub(super) async fn put_part(
@@ -138,7 +123,7 @@ pub(super) async fn put_part(
     }
     open(txn, upload).await?;
     if let Some(replaced) = load::<Part>(txn, &upload.part(number)).await? {
-        garbage::discard(txn, &replaced.blob.id)?;
+        garbage::discard(txn, &replaced.blob.id, Some(upload.object.clone()))?;
     }
     let part = Part { number, modified_ms: now_ms(txn), digests, blob: body.claim(txn).await? };
     save(txn, upload.part(number), &part).map(|()| part)
@@ -167,8 +152,8 @@ impl Completion {
             return Err(Error::TooLarge);
         }
         let digests = (self.combine)(&upload, &parts)?;
-        unused.values().try_for_each(|part| garbage::discard(txn, &part.blob.id))?;
-        garbage::discard(txn, &keys.parts())?;
+        unused.values().try_for_each(|part| garbage::discard(txn, &part.blob.id, None))?;
+        garbage::discard(txn, &keys.parts(), None)?;
         txn.delete(keys.row.clone())?;
         let (blobs, metadata) = (parts.into_iter().map(|part| part.blob).collect(), upload.metadata);
         target.publish(txn, Object { size, digests, metadata, blobs, upload_id, completion, ..Object::default() }).await

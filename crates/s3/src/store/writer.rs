@@ -155,10 +155,11 @@ impl Writer {
         if let Some((deadline_ms, _)) = self.marker.filter(|(_, set)| set.elapsed() < RENEW) {
             return Ok(deadline_ms);
         }
-        let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), self.marker.is_some()));
-        let renewed = self.storage.run(&self.user, rows, arguments, |txn, (id, exists)| {
+        let new = self.marker.is_none().then(|| Marker { object: Some(self.path.row()), ..Marker::default() });
+        let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), new));
+        let renewed = self.storage.run(&self.user, rows, arguments, |txn, (id, new)| {
             Box::pin(async move {
-                let marker = if *exists { garbage::pending(txn, id).await? } else { Marker::default() };
+                let marker = if let Some(new) = new { new.clone() } else { garbage::pending(txn, id).await? };
                 garbage::keep(txn, id, marker)
             })
         });
@@ -204,6 +205,9 @@ pub(super) struct Body {
 
 impl Body {
     pub async fn put(&self, txn: &mut Txn, target: &Target, mut object: Object) -> Result<Object> {
+        if let Some(own) = target.own(txn).await?.filter(|own| own.digests == object.digests) {
+            return garbage::abandon(txn, &self.blob.id).await.map(|()| own);
+        }
         object.size = self.blob.size;
         if object.size <= INLINE_BYTES {
             self.check_size()?;

@@ -158,7 +158,7 @@ impl Unit {
         };
 
         let area = if started.is_some() { area.clone() } else { keys::new_area() };
-        let mut new = Object { completion: Vec::new(), ..old.clone() };
+        let mut new = Object { completion: Vec::new(), request: Vec::new(), ..old.clone() };
         new.blobs.iter_mut().for_each(|blob| blob.id = [&area, &blob.id[AREA_BYTES..]].concat().into());
         let mut index = started.as_ref().map_or(0, |marker| marker.copied_chunks);
         if let Some(((_, data), piece)) =
@@ -169,7 +169,8 @@ impl Unit {
         }
         if let Some(piece) = chunks_of(old).nth(index as usize) {
             if index > 0 {
-                garbage::keep(txn, &area, Marker { copy, copied_chunks: index, ..Marker::default() })?;
+                let object = Some(self.path.row());
+                garbage::keep(txn, &area, Marker { object, copy, copied_chunks: index, ..Marker::default() })?;
             }
             return Ok(Progress::Needs { area, index, piece });
         }

@@ -1,10 +1,15 @@
 //! Conditional headers (RFC 9110, section 13).
 
 use chrono::DateTime;
+use prost::Message;
+use ring::digest::{Context, SHA256};
 
-use super::head::Head;
+use super::head::{COPY_SOURCE, Head};
 use crate::error::{Error, Result};
-use crate::store::{self, Conditions, Object};
+use crate::store::{Conditions, Metadata, Object};
+
+/// The digits of a UUID. A shorter id, such as a counter, could be another client's too.
+const MIN_ID_BYTES: usize = 32;
 
 pub(crate) fn unquote(etag: &str) -> String {
     etag.trim().trim_matches('"').to_owned()
@@ -13,6 +18,24 @@ pub(crate) fn unquote(etag: &str) -> String {
 /// The conditions of a write, which its transaction evaluates.
 pub(crate) fn of_write(head: &Head) -> Result<Conditions> {
     etags(head, "")
+}
+
+/// The conditions of a put or a copy, with its identity. AWS's SDKs give all attempts of a call the same random id.
+pub(crate) fn of_put(head: &Head, user: Option<&str>, metadata: &Metadata) -> Result<Conditions> {
+    let conditions = of_write(head)?;
+    let Some(id) = head.header("amz-sdk-invocation-id").filter(|id| id.len() >= MIN_ID_BYTES) else {
+        return Ok(conditions);
+    };
+    let mut digest = Context::new(&SHA256);
+    for text in [Some(id), user, head.header("if-match"), head.header("if-none-match"), head.header(COPY_SOURCE)] {
+        digest.update(text.unwrap_or_default().as_bytes());
+        digest.update(b"\n");
+    }
+    digest.update(&metadata.encode_to_vec());
+    // Clones of one process may draw the same id.
+    let is_first =
+        head.header("amz-sdk-request").is_some_and(|list| list.split(';').any(|it| it.trim() == "attempt=1"));
+    Ok(Conditions { request: digest.finish().as_ref()[..16].to_vec(), is_resend: !is_first, ..conditions })
 }
 
 fn etags(head: &Head, prefix: &str) -> Result<Conditions> {
@@ -24,12 +47,16 @@ fn etags(head: &Head, prefix: &str) -> Result<Conditions> {
         }
     };
     // A weak ETag never satisfies `If-Match`.
-    Ok(Conditions { if_match: list("if-match", "")?, if_none_match: list("if-none-match", "W/")? })
+    Ok(Conditions {
+        if_match: list("if-match", "")?,
+        if_none_match: list("if-none-match", "W/")?,
+        ..Conditions::default()
+    })
 }
 
 /// Evaluates the four conditions of a read, whose names start with `prefix`. False means "not modified".
 pub(crate) fn is_wanted(head: &Head, prefix: &str, object: &Object) -> Result<bool> {
-    let Conditions { if_match, if_none_match } = etags(head, prefix)?;
+    let Conditions { if_match, if_none_match, .. } = etags(head, prefix)?;
     let matches = |etags: &[String]| {
         (!etags.is_empty()).then(|| etags.iter().any(|one| one == "*" || *one == object.digests.etag))
     };
@@ -39,7 +66,8 @@ pub(crate) fn is_wanted(head: &Head, prefix: &str, object: &Object) -> Result<bo
         Some(date.map(|date| super::time(object.modified_ms).timestamp() > date.timestamp()))
     };
     if !matches(&if_match).unwrap_or(is_modified_since("if-unmodified-since").transpose()? != Some(true)) {
-        return Err(store::Error::PreconditionFailed.into());
+        let name = if if_match.is_empty() { "If-Unmodified-Since" } else { "If-Match" };
+        return Err(Error::precondition(format!("{prefix}{name}")));
     }
     Ok(!matches(&if_none_match).unwrap_or_else(|| is_modified_since("if-modified-since") == Some(Ok(false))))
 }

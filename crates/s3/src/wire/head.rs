@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::store::Path;
 
 pub(crate) const COPY_SOURCE: &str = "x-amz-copy-source";
+const CRC32: &str = "x-amz-checksum-crc32";
 /// The memory budget does not see a head.
 const MAX_PARAMETERS: usize = 100;
 
@@ -39,6 +40,10 @@ impl Head {
 
     /// A presigned URL may have its `x-amz-*` headers as parameters. Call this once the signature is verified.
     pub fn adopt_parameters(&mut self) -> Result<()> {
+        // AWS's JavaScript SDK presigns an upload with the checksum of an empty body, which says nothing of the real one.
+        if self.parameter(CRC32) == Some("AAAAAA==") {
+            self.parameters.retain(|name, _| name != CRC32 && name != "x-amz-sdk-checksum-algorithm");
+        }
         for (name, value) in self.parameters.extract_if(.., |name, _| is_amz(name)) {
             let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
             let (name, value) = header.ok_or_else(|| Error::argument(format!("the parameter {name} is invalid")))?;

@@ -1,13 +1,20 @@
 //! A response, before the port charges and sends it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
 use hyper::http::response::Builder;
+use tokio::time::timeout;
 
 use super::checksum;
-use super::xml::Xml;
-use crate::error::Error;
-use crate::store::{self, Digests};
+use super::xml::{DECLARATION, Xml};
+use crate::error::{Error, Result};
+use crate::store::Digests;
+
+/// The time between the spaces that keep a client waiting.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reply {
     pub head: Builder,
@@ -16,13 +23,28 @@ pub(crate) struct Reply {
 
 pub(crate) enum Content {
     Text(String),
-    /// Needs a `Content-Length`.
-    Data(BoxStream<'static, store::Result<Bytes>>),
+    /// An error breaks the connection.
+    Data(BoxStream<'static, Result<Bytes>>),
 }
 
 impl Reply {
     pub fn new(status: u16) -> Self {
         Self::with_id(status, &request_id())
+    }
+
+    /// Sends 200 at once, white space while `call` runs, and then its XML or its error.
+    pub fn pending(call: BoxFuture<'static, Result<Self>>) -> Self {
+        let rest = stream::try_unfold(Some(call), |call| async move {
+            let Some(mut call) = call else { return Ok(None) };
+            let Ok(result) = timeout(KEEP_ALIVE, &mut call).await else { return Ok(Some((" ".into(), Some(call)))) };
+            match result.or_else(|error| error.late().map(Self::from).ok_or(error))?.content {
+                Content::Text(xml) => Ok(Some((Bytes::from(xml).slice(DECLARATION.len()..), None))),
+                Content::Data(_) => unreachable!("a long call returns XML"),
+            }
+        });
+        // XML allows no white space before its declaration.
+        let content = Content::Data(stream::iter([Ok(DECLARATION.into())]).chain(rest).boxed());
+        Self { content, ..Self::new(200).xml(String::new()) }
     }
 
     fn with_id(status: u16, id: &str) -> Self {

@@ -39,7 +39,7 @@ fn is_interpreted(name: &str) -> bool {
 
 fn is_honoured(name: &str, value: &str) -> bool {
     match name {
-        "acl" => value == "private",
+        "acl" => matches!(value, "private" | "bucket-owner-full-control"),
         "storage-class" => value == "STANDARD",
         "object-ownership" => value == "BucketOwnerEnforced",
         "bucket-namespace" => value == "global",

@@ -8,7 +8,7 @@ use super::{ACCOUNT, checksum};
 use crate::error::Error;
 use crate::store::Digests;
 
-const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+pub(super) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 pub(crate) struct Xml {
@@ -24,7 +24,11 @@ impl Xml {
     /// SDKs recognize an error only without a namespace.
     pub fn failure(error: &Error, request_id: &str) -> String {
         let mut xml = Self { out: DECLARATION.to_owned(), open: Vec::new() };
-        xml.open("Error").error(error).text("RequestId", request_id).finish()
+        xml.open("Error")
+            .error(error)
+            .optional("Condition", error.condition.as_ref())
+            .text("RequestId", request_id)
+            .finish()
     }
 
     pub fn open(&mut self, name: &'static str) -> &mut Self {

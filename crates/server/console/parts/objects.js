@@ -71,10 +71,12 @@ export function timeToLive({ expire_at }, at) {
 
 /** @param {ObjectAttribute[]} attributes @returns {Record<string, string>} */
 export function titled(attributes = []) {
-  const entries = attributes.map(({ name, value }) => [
-    capitalize(name.replace(/_seconds$/, "").replaceAll("_", " ")),
-    name.endsWith("_seconds") ? duration(1000 * Number(value)) : value,
-  ]);
+  const entries = attributes.map(({ name, value }) => {
+    // A client's own tag may have such a name, with any value.
+    const isDuration = name.endsWith("_seconds") && /^\d{1,15}(\.\d+)?$/.test(value);
+    const title = capitalize((isDuration ? name.replace(/_seconds$/, "") : name).replaceAll("_", " "));
+    return [title, isDuration ? duration(1000 * Number(value)) : value];
+  });
   return Object.fromEntries(entries);
 }
 

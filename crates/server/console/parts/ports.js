@@ -1,4 +1,4 @@
-// The ports for etcd, Redis and AWS clients: their states on the nodes, and their commands.
+// The ports for etcd, Redis, AWS and S3 clients: their states on the nodes, and their commands.
 
 import { status, traffic } from "../app/data.js";
 import { h } from "../app/dom.js";

@@ -35,6 +35,7 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     ] {
         text(&mut redis.client(1).await, command).await;
     }
+    assert!(Cli::plaintext(cluster).run("get planted-key").await.err.contains("requires TLS"));
     let [whole, part] = ["whole", "part"].map(|name| cluster.dir().join(name));
     let command = |path: &Path| format!("debug bundle {} --timeout 30s", path.display());
     cli.text(&command(&whole)).await;
@@ -47,12 +48,14 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     assert_eq!(read(&whole, "missing.txt"), "");
 
     cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap());
-    cluster.node(NodeId(1)).wait_log("cannot read the users", 3 * TIMEOUT).await.unwrap();
+    let has_noticed =
+        async || cli.run("health --json").await.out.contains("no_majority").then_some(()).ok_or("not yet");
+    wait_until("the loss of the majority", TIMEOUT, has_noticed).await.unwrap();
     let result = cli.run(&command(&part)).await;
     assert!(result.code == 0 && result.err.contains("no report from node 3"), "{}", result.err);
     assert!(read(&part, "missing.txt").lines().map(|line| &line[..6]).eq(["node 2", "node 3"]));
     assert!(read(&part, "health.json").contains("no_majority") && read(&part, "status.json").contains("replicas"));
-    assert!(read(&part, "node-1/warnings.txt").contains("cannot read the users"));
+    assert!(read(&part, "node-1/warnings.txt").contains("refused a connection"));
 
     let (all, key) = (read(&whole, "") + &read(&part, ""), fs::read_to_string(cluster.certs().dir().join("node.key")));
     let cluster_key = fs::read_to_string(cluster.certs().dir().join("cluster.key")).unwrap();
@@ -63,11 +66,16 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_node_that_restarts_without_a_majority_gives_its_report() {
+async fn a_node_gives_its_report_after_a_long_outage_and_a_restart_without_a_majority() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
     let (cli, archive) = (Cli::of(&cluster), cluster.dir().join("bundle"));
     cluster.nodes()[1].kill().unwrap();
     cluster.nodes()[2].stop().unwrap();
+    // The node's copy of the users lasts a minute.
+    cluster.nodes()[0].wait_log("cannot read the users", 3 * TIMEOUT).await.unwrap();
+    let stale = cluster.dir().join("stale");
+    cli.run(&format!("debug bundle {}", stale.display())).await;
+    assert!(read(&stale, "node-1/warnings.txt").contains("cannot read the users"));
     cluster.nodes()[0].restart().unwrap();
     wait_until("the node's port", TIMEOUT, async || cluster.node_status(NodeId(1)).await).await.unwrap();
     let result = cli.run(&format!("debug bundle {}", archive.display())).await;

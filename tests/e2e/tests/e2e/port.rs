@@ -78,15 +78,20 @@ async fn wait_serving<P: Protocol>(cluster: &Cluster) {
 }
 
 /// Gives the nodes every port that release 0.4 has.
-pub fn with_all_ports(builder: ClusterBuilder) -> ClusterBuilder {
+pub fn with_released_ports(builder: ClusterBuilder) -> ClusterBuilder {
     builder.etcd().redis().aws().set_default("limits.default_deadline_ms", 30_000)
 }
 
-/// Waits until those ports of every running node serve.
+pub fn with_all_ports(builder: ClusterBuilder) -> ClusterBuilder {
+    with_released_ports(builder).s3()
+}
+
+/// Waits until the ports of every running node serve.
 pub async fn wait_all_serving(cluster: &Cluster) {
     wait_serving::<crate::etcd::EtcdApi>(cluster).await;
     wait_serving::<crate::redis::Resp>(cluster).await;
     wait_serving::<crate::aws::AwsJson>(cluster).await;
+    wait_serving::<crate::s3::S3Api>(cluster).await;
 }
 
 /// The seed of a differential test.

@@ -46,9 +46,9 @@ async fn charted(node: &Node, rate: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_is_unready_while_it_is_off_or_its_keyspace_is_detached_or_foreign() {
-    let cluster = Cluster::builder().nodes(1).data_groups(1).redis().aws().start().await.unwrap();
+    let cluster = Cluster::builder().nodes(1).data_groups(1).redis().aws().s3().start().await.unwrap();
     let (cli, node) = (Cli::of(&cluster), &cluster.nodes()[0]);
-    for (port, status) in [("redis", 200), ("aws", 200), ("etcd", 503), ("reddis", 404), ("%ff", 404)] {
+    for (port, status) in [("redis", 200), ("aws", 200), ("s3", 200), ("etcd", 503), ("reddis", 404), ("%ff", 404)] {
         responds(node, &format!("/readyz/{port}"), status, "").await;
     }
     let url = format!("redis://{}", node.redis_address());
@@ -62,6 +62,10 @@ async fn a_port_is_unready_while_it_is_off_or_its_keyspace_is_detached_or_foreig
     shows(&cli, "health", 1, "degraded\n", "sqs clients are refused on node 1: keyspace sqs is detached").await;
     responds(node, "/v1/status", 200, "port_refusing").await;
     cli.text("keyspace attach sqs --timeout 1m").await;
+    cli.text("keyspace detach s3 --timeout 1m").await;
+    responds(node, "/readyz/s3", 503, "").await;
+    shows(&cli, "health", 1, "degraded\n", "s3 clients are refused on node 1: keyspace s3 is detached").await;
+    cli.text("keyspace attach s3 --timeout 1m").await;
 
     restart_without(node, "redis").await;
     responds(node, "/readyz/aws", 200, "").await;

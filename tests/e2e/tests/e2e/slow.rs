@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use crate::aws::{self, dynamodb, sqs};
 use crate::cli::Cli;
-use crate::etcd;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::redis::{self, forwarding, pipeline, text};
+use crate::{etcd, s3};
 
 const SCRIPT: &str = "for i = 1, 2e6 do end return redis.call('incr', KEYS[1])";
 
@@ -94,8 +94,10 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
     let (node, dialer, root) = (cluster.node(NodeId(1)), cluster.dialer(), cluster.client().await.unwrap());
     let (mut redis, etcd) =
         (redis::dial(&dialer, &node.redis_address()).await, etcd::dial(&dialer, &node.etcd_address()));
+    let s3 = s3::Client::new(dialer.clone(), &node.s3_address());
     let aws = aws::Client::new(dialer, &node.aws_address()).with_timeout(3 * TIMEOUT);
-    let grants = ["redis", "etcd", "dynamodb", "sqs"].map(|keyspace| Grant::ReadIn(keyspace.into(), "app".into()));
+    let grants =
+        ["redis", "etcd", "dynamodb", "sqs", "s3"].map(|keyspace| Grant::ReadIn(keyspace.into(), "app".into()));
     root.create_role("app", &[&grants[..], &[Grant::Read("app".into())]].concat()).await.unwrap();
     for (user, roles) in [("ops", &["monitor"][..]), ("dev", &["monitor", "app"]), ("app", &["app"])] {
         root.create_user(user, roles).await.unwrap();
@@ -108,6 +110,8 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
         pipeline(&mut redis, &format!("MULTI; SET {key} secret; EXEC")).await;
         dynamodb(&aws, "CreateTable", aws::table(key, &[("id", "S")])).await;
         sqs(&aws, "CreateQueue", json!({"QueueName": key})).await;
+        s3.put(&format!("/{key}"), "").await;
+        s3.put(&format!("/{key}/k"), "secret").await;
     }
     pipeline(&mut redis, "AUTH secret; SELECT 1; SET app-private secret; SELECT 0").await;
     get(&cluster, "/v1/kv?key=app1").await;
@@ -115,10 +119,17 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
     let [all, own, none] =
         ["root", "dev", "ops"].map(async |user| cli.json(&format!("slow --limit 999 --user {user}")).await);
     let (all, own, none) = tokio::join!(all, own, none);
-    let writes =
-        [("native", "Put"), ("etcd", "Put"), ("redis", "exec"), ("dynamodb", "CreateTable"), ("sqs", "CreateQueue")];
+    let writes = [
+        ("native", "Put"),
+        ("etcd", "Put"),
+        ("redis", "exec"),
+        ("dynamodb", "CreateTable"),
+        ("sqs", "CreateQueue"),
+        ("s3", "PutObject"),
+    ];
     for (protocol, command) in writes {
         for (log, key) in [(&all, Some("private")), (&own, Some("app1")), (&own, None), (&none, None)] {
+            let key = key.map(|name| if protocol == "s3" { format!("{name}/k") } else { name.to_owned() });
             let found = entry(log, json!({"protocol": protocol, "command": command, "user": "root", "key": key}));
             assert!(found["result"] == "ok" && found["key_hidden"] == key.is_none(), "{found}");
             assert!(found["client_address"].is_string() && !phase(found, "commit").is_zero(), "{found}");
@@ -150,7 +161,7 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
             metrics.lines().find_map(|line| line.strip_prefix(&series)).unwrap().parse::<u64>().unwrap()
         })
     };
-    for (result, expected) in [("client_error", [1, 1, 2, 1, 1]), ("server_error", [0, 1, 2, 1, 1])] {
+    for (result, expected) in [("client_error", [1, 1, 2, 1, 1, 1]), ("server_error", [0, 1, 2, 1, 1, 1])] {
         for (keyspace, _) in writes[1..].iter().filter(|_| result == "server_error") {
             root.detach_keyspace(keyspace, "test").await.unwrap();
         }
@@ -160,6 +171,7 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
         pipeline(&mut redis, "LPOP app1; EVAL return{err='TRYAGAIN'} 0").await;
         aws.dynamodb("DescribeTable", json!({"TableName": "absent"})).await.unwrap_err();
         aws.sqs("GetQueueUrl", json!({"QueueName": "absent"})).await.unwrap_err();
+        s3.send("GET", "/absent/k", &[], "").await;
         assert_eq!(counts(result).await, std::array::from_fn(|i| before[i] + expected[i]), "{result}");
     }
     let commands = "CONFIG SET slowlog-log-slower-than -1; SLOWLOG RESET; SLOWLOG LEN";

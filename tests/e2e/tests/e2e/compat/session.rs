@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use super::{LAST_RELEASE, assert_kept, check_kept, port_variables, recorded_lines, recorded_text, released_binary};
-use crate::port::{wait_all_serving, with_all_ports};
+use crate::port::{wait_all_serving, with_released_ports};
 use crate::registered::all_can_move;
 
 /// Lists the path of each value, with and without its type.
@@ -111,7 +111,7 @@ async fn assert_session_is_kept(binary: &Path) {
 }
 
 async fn assert_session_with_ports_is_kept(binary: &Path) {
-    let cluster = start(with_all_ports(Cluster::builder().nodes(1).data_groups(1)), binary).await;
+    let cluster = start(with_released_ports(Cluster::builder().nodes(1).data_groups(1)), binary).await;
     let (etcd, redis) = tokio::try_join!(ReferenceEtcd::start(&[]), ReferenceValkey::start(&[])).unwrap();
     wait_all_serving(&cluster).await;
     let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use super::{Http, assert_passes, token};
 use crate::aws::{self, create_table, dynamodb, sqs, table};
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::{etcd, redis};
+use crate::{etcd, redis, s3};
 
 /// Special in HTML, in a URL and in a shell.
 const MARKUP: &str = "<script>alert('$x&#')</script>";
@@ -30,7 +30,7 @@ impl Shop {
         let cluster = with_all_ports(builder.nodes(1).data_groups(1).with_tls()).start().await.unwrap();
         wait_all_serving(&cluster).await;
         let (root, node) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), &cluster.nodes()[0]);
-        let grants = ["redis", "etcd", "dynamodb", "sqs"]
+        let grants = ["redis", "etcd", "dynamodb", "sqs", "s3"]
             .map(|name| [Grant::ReadIn(name.into(), "shop".into()), Grant::WriteIn(name.into(), "secret".into())]);
         root.create_role("shop", grants.as_flattened()).await.unwrap();
 
@@ -53,11 +53,16 @@ impl Shop {
         let etcd = etcd::dial(&cluster.dialer(), &node.etcd_address());
         let lease = etcd.call(pb::LeaseGrantRequest { id: 0xabc, ttl: 7_000 }).await.unwrap().id;
         let aws = aws::Client::new(cluster.dialer(), &node.aws_address()).with_timeout(TIMEOUT);
+        let s3 = s3::Client::new(cluster.dialer(), &node.s3_address());
+        let encoded: String = MARKUP.bytes().map(|byte| format!("%{byte:02X}")).collect();
         for owner in ["shop", "secret"] {
             let name = format!("{owner}-orders");
             create_table(&aws, table(&name, &[("id", "S")])).await;
             let queue = &sqs(&aws, "CreateQueue", json!({"QueueName": name})).await["QueueUrl"];
+            s3.put(&format!("/{name}"), "").await;
+            s3.put(&format!("/{name}/large"), "long".repeat(150_000)).await;
             for value in [MARKUP, "mistake"] {
+                s3.ok("PUT", &format!("/{name}/{encoded}"), &[("x-amz-tagging", "keep_seconds=never")], value).await;
                 etcd.call(pb::PutRequest { lease, ..etcd::put(format!("{owner}/{MARKUP}"), value) }).await.unwrap();
                 let item = json!({"id": {"S": MARKUP}, "note": {"S": value}});
                 dynamodb(&aws, "PutItem", json!({"TableName": name, "Item": item})).await;
@@ -100,7 +105,7 @@ async fn objects_come_in_pages_of_one_snapshot_and_only_with_the_read_grant() {
     let history = http.ok("GET /v1/objects/history?keyspace=redis&name=shop:gone").await;
     assert_eq!([&history["versions"][0]["object"], &history["versions"][1]["value"]], [&Value::Null, &json!("old")]);
 
-    for keyspace in ["redis", "etcd", "dynamodb", "sqs"] {
+    for keyspace in ["redis", "etcd", "dynamodb", "sqs", "s3"] {
         let list = http.ok(&format!("GET /v1/objects?keyspace={keyspace}")).await.to_string();
         assert!(list.contains("shop") && !list.contains("secret"), "{list}");
         for route in ["?prefix=secret", "/read?name=secret-orders", "/history?name=secret-orders"] {

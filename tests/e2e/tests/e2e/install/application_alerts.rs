@@ -15,7 +15,7 @@ use crate::etcd::{Etcd, put};
 use crate::health::shows;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::port_health::restart_without;
-use crate::{aws, redis};
+use crate::{aws, redis, s3};
 
 /// Repeats `request` until `goal` completes.
 async fn during<T>(goal: impl Future<Output = ()>, mut request: impl AsyncFnMut() -> T) {
@@ -54,6 +54,8 @@ async fn backlogs_a_quota_a_stopped_backup_an_expired_token_and_a_detached_keysp
     }
     cli.text("keyspace quota redis --bytes 1MiB --timeout 1m").await;
     cli.text("keyspace detach etcd --timeout 1m").await;
+    cli.text("keyspace detach s3 --timeout 1m").await;
+    let s3 = s3::Client::new(cluster.dialer(), &node.s3_address());
     let etcd = crate::etcd::dial(&cluster.dialer(), &node.etcd_address());
 
     let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
@@ -62,8 +64,10 @@ async fn backlogs_a_quota_a_stopped_backup_an_expired_token_and_a_detached_keysp
     let shop = aws::Client::new(cluster.certs().dialer(None), &node.aws_address()).with_token(&token);
 
     let alerts = async {
-        prometheus.fires("DroverPortDown", "protocol='etcd'").await;
-        prometheus.fires("DroverPortFailing", "protocol='etcd'").await;
+        for labels in ["protocol='etcd'", "protocol='s3'"] {
+            prometheus.fires("DroverPortDown", labels).await;
+            prometheus.fires("DroverPortFailing", labels).await;
+        }
         prometheus.fires("DroverBackupOld", "repository='prod'").await;
         prometheus.fires("DroverBacklogDeep", "keyspace='redis', queue='jobs'").await;
         prometheus.fires("DroverBacklogOld", "keyspace='sqs', queue='mail'").await;
@@ -71,12 +75,16 @@ async fn backlogs_a_quota_a_stopped_backup_an_expired_token_and_a_detached_keysp
         prometheus.fires("DroverQuotaFull", "keyspace='redis'").await;
         prometheus.fires("DroverTokenExpiring", "user='shop'").await;
     };
-    during(alerts, async || (etcd.call(put("a", "1")).await, shop.sqs("ListQueues", json!({})).await)).await;
+    let requests = async || {
+        tokio::join!(etcd.call(put("a", "1")), s3.send("GET", "/", &[], ""), shop.sqs("ListQueues", json!({})))
+    };
+    during(alerts, requests).await;
     // An expired token is the client's mistake.
     prometheus.wait("absent(ALERTS{alertname='DroverPortFailing', protocol='sqs'})").await;
     assert_exports_application_metrics(&crate::tls::metrics(&cluster, node).await.unwrap());
 
     cli.text("keyspace attach etcd --timeout 1m").await;
+    cli.text("keyspace attach s3 --timeout 1m").await;
     assert_eq!(redis::text(&mut producer, "DEL jobs").await, "1");
     for alert in ["DroverPortDown", "DroverBacklogDeep", "DroverQuotaFull"] {
         prometheus.clears(alert).await;

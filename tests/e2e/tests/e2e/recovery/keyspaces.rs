@@ -47,6 +47,7 @@ async fn recover(replicas: [&[i64]; 3], condition: Condition, expected: &str) {
     }
     for name in ["app", "later"] {
         client.create_keyspace(name, KeyspaceOptions::from_prefix(format!("{name}/")), "test").await.unwrap();
+        client.set_keyspace_quota(name, Some(1 << 20), "test").await.unwrap();
     }
     adopt(&client, "app", 1, |app| app.rows > 0).await;
     client.delete("app/c").await.unwrap();
@@ -63,6 +64,7 @@ async fn recover(replicas: [&[i64]; 3], condition: Condition, expected: &str) {
     apply_and_start(&cluster, &plan).await;
     let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
     assert_eq!(rows(&client, "app").await, expected);
+    assert_eq!(client.keyspace_status("app", false).await.unwrap().quota.unwrap().bytes, 1 << 20);
     client.put("later/k", "new").await.unwrap();
     for (name, expected) in [("later", "k=new"), ("app", expected)] {
         adopt(&client, name, 0, |one| one.state() == KeyspaceState::Complete && !one.holds_gc).await;

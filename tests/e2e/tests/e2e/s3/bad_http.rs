@@ -25,14 +25,14 @@ async fn start(builder: ClusterBuilder) -> (S3, Client) {
     (s3, client)
 }
 
-async fn send_head(s3: &S3, start: &str, headers: &str) -> TcpStream {
+pub(super) async fn send_head(s3: &S3, start: &str, headers: &str) -> TcpStream {
     let mut socket = TcpStream::connect(s3.address(1)).await.unwrap();
     socket.write_all(format!("{start} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n").as_bytes()).await.unwrap();
     socket
 }
 
 /// Reads a response until it has `part`.
-async fn expect(socket: &mut TcpStream, part: &str) -> String {
+pub(super) async fn expect(socket: &mut TcpStream, part: &str) -> String {
     let mut text = String::new();
     while !text.ends_with(part) {
         let byte = tokio::time::timeout(TIMEOUT, socket.read_u8()).await.ok().and_then(Result::ok);
@@ -54,6 +54,15 @@ async fn chunk_rows(s3: &S3) -> Vec<Bytes> {
 
 async fn wait_for(s3: &S3, series: &str, holds: fn(u64) -> bool) {
     wait_metric(&s3.cluster.node(NodeId(1)).admin_address(), series, holds).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checksum_in_a_url_is_verified_unless_it_is_the_placeholder_of_a_presigner() {
+    let (_s3, client) = start(Cluster::builder()).await;
+    let url = |crc| format!("/box/k?x-amz-checksum-crc32={crc}%3D%3D&x-amz-sdk-checksum-algorithm=CRC32");
+    assert_eq!(client.send("PUT", &url("BAAAAA"), &[], "data").await.code(), "BadDigest");
+    client.ok("PUT", &url("AAAAAA"), &[("x-amz-acl", "bucket-owner-full-control")], "data").await;
+    assert_eq!(client.get("/box/k").await.text(), "data");
 }
 
 /// Hazard H95.
@@ -113,6 +122,7 @@ async fn an_unsupported_malformed_or_oversized_request_changes_nothing() {
     for (start, headers, code) in [
         ("PUT /box/k", "Content-Length: 1073741825", "EntityTooLarge"),
         ("PUT /box/k", "Transfer-Encoding: chunked", "MissingContentLength"),
+        ("POST /box?delete", "Transfer-Encoding: chunked", "MissingContentLength"),
         ("PUT /absent/k", "Content-Length: 9", "NoSuchBucket"),
         ("PUT /box/k?uploadId=a&partNumber=1", "Content-Length: 9", "NoSuchUpload"),
         ("POST /box?delete", "Content-Length: 5000000", "MaxMessageLengthExceeded"),
@@ -210,7 +220,7 @@ async fn a_download_that_loses_a_chunk_breaks_its_connection() {
     s3.wait_serving().await;
     assert!(client.try_send("GET", "/box/k", &[], "").await.is_err());
     wait_for(&s3, r#"drover_connections_closed_total{cause="failed_download""#, |closed| closed == 1).await;
-    assert_eq!(client.send("GET", "/box/k", &[("range", "bytes=1048576-")], "").await.status, 503);
+    assert_eq!(client.send("GET", "/box/k", &[("range", "bytes=1048576-")], "").await.status, 500);
 }
 
 #[tokio::test(flavor = "multi_thread")]

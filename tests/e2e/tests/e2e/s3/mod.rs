@@ -2,6 +2,7 @@
 
 mod bad_http;
 mod client;
+mod failures;
 mod operations;
 mod programs;
 mod storage;

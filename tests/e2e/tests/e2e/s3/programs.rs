@@ -107,6 +107,20 @@ fn two_deltalake_writers_commit_each_row_once_as_root() {
 
 #[test]
 #[ignore = "deep tier"]
+fn programs_handle_a_lost_reply_as_the_manual_says_as_root() {
+    confined(async {
+        let s3 = S3::single().await;
+        s3.client(1).put("/work", "").await;
+        for id in ["boto3-s3", "opentofu-s3", "deltalake"] {
+            let mut script = python(id, "lost_reply", &format!("http://{}", s3.address(1)));
+            script.arg(id).env("HOME", s3.cluster.dir());
+            Process::start(script, s3.cluster.dir().join("lost.log")).succeeds(5 * TIMEOUT).await;
+        }
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
 fn restic_backs_up_checks_and_restores_as_root() {
     confined(run(Cluster::builder(), "restic", FAILS_OVER, "work/data/8"));
 }

@@ -15,12 +15,12 @@ use super::{Client, S3, completion, content};
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
-const CHUNK: usize = 512 << 10;
+pub(super) const CHUNK: usize = 512 << 10;
 const DATA: &str = "\0\0d";
-const LONG: Duration = Duration::from_secs(240);
+pub(super) const LONG: Duration = Duration::from_secs(240);
 
 /// Creates the bucket `box`, and returns a client of node 1.
-async fn open(s3: &S3) -> Client {
+pub(super) async fn open(s3: &S3) -> Client {
     cluster_version(&s3.cluster.client().await.unwrap(), OWN_VERSION).await;
     s3.client(1).put("/box", "").await;
     s3.client(1)
@@ -31,7 +31,7 @@ async fn chunk_keys(s3: &S3) -> Vec<Bytes> {
     native.scan(ScanQuery::new(Interval::prefix(DATA))).into_stream().map_ok(|row| row.key).try_collect().await.unwrap()
 }
 
-async fn wait_chunks(s3: &S3, count: u64) {
+pub(super) async fn wait_chunks(s3: &S3, count: u64) {
     let native = s3.native().await;
     let poll = async || match native.count(Interval::prefix(DATA), None).await {
         Ok(found) if found == count => Ok(()),
@@ -40,12 +40,12 @@ async fn wait_chunks(s3: &S3, count: u64) {
     wait_until(&format!("{count} chunks"), 2 * TIMEOUT, poll).await.unwrap();
 }
 
-async fn assert_data(client: &Client, url: &str, data: impl AsRef<[u8]>) {
+pub(super) async fn assert_data(client: &Client, url: &str, data: impl AsRef<[u8]>) {
     assert!(client.get(url).await.body == data.as_ref(), "{url} has other data");
 }
 
 /// Returns the upload's URL and the body that completes it.
-async fn upload(client: &Client, path: &str, data: &[u8]) -> (String, String) {
+pub(super) async fn upload(client: &Client, path: &str, data: &[u8]) -> (String, String) {
     let (url, mut parts) = (client.start_upload(path, &[]).await, Vec::new());
     for (number, part) in (1..).zip(data.chunks((5 << 20) + 1)) {
         parts.push(client.put(&format!("{url}&partNumber={number}"), part).await);
@@ -296,4 +296,21 @@ async fn listings_and_a_buckets_deletion_get_past_100_000_objects_or_tombstones(
     for (url, code) in [("/box/a", ""), ("/box", "BucketNotEmpty"), ("/box/z", ""), ("/box", "")] {
         assert_eq!(client.send("DELETE", url, &[], "").await.code(), code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_lowest_limits_that_a_node_accepts_serve_large_objects_and_the_longest_key() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100).set("txn.max_reads", 100);
+    let builder = builder.set("limits.key_bytes", "3KiB").set("limits.value_bytes", "512KiB");
+    let s3 = S3::start(builder.set("limits.batch_bytes", "1MiB").set("limits.inflight_bytes", "4MiB")).await;
+    let (client, data, path) = (open(&s3).await, content(1, 12 * CHUNK), format!("/box/{}", "%00".repeat(1024)));
+    let (url, parts) = upload(&client, &path, &data).await;
+    client.ok("POST", &url, &[], parts).await;
+    assert_eq!(client.ok("PUT", "/box/copy", &[("x-amz-copy-source", &path)], "").await.all("Message"), [""; 0]);
+    for url in [&path, "/box/copy"] {
+        assert_data(&client, url, &data).await;
+        client.ok("DELETE", url, &[], "").await;
+    }
+    wait_chunks(&s3, 0).await;
 }

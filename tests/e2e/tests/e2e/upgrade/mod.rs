@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::Cli;
 use crate::compat::{LAST_RELEASE, released_binary};
-use crate::port::with_all_ports;
+use crate::port::with_released_ports;
 
 const ACTOR: &str = "test";
 /// The version of this build.
@@ -123,7 +123,7 @@ type Build = (Option<PathBuf>, &'static str);
 
 async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
     let is_deep = old_version == LAST_RELEASE;
-    let cluster = if is_deep { with_all_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
+    let cluster = if is_deep { with_released_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();

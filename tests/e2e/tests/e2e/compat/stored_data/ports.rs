@@ -8,10 +8,10 @@ use tokio::process::Command;
 use super::{finish_move, start_at, unpack};
 use crate::cli::Cli;
 use crate::compat::{port_variables, recorded};
-use crate::port::{wait_all_serving, with_all_ports};
+use crate::port::{wait_all_serving, with_released_ports};
 
 async fn start(builder: ClusterBuilder, archive: &str) -> Cluster {
-    let cluster = with_all_ports(builder).nodes(1).prepare_without_ids().unwrap();
+    let cluster = with_released_ports(builder).nodes(1).prepare_without_ids().unwrap();
     start_at(&cluster, unpack(&recorded("0.4", archive), &cluster)).await;
     wait_all_serving(&cluster).await;
     cluster
