@@ -59,7 +59,10 @@ if [[ -d "$HOME/.cargo/bin" && ":$PATH:" != *":$HOME/.cargo/bin:"* ]]; then
 fi
 
 # Tools that scripts/setup installs without root.
-export PATH="$PATH:$CACHE/tools/bin:$CACHE/minio/bin"
+export PATH="$PATH:$CACHE/tools/bin"
+# The exceptions of the S3 port's differential test fit this release.
+MINIO_RELEASE=2025.01.20.14.49.07
+export PATH="$CACHE/minio-$MINIO_RELEASE/bin:$PATH"
 export NODE_PATH="$CACHE/console/node_modules"
 export PATH="$CACHE/nodejs/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
 ETCD_RELEASE=3.5.16
@@ -131,7 +134,7 @@ build_programs() {
     BIN="$target/$profile"
     options+=("${@/#/--bin=}")
     [[ "$*" != *redis* ]] || options+=(--features drover-testkit/redis)
-    [[ ! "$*" =~ (aws|etcd|resp)-bench|relay ]] || options+=(--package drover-port-bench)
+    [[ ! "$*" =~ (aws|etcd|resp|s3)-bench|relay ]] || options+=(--package drover-port-bench)
     if [[ "$profile" == dist ]]; then
         step "build" cargo build --locked --profile dist "${options[@]}"
         return

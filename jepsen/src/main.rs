@@ -132,6 +132,9 @@ struct RunArgs {
     /// Use the AWS port, with the workloads append, index and fifo.
     #[arg(long, conflicts_with_all = ["etcd", "redis", "watch"])]
     aws: bool,
+    /// Use the S3 port, with the workloads swap, create and overwrite.
+    #[arg(long, conflicts_with_all = ["etcd", "redis", "aws", "watch"])]
+    s3: bool,
     /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
     /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
@@ -304,6 +307,7 @@ impl RunArgs {
             etcd: self.etcd,
             redis: self.redis,
             aws: self.aws,
+            s3: self.s3,
             time_s: self.time,
             min_successes: 0,
             rate: self.rate,

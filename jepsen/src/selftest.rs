@@ -24,7 +24,7 @@ pub struct Mutant {
     pub masking: &'static str,
     /// The number of nodes.
     pub nodes: u64,
-    /// The workload.
+    /// The workload. Those of the S3 port all run together, as in their cell.
     pub workload: Kind,
     /// The faults to inject.
     pub nemeses: &'static [Fault],
@@ -123,6 +123,15 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnExpiryCounts", workload: Kind::Expiry, ..BASE },
     Mutant { guards: "ReadTimestampIssued", workload: Kind::Expiry, ..BASE },
     Mutant { guards: "SettlePoisons", workload: Kind::Settle, ..BASE },
+    Mutant {
+        guards: "ObjectConditionsHold",
+        workload: Kind::Create,
+        rate: 150,
+        net: Some("loopback"),
+        expected: "not-linearizable",
+        time_s: 30,
+        ..BASE
+    },
     Mutant { guards: "NotAfter", probes: &["too-late"], ..LIGHT_PROBED },
     Mutant {
         guards: "OracleProvesLeadership",
@@ -608,8 +617,11 @@ fn texts(of: &[&str]) -> Vec<String> {
 
 /// Builds a mutant's test with the guards in `out` disabled.
 fn test(mutant: &Mutant, seed: u64, out: &str) -> Test {
+    let s3 = Kind::S3.contains(&mutant.workload);
+    let kinds = if s3 { Kind::S3 } else { &[mutant.workload] };
     Test {
-        workloads: vec![mutant.workload.name().to_owned()],
+        workloads: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
+        s3,
         nemeses: mutant.nemeses.to_vec(),
         time_s: mutant.time_s,
         rate: mutant.rate,
@@ -666,7 +678,7 @@ mod tests {
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
     const WITHOUT_MUTANT: &[Guard] = &[
-        // No mutant uses a port, an old release or a revert.
+        // No mutant uses an old release, a revert, or more of a port than S3's conditions.
         Guard::PeerVersionChecked,
         Guard::BodyVerified,
         Guard::ObjectKeysVerbatim,
@@ -697,9 +709,9 @@ mod tests {
         Guard::SweepSparesLive,
         Guard::IndexFollowsItem,
         Guard::ReceiptIsLatest,
-        Guard::ObjectConditionsHold,
         Guard::OnlyWholeBodyPublished,
         Guard::SweptBlobUnpublished,
+        Guard::SweeperSparesObjects,
         Guard::MissingChunkFailsRead,
         Guard::UploadEndsOnce,
         Guard::CompletedPartsMatch,

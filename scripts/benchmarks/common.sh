@@ -5,7 +5,7 @@
 DROVER_NODES=127.0.0.1:12491,127.0.0.1:12492,127.0.0.1:12493
 # shellcheck disable=SC2034  # Used by the benchmarks.
 DROVER_METRICS=127.0.0.1:12501,127.0.0.1:12502,127.0.0.1:12503
-# The endpoints of `start_etcd`, and the etcd, Redis or AWS ports of `start_drover`.
+# The endpoints of `start_etcd`, and the etcd, Redis, AWS or S3 ports of `start_drover`.
 # shellcheck disable=SC2034  # Used by the benchmarks.
 PORT_NODES=127.0.0.1:12471,127.0.0.1:12472,127.0.0.1:12473
 # Nodes reach each other at their ports plus this.
@@ -128,7 +128,7 @@ routes() {
     done
 }
 
-# Starts a new three-node cluster, and waits until every group serves. SERVE=etcd, redis or aws adds those ports.
+# Starts a new three-node cluster, and waits until every group serves. SERVE=etcd, redis, aws or s3 adds those ports.
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
     local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()

@@ -62,7 +62,7 @@ pub fn too_few_successes(history: &[Event], required: usize) -> Option<String> {
 fn is_write(end: &Event) -> bool {
     match &*end.f {
         "txn" => end.value.as_array().into_iter().flatten().any(|step| step[0] != "r"),
-        f => ["write", "transfer", "push", "send", "add"].contains(&f),
+        f => ["write", "transfer", "push", "send", "add", "create"].contains(&f),
     }
 }
 

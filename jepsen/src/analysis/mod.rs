@@ -32,6 +32,7 @@ use crate::{plot, timeline};
 pub use availability::too_few_successes;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
+pub(crate) use required::never_moved;
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
 use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
@@ -142,9 +143,10 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     let timestamps = check::all_timestamps(history);
     let nemeses = actions(history);
     problems.extend(never_happened(test, &nemeses, history));
+    problems.extend(never_moved(test, history));
     problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
-    problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws));
+    problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws && !test.s3));
     problems.extend(too_few_successes(history, test.min_successes));
     // A run that never reached healing ends with its history.
     let healed = if facts.healed_at > 0 { facts.healed_at } else { history.last().map_or(0, |event| event.time) };

@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_checkers::history::Event;
+use drover_checkers::history::{Event, Type};
 
 use super::Actions;
 use crate::nemesis::{AUDIT, Fault, Work};
 use crate::run::Test;
+use crate::workload::{BUCKET, CHUNKS, Kind};
+
+/// Until this many large objects are written, a route of chunks may well be empty.
+const OBJECTS_BEFORE_MOVES: usize = 10;
 
 /// Reports the requested faults, targets and probes that never happened.
 pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, history: &[Event]) -> Vec<String> {
@@ -15,6 +19,25 @@ pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, h
     let targets = without_action("target", &test.targets, history);
     let probes = without_action("probe", &test.probes, history);
     faults.chain(targets).chain(probes).chain(never_shrunk(history)).chain(never_planned(test, history)).collect()
+}
+
+/// Reports a run with moves and large S3 objects that did not move both objects and chunks.
+pub(crate) fn never_moved(test: &Test, history: &[Event]) -> Option<String> {
+    let workload = Kind::Overwrite.name();
+    if !test.nemeses.contains(&Fault::Move) || !test.workloads.iter().any(|name| name == workload) {
+        return None;
+    }
+    let mut written = 0;
+    let later = history.iter().skip_while(|event| {
+        written +=
+            usize::from(event.kind == Type::Ok && event.f == "write" && event.workload.as_deref() == Some(workload));
+        written < OBJECTS_BEFORE_MOVES
+    });
+    let moves = later.filter(|event| event.f == "start-move" && event.value["outcome"] == "installed");
+    let starts: Vec<_> = moves.filter_map(|event| event.value["what"]["start"].as_str()).collect();
+    let rows = [("objects", BUCKET.to_owned()), ("chunks", CHUNKS.escape_ascii().to_string())];
+    let (name, _) = rows.iter().find(|(_, prefix)| !starts.iter().any(|start| start.contains(prefix)))?;
+    Some(format!("no range of {name} moved"))
 }
 
 /// Counts the planner's work.
@@ -55,11 +78,28 @@ fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
-    use drover_checkers::history::Recorder;
+    use drover_checkers::history::{ClientInfo, Completion, Recorder};
     use serde_json::json;
 
     use super::*;
     use crate::analysis::actions;
+
+    #[test]
+    fn objects_and_chunks_must_both_move_after_they_are_written() {
+        let test = Test { workloads: vec!["overwrite".into()], nemeses: vec![Fault::Move], ..Test::default() };
+        let (recorder, chunks) = (Recorder::new(), r"s3\x00\x00dU");
+        let moved = |outcome: &str, start: &str| {
+            recorder.nemesis("start-move", json!({"outcome": outcome, "what": {"start": start}}));
+            never_moved(&test, &recorder.history())
+        };
+        assert_eq!(moved("installed", chunks).unwrap(), "no range of objects moved");
+        for _ in 0..OBJECTS_BEFORE_MOVES {
+            recorder.end(&ClientInfo::new(0, "overwrite"), "write", Completion::ok(json!({})));
+        }
+        assert_eq!(moved("installed", "s3objects/k").unwrap(), "no range of chunks moved");
+        assert!(moved("unclear", chunks).is_some());
+        assert_eq!(moved("installed", chunks), None);
+    }
 
     #[test]
     fn the_planner_must_do_every_kind_of_work() {

@@ -12,6 +12,7 @@ mod expiry;
 mod fifo;
 mod index;
 mod monotonic;
+pub(crate) mod objects;
 mod once;
 mod pairs;
 mod queue;
@@ -90,6 +91,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Stream => stream::check(&ops),
         Kind::Index => index::check(&ops),
         Kind::Fifo => fifo::check(&ops).into(),
+        Kind::Swap | Kind::Create | Kind::Overwrite => objects::check(kind, &own, budget),
         // `etcd::check` checks it, together with the watch events.
         Kind::Lease => Report::default(),
     };

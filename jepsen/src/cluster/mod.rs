@@ -66,7 +66,7 @@ pub struct Plan {
     pub preload: bool,
     /// Whether nodes require TLS. Clients then connect as `root`.
     pub tls: bool,
-    /// The protocol whose port the nodes open: `etcd`, `redis` or `aws`.
+    /// The protocol whose port the nodes open: `etcd`, `redis`, `aws` or `s3`.
     pub protocol: Option<&'static str>,
 }
 

@@ -64,6 +64,7 @@ impl Nemesis {
         let job = self.client.start_move(&request, ACTOR).await.map_err(|error| anyhow!("{error}"))?;
         let id = JobId(job.job_id);
         let mut what = json!({"job": job.job_id, "source": job.source_group, "target": job.target_group});
+        what["start"] = job.start.escape_ascii().to_string().into();
         if fault == Fault::Move && rng.random_ratio(1, 3) {
             what[SECOND] = self.second_move(&job, &request).await.into();
         }

@@ -26,7 +26,7 @@ pub struct Addresses {
     pub advertise: String,
     /// The address for health checks and metrics.
     pub admin: String,
-    /// The address for etcd, Redis or AWS clients.
+    /// The address for etcd, Redis, AWS or S3 clients.
     pub protocol: String,
 }
 

@@ -34,8 +34,8 @@ use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
-    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, Watchers, bound_to,
-    final_reads, set_splits, set_up,
+    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
+    bound_to, final_reads, set_splits, set_up,
 };
 use crate::{diagnostic, edn};
 
@@ -75,6 +75,9 @@ pub struct Test {
     /// Whether workloads use the AWS port. It excludes the other ports and `watch`.
     #[serde(default)]
     pub aws: bool,
+    /// Whether workloads use the S3 port. It excludes the other ports and `watch`.
+    #[serde(default)]
+    pub s3: bool,
     /// The duration in seconds.
     pub time_s: u64,
     /// The fewest successful operations of a valid run. The faults continue past `time_s` until there are that many.
@@ -125,7 +128,8 @@ impl Test {
 
     /// The protocol of the workloads, unless it is the native one.
     fn protocol(&self) -> Option<&'static str> {
-        self.etcd.then_some("etcd").or(self.redis.then_some("redis")).or(self.aws.then_some("aws"))
+        let ports = [(self.etcd, "etcd"), (self.redis, "redis"), (self.aws, "aws"), (self.s3, "s3")];
+        ports.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
 
     fn adopts(&self) -> bool {
@@ -191,8 +195,9 @@ impl Test {
         let (valid, with) = match self.protocol() {
             Some("etcd") => (Kind::ETCD, "with --etcd"),
             Some("redis") => (Kind::REDIS, "with --redis"),
+            Some("s3") => (Kind::S3, "with --s3"),
             Some(_) => (Kind::AWS, "with --aws"),
-            None => (Kind::NATIVE, "without --etcd, --redis or --aws"),
+            None => (Kind::NATIVE, "without --etcd, --redis, --aws or --s3"),
         };
         let known = valid.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
         let kinds = self.workloads.iter().map(|name| {
@@ -363,6 +368,7 @@ async fn drive(
         etcd: None,
         redis: None,
         aws: None,
+        s3: None,
         turn: 0,
         prefix: test.prefix(),
     };
@@ -385,6 +391,10 @@ async fn drive(
     if test.aws {
         let (aws, keys) = AwsClient::prepare(cluster, &client, kinds).await?;
         (sides[0].aws, sampled) = (Some(aws), keys);
+    }
+    if test.s3 {
+        let (s3, keys) = S3Client::prepare(cluster, &client).await?;
+        (sides[0].s3, sampled) = (Some(s3), keys);
     }
     // Watchers start before the first write, so that events alone make up their copies.
     let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };
@@ -412,17 +422,19 @@ async fn drive(
             let etcd = side.etcd.as_ref().map(|etcd| etcd.pinned(node));
             let redis = side.redis.as_ref().map(|redis| redis.pinned(node));
             let aws = side.aws.as_ref().map(|aws| aws.pinned(node));
+            let s3 = side.s3.as_ref().map(|s3| s3.pinned(node));
             let worker = Worker {
                 kind: *kind,
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, etcd, redis, aws, turn: number, ..side.clone() },
+                clients: Clients { own, etcd, redis, aws, s3, turn: number, ..side.clone() },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),
                 traffic: Arc::clone(&traffic),
-                pause: Duration::from_secs_f64((test.clients * kinds.len() as u64) as f64 / test.rate.max(1) as f64),
+                pause: Duration::from_secs_f64((test.clients * kinds.len() as u64) as f64 / test.rate.max(1) as f64)
+                    * kind.cost(),
             };
             clients.spawn(worker.run(halt.clone()));
         }

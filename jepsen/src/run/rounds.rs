@@ -12,9 +12,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
-use crate::analysis::{actions, too_few_successes};
+use crate::analysis::{actions, never_moved, too_few_successes};
+use crate::check::objects::missing_race;
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
+use crate::workload::Kind;
 
 /// The duration of a round.
 const ROUND: Duration = Duration::from_secs(30);
@@ -84,7 +86,7 @@ pub(super) async fn run_nemeses(
             let is_long = test.watch || test.nemeses.iter().any(|fault| matches!(fault, Fault::Adopt | Fault::Merge));
             let overtime = if is_long { time.max(LONG_OVERTIME) } else { time };
             stop.run_until_cancelled(wait_for_all(nemeses, overtime)).await;
-            stop.run_until_cancelled(wait_for_successes(recorder, test.min_successes)).await;
+            stop.run_until_cancelled(wait_for_coverage(recorder, test)).await;
         }
         breaking.cancel();
         loop {
@@ -123,11 +125,22 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
     }
 }
 
-/// Extends the run, with its faults, until enough operations have succeeded.
-async fn wait_for_successes(recorder: &Recorder, required: usize) {
+/// Extends the run, with its faults, until enough operations have succeeded. A run with such a minimum also waits for
+/// the races and moves that the S3 workloads require.
+async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     const OVERTIME: Duration = Duration::from_secs(300);
     let until = Instant::now() + OVERTIME;
-    while Instant::now() < until && too_few_successes(&recorder.history(), required).is_some() {
+    let is_lacking = || {
+        let history = recorder.history();
+        too_few_successes(&history, test.min_successes).is_some()
+            || never_moved(test, &history).is_some()
+            || test
+                .workloads
+                .iter()
+                .filter_map(|name| Kind::by_name(name))
+                .any(|kind| missing_race(kind, &history).is_some())
+    };
+    while test.min_successes > 0 && Instant::now() < until && is_lacking() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }

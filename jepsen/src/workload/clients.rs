@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Interval};
 use drover_workloads::{WorkloadClient, unexpected_value};
 
-use super::{AwsClient, EtcdClient, Gateways, RedisClient};
+use super::{AwsClient, EtcdClient, Gateways, RedisClient, S3Client};
 
 /// The connections of one workload client.
 #[derive(Debug, Clone)]
@@ -21,6 +21,8 @@ pub struct Clients {
     pub redis: Option<RedisClient>,
     /// The client of the AWS port, if the workloads use that.
     pub aws: Option<AwsClient>,
+    /// The client of the S3 port, if the workloads use that.
+    pub s3: Option<S3Client>,
     /// A deterministic counter that selects the next gateway.
     pub turn: u64,
     /// Precedes every key in requests. The history omits it, so that both sides of an adoption name a key alike.
@@ -55,6 +57,10 @@ impl Clients {
 
     pub(super) fn aws(&self) -> &AwsClient {
         self.aws.as_ref().expect("`Test::kinds` requires the AWS port")
+    }
+
+    pub(super) fn s3(&self) -> &S3Client {
+        self.s3.as_ref().expect("`Test::kinds` requires the S3 port")
     }
 
     /// Whether the connections use a keyspace other than `default`.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use drover_checkers::bank::ACCOUNTS;
-use drover_checkers::register::{Action, Reply, Seen};
+use drover_checkers::register::{Action, Expect, Reply, Seen};
 use drover_workloads::choose_expectation;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -168,6 +168,7 @@ impl Generator {
             Kind::Index => self.index(),
             Kind::Fifo => self.fifo(),
             Kind::Stream => self.stream(),
+            Kind::Swap | Kind::Create | Kind::Overwrite => self.object(),
             Kind::Once => {
                 let key = self.range("once", self.unique());
                 Request { f: "once", value: json!({"key": key, "named": self.rng.random_bool(0.5)}) }
@@ -270,6 +271,21 @@ impl Generator {
         Request { f, value: json!({"key": key, "action": action}) }
     }
 
+    /// A `swap` client stays with a key for a while, so that its ETag may be current. The others all share one key.
+    fn object(&mut self) -> Request {
+        let range = if self.kind == Kind::Swap { self.client + self.drawn / 10 } else { self.keys };
+        let (value, seen) = (self.unique(), self.last.take().and_then(|seen| seen.value));
+        let cas = |expect, update| Action::Cas { expect, update };
+        let (f, action) = match (self.kind, seen, self.rng.random_range(0..10)) {
+            (Kind::Create, ..) if self.in_keys == 1 => ("create", cas(Expect::Absent, Some(value))),
+            (Kind::Create, _, 0) | (Kind::Swap, None, 0) => ("create", cas(Expect::Absent, Some(value))),
+            (Kind::Swap, Some(seen), dice) => ("cas", cas(Expect::Value(seen), (dice > 0).then_some(value))),
+            (Kind::Swap, None, 1) | (Kind::Overwrite, _, 0..3) => ("write", Action::Write { value }),
+            _ => ("read", Action::Read),
+        };
+        Request { f, value: json!({"key": object(self.kind, range, self.keys), "action": action}) }
+    }
+
     fn expiry(&mut self) -> Request {
         let n = self.rng.random_range(0..EXPIRING);
         let key = expiring(self.keys, n);
@@ -358,6 +374,12 @@ fn expiring(set: u64, n: u64) -> String {
         _ => c,
     };
     format!("{range}/expiry/{set:06}/{n:02}")
+}
+
+/// Returns the key of a set's S3 object in one of the ranges, which count in a cycle.
+pub(super) fn object(kind: Kind, range: u64, set: u64) -> String {
+    let range = RANGES[usize::try_from(range).expect("a run is short") % RANGES.len()];
+    format!("{range}/{}/{set:06}", kind.name())
 }
 
 /// Returns all `expiry` keys of one set.

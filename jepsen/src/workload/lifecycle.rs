@@ -9,7 +9,7 @@ use drover_client::Error;
 use serde_json::{Value, json};
 
 use super::aws::fifo::drain;
-use super::generate::Request;
+use super::generate::{Request, object};
 use super::perform::{account, perform};
 use super::redis::stream;
 use super::{Clients, Kind};
@@ -85,6 +85,10 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::Register => read("reg"),
         Kind::Delete => read("del"),
         Kind::Stale => read("stale"),
+        Kind::Swap => read("swap"),
+        Kind::Create | Kind::Overwrite => sets
+            .map(|n| Request { f: "read", value: json!({"key": object(kind, n, n), "action": Action::Read}) })
+            .collect(),
         Kind::Bank => ["read", "scan"].map(|f| Request { f, value: Value::Null }).to_vec(),
         Kind::Set => sets.map(|n| Request { f: "read", value: json!([n, null]) }).collect(),
         Kind::Once => vec![Request { f: "holds", value: Value::Null }],

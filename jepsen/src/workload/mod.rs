@@ -2,8 +2,8 @@
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
 //! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
-//! needs the etcd port, `queue` and `stream` the Redis port, `index` and `fifo` the AWS port, and the others use
-//! features of the native client.
+//! needs the etcd port, `queue` and `stream` the Redis port, `index` and `fifo` the AWS port, `swap`, `create` and
+//! `overwrite` the S3 port, and the others use features of the native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
@@ -18,6 +18,7 @@ mod once;
 mod perform;
 mod redis;
 mod rotation;
+mod s3;
 mod settle;
 mod watch;
 
@@ -32,6 +33,8 @@ pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;
 pub(crate) use perform::set_prefix;
 pub use redis::{REDIS_KEYSPACE, RedisClient};
+pub use s3::S3Client;
+pub(crate) use s3::{BUCKET, CHUNKS};
 pub use watch::Watchers;
 
 /// A workload.
@@ -77,11 +80,17 @@ pub enum Kind {
     Fifo,
     /// Adds to Redis streams, whose consumer groups read, claim and acknowledge the entries.
     Stream,
+    /// Reads of S3 objects, and puts and deletes with `If-Match` on what was read.
+    Swap,
+    /// Racing puts of a new S3 object with `If-None-Match: *`, and reads of it.
+    Create,
+    /// Puts and reads of an S3 object of several chunks.
+    Overwrite,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 20] = [
+    pub const ALL: [Kind; 23] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -102,15 +111,20 @@ impl Kind {
         Kind::Index,
         Kind::Fifo,
         Kind::Stream,
+        Kind::Swap,
+        Kind::Create,
+        Kind::Overwrite,
     ];
     /// The workloads that run through the native client.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 5).0;
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 8).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
     /// The workloads that run through the Redis port.
     pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue, Kind::Stream];
     /// The workloads that run through the AWS port.
     pub const AWS: &[Kind] = &[Kind::Append, Kind::Index, Kind::Fifo];
+    /// The workloads that run through the S3 port.
+    pub const S3: &[Kind] = &[Kind::Swap, Kind::Create, Kind::Overwrite];
 
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
@@ -135,6 +149,9 @@ impl Kind {
             Kind::Index => "index",
             Kind::Fifo => "fifo",
             Kind::Stream => "stream",
+            Kind::Swap => "swap",
+            Kind::Create => "create",
+            Kind::Overwrite => "overwrite",
         }
     }
 
@@ -148,13 +165,18 @@ impl Kind {
         matches!(self, Kind::Append | Kind::Wr | Kind::Bank | Kind::Predicate | Kind::Expiry)
     }
 
+    /// Returns how many operations of the run's rate each of its own counts as.
+    pub fn cost(self) -> u32 {
+        if self == Kind::Overwrite { 10 } else { 1 }
+    }
+
     /// Returns how many operations a client runs per key set, or `None` if keys never rotate. A rotating key gets at
     /// most 200.
     pub fn operations_per_keys(self, clients: u64) -> Option<u64> {
         let all = match self {
-            Kind::Append | Kind::Wr => 120,
-            Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry => 200,
-            Kind::LongFork | Kind::Lease => 40,
+            Kind::Append | Kind::Wr | Kind::Overwrite => 120,
+            Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry | Kind::Swap => 200,
+            Kind::LongFork | Kind::Lease | Kind::Create => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,

@@ -46,6 +46,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Once => once(clients, request).await,
         Kind::Index => index(clients.aws(), request).await,
         Kind::Fifo => fifo(clients.aws(), request).await,
+        Kind::Swap | Kind::Create | Kind::Overwrite => clients.s3().perform(kind, &request.value).await,
         Kind::Queue => queue(clients.redis(), request).await,
         Kind::Stream => stream(clients.redis(), request).await,
         Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,

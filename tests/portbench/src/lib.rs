@@ -1,4 +1,4 @@
-//! What the load generators of `scripts/bench etcd`, `redis` and `aws` share.
+//! What the load generators of `scripts/bench etcd`, `redis`, `aws` and `s3` share.
 //!
 //! A run makes one measurement and prints it as JSON. It checks the responses and never retries: an error, a wrong count
 //! or a missing event fails the run.

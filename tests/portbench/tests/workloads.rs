@@ -1,8 +1,9 @@
-//! Runs each workload briefly against a real etcd or Valkey, and the relay.
+//! Runs each workload briefly against a real etcd, Valkey or MinIO, and the relay.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use drover_minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
 use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::valkey::ReferenceValkey;
@@ -49,6 +50,23 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
     assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
     assert_eq!(count("leases --keys 7"), Ok(7));
+}
+
+#[test]
+fn each_s3_workload_counts_what_it_measures_and_rejects_wrong_responses_on_minio() {
+    let minio = Minio::start();
+    let count = |arguments: &str| {
+        let arguments = format!("{arguments} --keys 5 --page 4 --access-key {ACCESS_KEY} --secret-key {SECRET_KEY}");
+        run(env!("CARGO_BIN_EXE_drover-s3-bench"), minio.endpoint().trim_start_matches("http://"), &arguments)
+    };
+    assert!(count("get").unwrap_err().contains("404"));
+    assert_eq!(count("fill"), Ok(5));
+    for workload in ["get", "list", "put"] {
+        assert!(count(workload).unwrap() >= 1, "{workload}");
+    }
+    assert!(count("get --value-bytes 4095").unwrap_err().contains("the wrong content"));
+    assert!(count("get --value-bytes 4097").unwrap_err().contains("too short"));
+    assert!(count(&format!("list --bucket {BUCKET}")).unwrap_err().contains("the wrong keys"));
 }
 
 #[tokio::test]
