@@ -2,7 +2,7 @@
 //!
 //! A move sends the files ahead, so only a replica that was slow, down or not yet a member fetches one.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_datadir::disk::DiskState;
@@ -20,9 +20,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// A replica that holds back refuses uncommitted entries for this many seconds of each period.
-const REFUSAL_S: u64 = 2;
-const PERIOD_S: u64 = 20;
+/// A replica that holds back refuses uncommitted entries for this long at the start of each period.
+const REFUSAL: Duration = Duration::from_secs(2);
+const PERIOD: Duration = Duration::from_secs(20);
 
 /// Fetches one replica's missing files from its leader.
 pub struct TableFetcher {
@@ -31,12 +31,12 @@ pub struct TableFetcher {
     disk: watch::Receiver<DiskState>,
     /// A leader resends a request that takes long, and both requests would fetch the same file.
     fetching: Mutex<()>,
-    first_refusal: OnceLock<Instant>,
+    period_start: parking_lot::Mutex<Option<Instant>>,
 }
 
 impl TableFetcher {
     pub fn new(group: Arc<Group>, peers: Arc<PeerPool>, disk: watch::Receiver<DiskState>) -> Self {
-        Self { group, peers, disk, fetching: Mutex::default(), first_refusal: OnceLock::new() }
+        Self { group, peers, disk, fetching: Mutex::default(), period_start: None.into() }
     }
 
     /// Returns once the request's files are durable here, and kept until their entries are purged. The files of
@@ -68,7 +68,7 @@ impl TableFetcher {
     /// Only an entry that commits without this replica leads to a snapshot. If none does, the majority needs it to append.
     fn may_refuse(&self, index: u64, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let is_committed = request.leader_commit.is_some_and(|commit| commit.index >= index);
-        is_committed || self.first_refusal.get_or_init(Instant::now).elapsed().as_secs() % PERIOD_S < REFUSAL_S
+        is_committed || refuses_at(Instant::now(), &mut self.period_start.lock())
     }
 
     async fn fetch(&self, leader: NodeId, id: TableId, entry_index: u64) -> Result<(), Error> {
@@ -84,5 +84,24 @@ impl TableFetcher {
             offset = self.group.write_table(id, offset, response.data).await?;
         }
         Ok(())
+    }
+}
+
+/// A period starts with an entry. On a fixed schedule, the regular entries of an idle group could miss every refusal.
+fn refuses_at(now: Instant, period_start: &mut Option<Instant>) -> bool {
+    period_start.take_if(|start| now - *start >= PERIOD);
+    now - *period_start.get_or_insert(now) < REFUSAL
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_that_come_every_ten_seconds_are_refused_again() {
+        let (first, mut period_start) = (Instant::now(), None);
+        let mut seconds = vec![0, 1, 3, 13, 23, 24, 25, 35, 45];
+        seconds.retain(|second| refuses_at(first + Duration::from_secs(*second), &mut period_start));
+        assert_eq!(seconds, [0, 1, 23, 24, 45]);
     }
 }
