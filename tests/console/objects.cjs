@@ -99,7 +99,7 @@ async function run(page) {
   await shows(card("Content"), /In flight 0 .* mistake \d.*s 0$/);
 
   await choose("s3");
-  await check("Objects", /script> object 7 B .*never shop-orders\/large object 58\d.* KiB/, "s3");
+  await check("Objects", /script> object 7 B \w{32} shop-orders\/large object 58\d.* KiB/, "s3");
   await visit("shop-orders/large");
   await check("Content", "longlong", "s3-large");
   await visit("s3");

@@ -38,7 +38,8 @@ def boto3_succeeds() -> None:
     import boto3
 
     boto3.client("s3").put_object(Bucket="work", Key="lock", Body=bytes(4096), IfNoneMatch="*")
-    assert ids[0] and ids[:] == [ids[0]] * 2, ids
+    assert ids[0]
+    assert ids[:] == [ids[0]] * 2, ids
 
 
 def opentofu_gets_and_releases_its_lock() -> None:

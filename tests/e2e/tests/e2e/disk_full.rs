@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    pub fn mount(path: &Path, megabytes: u32) -> Self {
+    pub fn mount(path: &Path, megabytes: u64) -> Self {
         std::fs::create_dir_all(path).unwrap();
         let options = format!("size={megabytes}m");
         let status = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(path).status().unwrap();

@@ -14,6 +14,8 @@ use crate::port::{wait_all_serving, with_all_ports};
 use crate::redis::{dial, text};
 
 const RESERVE_MEGABYTES: u64 = 64;
+/// Holds 30 MB of jobs three times: in the log, in the store and in a running compaction.
+const USABLE_MEGABYTES: u64 = 120;
 /// Free space at which only producers are refused.
 const FULL_MEGABYTES: u64 = 62;
 
@@ -26,10 +28,18 @@ struct Small {
 
 impl Small {
     async fn start(builder: ClusterBuilder) -> Self {
-        let builder = with_all_ports(builder).set("disk.reserve_bytes", (RESERVE_MEGABYTES << 20).cast_signed());
+        Self::with_reserve(builder, RESERVE_MEGABYTES).await
+    }
+
+    async fn with_reserve(builder: ClusterBuilder, megabytes: u64) -> Self {
+        let builder = with_all_ports(builder).set("disk.reserve_bytes", (megabytes << 20).cast_signed());
         let builder = builder.set("disk.check_interval_ms", 50).set("storage.raftlog_file_bytes", 2 << 20);
         let cluster = builder.prepare().unwrap();
-        let disks = cluster.nodes().iter().map(|node| SmallDisk::mount(node.data_dir(), 160)).collect();
+        let disks = cluster
+            .nodes()
+            .iter()
+            .map(|node| SmallDisk::mount(node.data_dir(), megabytes + USABLE_MEGABYTES))
+            .collect();
         cluster.start_all(TIMEOUT).await.unwrap();
         wait_all_serving(&cluster).await;
         Self { cluster, disks }

@@ -11,14 +11,15 @@ use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::Small;
+use super::{RESERVE_MEGABYTES, Small};
 use crate::redis::{call, show, text};
 
 /// The Raft log keeps its default limits, which exceed the disk.
-async fn start(nodes: u64) -> Small {
+async fn start(nodes: u64, reserve_megabytes: u64) -> Small {
     let builder = Cluster::builder().nodes(nodes).data_groups(1).set("storage.gc_retention_ms", 10_000);
     let builder = builder.set("limits.default_deadline_ms", 10_000);
-    Small::start(builder.set("storage.flush_interval_ms", 2_000).set("storage.write_buffer_bytes", 8 << 20)).await
+    let builder = builder.set("storage.flush_interval_ms", 2_000).set("storage.write_buffer_bytes", 8 << 20);
+    Small::with_reserve(builder, reserve_megabytes).await
 }
 
 /// 50 KB that do not compress.
@@ -60,7 +61,8 @@ async fn consume(client: &mut Client, numbers: Range<u64>, mut on_refusal: impl 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_backlog_that_filled_every_disk_is_drained_despite_a_restart_as_root() {
-    let small = start(3).await;
+    // A compaction may rewrite the whole replica, so the manual asks for a reserve of twice its size.
+    let small = start(3, 240).await;
     let jobs = produce(&mut small.redis(2).await, 0..4_000).await;
     assert!((500..4_000).contains(&jobs), "{jobs} jobs");
     small.cluster.node(NodeId(1)).restart().unwrap();
@@ -75,7 +77,7 @@ async fn a_backlog_that_filled_every_disk_is_drained_despite_a_restart_as_root()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn consumers_resume_after_using_up_their_part_of_the_reserve_as_root() {
-    let small = start(1).await;
+    let small = start(1, RESERVE_MEGABYTES).await;
     let mut client = small.redis(1).await;
     assert_eq!(produce(&mut client, 0..600).await, 600);
     // The log's 30 MB come back first, although nothing was deleted.
@@ -98,7 +100,7 @@ async fn consumers_resume_after_using_up_their_part_of_the_reserve_as_root() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_sweeper_frees_a_list_that_is_deleted_on_a_full_disk_as_root() {
-    let small = start(1).await;
+    let small = start(1, RESERVE_MEGABYTES).await;
     let mut client = small.redis(1).await;
     // The log fills the disk before the list does.
     let mut jobs = 0;
