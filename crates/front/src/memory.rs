@@ -65,8 +65,17 @@ impl Memory {
     /// Like [`Memory::charge_response`], for a response that a protocol may have computed without reading anything. A
     /// full response pool holds back only reads, so any excess is charged as a request, which refuses further work.
     pub fn charge_computed_response(&self, bytes: usize) -> Charge {
-        let is_overdrawn = self.responses().used_bytes() > self.responses().capacity();
-        if is_overdrawn { self.requests().force(bytes) } else { self.charge_response(bytes) }
+        if self.are_responses_overdrawn() { self.requests().force(bytes) } else { self.charge_response(bytes) }
+    }
+
+    /// Refuses work that takes no charge while it runs, once unread responses have filled both pools.
+    pub(crate) fn admit_uncharged(&self) -> Result<(), Error> {
+        let is_full = self.are_responses_overdrawn() && self.are_requests_exhausted();
+        if is_full { Err(self.requests().refuse()) } else { Ok(()) }
+    }
+
+    fn are_responses_overdrawn(&self) -> bool {
+        self.responses().used_bytes() > self.responses().capacity()
     }
 
     /// Waits for the memory of a response that the protocol has assembled. It must be charged as a request meanwhile.

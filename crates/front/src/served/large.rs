@@ -38,7 +38,8 @@ impl Attachment {
     /// Waits until the node has no other large transaction.
     ///
     /// # Errors
-    /// If the cluster version must be read, and the catalog is unavailable.
+    /// `OVERLOADED` if unread responses fill the node's memory. Also if the cluster version must be read, and the catalog
+    /// is unavailable.
     pub async fn large(&self) -> Result<Large, Error> {
         let mut limits = *self.limits();
         if self.has_version(CHUNKS_SINCE).await? {
@@ -47,8 +48,12 @@ impl Attachment {
             limits.batch_bytes *= BYTES_FACTOR;
         }
         let _span = trace::span(Phase::Queue);
-        let turn = Arc::clone(&self.background().memory().ingress().budget().large).acquire_owned();
-        Ok(Large { attachment: self.clone(), limits, _permit: turn.await.expect("the semaphore is never closed") })
+        let memory = self.background().memory().clone();
+        let turn = Arc::clone(&memory.ingress().budget().large).acquire_owned();
+        let permit = turn.await.expect("the semaphore is never closed");
+        // A response outlives its turn, so the turn alone would not bound those that no client reads.
+        memory.admit_uncharged()?;
+        Ok(Large { attachment: self.clone(), limits, _permit: permit })
     }
 }
 
