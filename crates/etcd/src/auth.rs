@@ -1,4 +1,5 @@
-//! etcd's authentication with Drover's users. A password is a Drover token, and so is the token that it buys.
+//! etcd's authentication, backed by Drover's users. The password is a Drover token, and `Authenticate` returns that
+//! same token as the auth token.
 
 use drover_front::{Connection, Credentials, Operation, Session};
 use drover_socket::ConnectionInfo;
@@ -13,7 +14,7 @@ pub(crate) async fn session(connection: &Connection, info: &ConnectionInfo, head
     identify(info, headers, |credentials| connection.authenticate(credentials)).await
 }
 
-/// Admits a caller that was a user when the node last reached the catalog.
+/// Authenticates the caller against the node's last known list of users, so it works without a quorum.
 pub(crate) async fn admit_by_last_known(
     connection: &Connection,
     info: &ConnectionInfo,
@@ -41,7 +42,8 @@ async fn identify<'a, T, F: Future<Output = Result<T, drover_kv::Error>>>(
     })
 }
 
-/// Ignores the call's own token, which a client that authenticates again may still send.
+/// Handles `Authenticate`. It ignores the token in the call's metadata, because a client that is authenticating again
+/// may still send its old one.
 pub(crate) async fn authenticate(
     node: &Node,
     connection: &Connection,
@@ -62,11 +64,12 @@ pub(crate) async fn authenticate(
 }
 
 pub(crate) async fn status(node: &Node, call: &Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
-    // A token outlasts changes to the users, so clients need not see a new revision.
+    // `auth_revision` is constant: unlike etcd's tokens, Drover's stay valid when users or roles change.
     Ok(pb::AuthStatusResponse { header: call.header().await?, enabled: node.enforces, auth_revision: 1 })
 }
 
-/// Reports refused credentials as `wording`, since a client answers `invalid auth token` by authenticating again.
+/// Replaces an `invalid auth token` error with `wording`. Clients react to the former by authenticating again, which
+/// would not help here.
 fn reword(cause: drover_kv::Error, wording: Error) -> Error {
     match Error::from(cause) {
         error if error == Error::INVALID_TOKEN => Error { cause: error.cause, ..wording },

@@ -17,10 +17,13 @@ use crate::{Error, Result, Store, View, pb};
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
 
-/// Dropping a call releases the charge of its rows, so it must last until its response is charged.
+/// The context of one request, through which a handler reads and writes.
+///
+/// The rows that it has read are charged to the node's memory budget until it is dropped, so keep it until the encoded
+/// response has its own charge.
 pub(crate) struct Call {
     pub store: Arc<Store>,
-    /// Bound to the store's attachment.
+    /// The caller's session. Its requests fail once the keyspace is detached from the etcd port.
     pub session: Session,
     pub deadline: Instant,
     pub held: Mutex<Held>,
@@ -42,8 +45,8 @@ impl Call {
         Self::bound(self.session.clone(), Arc::clone(&self.store), None)
     }
 
-    /// A call with the same deadline that may also read what its caller may write. Use [`Call::check`] on whatever the
-    /// response reveals.
+    /// A call with the same deadline that may also read the keys that its caller may only write, because a put must
+    /// read the old row. Use [`Call::check`] on any key that the response reveals.
     pub fn for_update(&self) -> Self {
         let call = Self::bound(self.session.for_update(), Arc::clone(&self.store), self.timeout());
         if self.held.lock().deferred.is_some() {
@@ -52,7 +55,8 @@ impl Call {
         call
     }
 
-    /// A call with the same deadline whose writes a full disk admits for as long as it can.
+    /// A call with the same deadline whose writes are the last to be refused as a disk fills up. It is for writes that
+    /// renew leases or lead to freeing space.
     pub fn finishing(&self) -> Self {
         Self::bound(self.session.finishing(), Arc::clone(&self.store), self.timeout())
     }
@@ -62,7 +66,7 @@ impl Call {
         Self { store, session, deadline, held: Mutex::default() }
     }
 
-    /// The remaining time, as a session takes it.
+    /// The time until the deadline, in the form that the methods of a session take.
     pub fn timeout(&self) -> Option<Duration> {
         Some(self.deadline.saturating_duration_since(Instant::now()))
     }
@@ -78,7 +82,7 @@ impl Call {
         Ok(Box::pin(self.session.execute(request, self.timeout())).await?.answer)
     }
 
-    /// Reads the latest stored rows. One key needs no call to the oracle.
+    /// A reader of the latest stored rows. It reads a single key without asking the timestamp oracle.
     pub fn reader(&self) -> Reader<'_> {
         self.session.reader(self.store.attachment.id(), self.timeout())
     }
@@ -86,11 +90,11 @@ impl Call {
     /// The keyspace at its current revision.
     pub async fn now(&self) -> Result<View<'_>> {
         let (newest, revisions) = (self.session.newest_timestamp(self.timeout()).await?, self.store.revisions);
-        // The timestamps between two revisions belong to other keyspaces.
+        // Round down to a revision. No write is missed, because this keyspace commits only at revisions' timestamps.
         Ok(self.at(revisions.timestamp(revisions.revision(newest))))
     }
 
-    /// The keyspace at an issued timestamp.
+    /// The keyspace at `at`, which the timestamp oracle must already have issued.
     pub fn at(&self, at: Timestamp) -> View<'_> {
         View { call: self, at }
     }
@@ -100,9 +104,10 @@ impl Call {
         Ok(self.now().await?.header())
     }
 
-    /// Runs `work` on stored keys and commits it, again after each conflict. The view that `work` gets is the
-    /// transaction's snapshot, but adds nothing to its read set. Returns a view at the commit, or at that snapshot if
-    /// nothing was written.
+    /// Runs `work` in a transaction on stored keys and commits it, retrying after each conflict.
+    ///
+    /// `work` also gets a view of the transaction's snapshot, whose reads are not validated at the commit. Returns a
+    /// view at the commit timestamp, or at the snapshot if nothing was written.
     pub async fn transact<'a, T, F>(&'a self, work: impl Fn(Transaction, View<'a>) -> F) -> Result<(T, View<'a>)>
     where
         F: Future<Output = Result<T>>,
@@ -111,7 +116,7 @@ impl Call {
         let options = TransactionOptions { max_runs: u32::MAX, ..TransactionOptions::default() };
         let (work, held_before) = (&work, self.held.lock().bytes);
         let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
-            // A run reuses the memory of the one before it.
+            // The previous attempt's rows have been dropped, so this attempt reuses their memory charge.
             self.held.lock().bytes = held_before;
             self.held.lock().deferred.iter_mut().for_each(Vec::clear);
             let view = self.now().await?;

@@ -14,7 +14,8 @@ use crate::port::Node;
 use crate::store::RAFT_TERM;
 use crate::{Error, Result, pb};
 
-/// The estimate of a few rows is zero, but etcd's file is never empty, and tools divide by its size.
+/// The smallest `dbSize` that is reported. Drover estimates a nearly empty keyspace at zero bytes, but etcd's file is
+/// never empty, and tools divide by its size.
 const MIN_SIZE_BYTES: u64 = 4 << 10;
 
 /// What the port reports about the cluster. The node implements it.
@@ -34,7 +35,7 @@ pub(crate) async fn members(
     deadline: Instant,
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse> {
-    // Clients replace their endpoints with such a list, so a node that is cut off must not give one.
+    // Clients replace their endpoints with a linearizable member list, so a partitioned node must fail instead.
     if request.linearizable {
         node.confirm_revision(deadline).await?;
     }
@@ -56,7 +57,7 @@ pub(crate) async fn status(node: &Node, deadline: Instant, _: pb::StatusRequest)
         db_size,
         db_size_in_use: db_size,
         leader: node.cluster.leader().filter(|_| confirmed != Err(Error::NO_LEADER)).map_or(0, |leader| leader.0),
-        // No single log has all the writes, but the revision also shows progress.
+        // Writes are spread over several Raft logs, so report the revision as the index. It grows as an index would.
         raft_index: revision.unsigned_abs(),
         raft_applied_index: revision.unsigned_abs(),
         raft_term: RAFT_TERM,
@@ -65,7 +66,8 @@ pub(crate) async fn status(node: &Node, deadline: Instant, _: pb::StatusRequest)
     })
 }
 
-/// The only alarm is `NOSPACE`, which lasts exactly while puts are refused. Disarming therefore lists none as cleared.
+/// Handles `Alarm`. The only alarm is `NOSPACE`, which is active exactly while puts are refused. It cannot be disarmed,
+/// so a request to disarm it succeeds with an empty list.
 pub(crate) async fn alarm(node: &Node, deadline: Instant, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
     let (alarm, mut alarms) = (i32::from(pb::AlarmType::Nospace), Vec::new());
     match AlarmAction::try_from(request.action) {
@@ -82,7 +84,7 @@ pub(crate) async fn alarm(node: &Node, deadline: Instant, request: pb::AlarmRequ
     Ok(pb::AlarmResponse { header: header(node, deadline).await, alarms })
 }
 
-/// Succeeds, because the stores reclaim space continuously.
+/// Does nothing and succeeds, because the stores reclaim space continuously.
 pub(crate) async fn defragment(
     node: &Node,
     deadline: Instant,

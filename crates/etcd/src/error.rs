@@ -68,18 +68,19 @@ impl Error {
         Self { code, message: message.into(), cause: None }
     }
 
-    /// The error for a failure after a commit, which the client must not take for a refusal.
+    /// Turns a failure that followed a commit into an unknown outcome, so that the client does not assume that nothing
+    /// was written.
     pub fn after_commit(self) -> Self {
         let message = format!("the request was applied, but a later step failed: {self}");
         drover_kv::Error::unknown(Reason::TimeoutIndefinite, message).into()
     }
 
-    /// Drover's reason, if nothing was changed.
+    /// The reason of the underlying Drover error, if that error guarantees that nothing was written.
     pub fn refusal(&self) -> Option<Reason> {
         self.cause.as_ref().filter(|cause| !cause.is_unknown()).map(|cause| cause.reason)
     }
 
-    /// Whose fault it is.
+    /// Classifies the error as the client's or the server's, for metrics.
     pub fn result(&self) -> RequestResult {
         match (&self.cause, self.code) {
             (Some(cause), _) => trace::port_result(cause),

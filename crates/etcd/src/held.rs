@@ -1,4 +1,5 @@
-//! The rows that a call keeps in memory, and those that it leaves for later.
+//! Charges the rows that a call holds to the node's memory budget. Rows of a response that do not fit are *deferred*:
+//! they are read later, while the response is being sent.
 
 use drover_front::{Memory, Received};
 use drover_kv::Reason;
@@ -9,21 +10,22 @@ use crate::{Call, Error, Result, pb};
 
 /// Rows are charged in units of at least this size.
 const CHARGE_BYTES: usize = 64 << 10;
-/// A call defers the rows of its response beyond this.
+/// Once a call holds this many bytes, further rows of its response are deferred.
 const KEPT_BYTES: usize = 4 << 20;
-/// A call that holds this much is told that its own size is the problem.
+/// A call that runs out of memory at this size or above is told to request fewer keys. A smaller one gets
+/// `too many requests`.
 const LARGE_BYTES: usize = 16 << 20;
-/// The limit of etcd's server and of its Go client.
+/// The largest response, as in etcd's server and its Go client.
 const RESPONSE_BYTES: usize = i32::MAX as usize;
 
 #[derive(Default)]
 pub(crate) struct Held {
     pub bytes: usize,
-    /// Each with the total that it completes.
+    /// The charges taken so far, each with the cumulative number of bytes that it and the earlier ones cover.
     charges: Vec<(Received, usize)>,
-    /// The memory of the large transaction, which is outside the pools.
+    /// Bytes that need no charge. A large transaction has its own allowance, outside the shared memory pools.
     own_bytes: usize,
-    /// `None` unless the response goes straight to the port.
+    /// The deferred rows. `None` forbids deferring, because only the port can replace their placeholders.
     pub deferred: Option<Vec<Deferred>>,
 }
 
@@ -43,8 +45,8 @@ impl Held {
 }
 
 impl Call {
-    /// Charges `bytes` more until the call ends. They count as part of the request, because the call's next read may
-    /// wait for the memory of responses.
+    /// Charges `bytes` more until the call ends. They go to the memory pool for requests: reads wait for the pool for
+    /// responses, so a call that held memory there could wait for itself.
     pub fn hold(&self, bytes: usize) -> Result<()> {
         let mut held = self.held.lock();
         held.add(self.session.memory(), bytes).map_err(|error| match held.bytes + bytes {
@@ -63,14 +65,14 @@ impl Call {
         self.hold(bytes).map(|()| true)
     }
 
-    /// Returns the last `bytes` that were held.
+    /// Releases the `bytes` that were most recently held.
     pub fn release(&self, bytes: usize) {
         let Held { bytes: total, charges, .. } = &mut *self.held.lock();
         *total -= bytes;
         charges.retain(|(_, completed)| *completed <= *total);
     }
 
-    /// Returns the placeholder for rows that [`Call::keep`] has declined.
+    /// Defers rows that [`Call::keep`] has declined, and returns the placeholder to put in the response.
     pub fn defer(&self, rows: Deferred) -> Result<pb::KeyValue> {
         self.check_response(rows.bytes)?;
         let mut held = self.held.lock();
@@ -79,7 +81,7 @@ impl Call {
         Ok(pb::KeyValue { version: deferred.len() as i64, ..Default::default() })
     }
 
-    /// Refuses to defer `bytes` more if no client could receive them.
+    /// Fails if deferring `bytes` more would make the response larger than any client can receive.
     pub fn check_response(&self, bytes: usize) -> Result<()> {
         if self.held.lock().deferred.iter().flatten().map(|rows| rows.bytes).sum::<usize>() + bytes <= RESPONSE_BYTES {
             return Ok(());
@@ -89,7 +91,7 @@ impl Call {
         Err(Error::new(Code::ResourceExhausted, message))
     }
 
-    /// Allows placeholders in the response.
+    /// Allows this call to defer rows. Its response must then go straight to the port.
     pub fn deferring(&self) -> &Self {
         self.held.lock().deferred = Some(Vec::new());
         self
@@ -101,7 +103,8 @@ impl Call {
         self
     }
 
-    /// Takes over the rows of a call that has built this one's response, or its first part.
+    /// Takes over the memory charges and deferred rows of `other`, a call that has built all or part of this one's
+    /// response.
     pub fn adopt(&self, other: Self) {
         let (held, other) = (&mut *self.held.lock(), other.held.into_inner());
         let total = held.charged();

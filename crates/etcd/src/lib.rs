@@ -2,8 +2,12 @@
 //!
 //! # Model
 //!
-//! A revision is a scaled timestamp, so a read at a revision is a snapshot read and a watch is a native watch.
-//! [`drover_etcdtypes::row`] has the layout of the rows.
+//! A revision is a scaled timestamp, so a read at a revision is a snapshot read, and a watch is a *native* watch (one
+//! of Drover's own API). [`drover_etcdtypes::row`] has the layout of the rows. A *stored key* is the key of such a row,
+//! as opposed to the key that the client sees.
+//!
+//! The port serves its keyspace while that is *attached* to the etcd protocol. To *charge* memory is to count it
+//! against the node's memory budget until the charge is dropped.
 //!
 //! ```text
 //! port, gateway ──▶ kv, watch, lease, concurrency ──▶ Call ──▶ a session of `front`
@@ -13,7 +17,8 @@
 //! # Invariants
 //!
 //! - A handler knows no transport, and reaches data only through its `Call`.
-//! - A response shows the keyspace exactly at a revision. One that cannot be completed is an error, never shorter.
+//! - A response shows the keyspace exactly at a revision. If it cannot be completed, the call fails instead of omitting
+//!   rows.
 //! - A write with an unknown outcome is never repeated, and is reported as a timeout.
 
 mod auth;

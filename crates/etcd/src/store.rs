@@ -18,10 +18,11 @@ use tonic::Code;
 use crate::kv::{self, Counts, KeyQueues, OpenLeases, Origin};
 use crate::{Error, Result, lease, pb};
 
-/// Patroni rejects a node that reports a lower term than another did.
+/// The Raft term in every header. It is constant, because Patroni rejects a node that reports a lower term than another
+/// did.
 pub(crate) const RAFT_TERM: u64 = 1;
 
-/// The keyspace during one attachment.
+/// The node's state for its etcd keyspace. It is replaced if the keyspace is detached from the port and attached again.
 pub(crate) struct Store {
     pub attachment: Attachment,
     pub revisions: Revisions,
@@ -35,7 +36,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// A store that can read and commit rows, but lacks the settings for a client's Txn.
+    /// A store for listing and reverting keys on a node that may have no etcd port. It lacks the settings for running a
+    /// client's Txn.
     pub fn without_port(attachment: Attachment) -> Option<Self> {
         let revisions = attachment.served().revisions?;
         let (counts, queues, open_leases, origin, max_txn_ops, txn_max_age, header) = Default::default();
@@ -83,7 +85,7 @@ impl Stores {
         Some(pb::ResponseHeader { revision, ..self.1 })
     }
 
-    /// The store of the last attachment, if that lasts. Sends no request.
+    /// The most recently used store, if its keyspace is still attached. Sends no request.
     pub fn cached(&self) -> Option<Arc<Store>> {
         self.0.cached().flatten()
     }
@@ -94,8 +96,8 @@ impl Stores {
         self.0.current(timeout).await?.ok_or_else(missing)
     }
 
-    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail. Over the quota, each node has it.
-    /// Sends no request.
+    /// The nodes that have the alarm `NOSPACE`, because their disks make puts fail. If the keyspace is over its quota,
+    /// this node also lists itself. Sends no request.
     pub fn full_nodes(&self) -> BTreeSet<NodeId> {
         let full = self.cached().map(|store| store.attachment.background().full_nodes(store.attachment.id()));
         full.into_iter().flatten().chain(self.quota_refusal().map(|_| NodeId(self.1.member_id))).collect()

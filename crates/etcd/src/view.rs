@@ -28,7 +28,7 @@ impl<'a> View<'a> {
         self.call.store.header(self.revision())
     }
 
-    /// The lowest revision that is not compacted. Garbage collection may have removed higher ones.
+    /// The compaction mark: the lowest revision that is not compacted. Garbage collection may have removed higher ones.
     pub async fn mark(self) -> Result<i64> {
         let stored = self.get(MARK_KEY.into()).await?.map(|version| decode_mark(version.value)).transpose()?;
         Ok(stored.unwrap_or(0).max(self.call.store.revisions.floor))

@@ -45,7 +45,8 @@ impl Client {
         Ok(grpc.unary(self.request(request), path, ProstCodec::default()).await?.into_inner())
     }
 
-    /// Calls a streaming method. etcd responds only after the first request, so that must be ready.
+    /// Calls a streaming method. `requests` must have its first item ready, because etcd sends its response headers
+    /// only after it.
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -8,13 +8,14 @@ use crate::pb::compare::{CompareTarget, TargetUnion};
 use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::{Call, Error, Result, pb};
 
-/// The key of a lease. Go writes a negative number with a sign.
+/// The key `NAME/LEASE` with which the holder of `lease` joins the queue. As in Go's `%x`, a negative id has a minus
+/// sign.
 pub(crate) fn key_of(name: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
-/// Reads the winner.
+/// A Range for the oldest key under `name`, which belongs to the lock's holder or the election's leader.
 pub(super) fn oldest(name: &[u8]) -> pb::RangeRequest {
     let [key, range_end] = [b'/', b'/' + 1].map(|last| [name, &[last]].concat().into());
     let (sort_target, sort_order) = (SortTarget::Create.into(), SortOrder::Ascend.into());
@@ -53,7 +54,7 @@ fn if_equal(key: &Bytes, target: CompareTarget, value: TargetUnion, then: pb::Re
     pb::TxnRequest { compare: vec![compare], success: vec![then], failure: Vec::new() }
 }
 
-/// Watches the keys of a read, after the header of its response.
+/// Watches the keys that `read` selected, starting after the revision in its response's `header`.
 pub(super) async fn watch(
     call: &Call,
     read: &pb::RangeRequest,

@@ -2,9 +2,10 @@
 //!
 //! # Model
 //!
-//! Both follow the recipe of etcd's Go client, so its users and theirs exclude each other. A caller puts the key
-//! `NAME/LEASE`, with the lease in hexadecimal, and attaches it to that lease. The key with the lowest `create_revision`
-//! under `NAME/` wins. `queue` waits for that, and `observer` follows the winner.
+//! Both follow the recipe of the `concurrency` package of etcd's Go client, so they can share a lock with programs that
+//! use that package. A caller puts the key `NAME/LEASE`, with the lease in hexadecimal, and attaches it to that lease.
+//! The key with the lowest `create_revision` under `NAME/` wins. `queue` waits for that, and `observer` follows the
+//! winner.
 //!
 //! # Invariants
 //!

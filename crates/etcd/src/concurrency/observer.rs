@@ -25,9 +25,9 @@ struct Observer {
     term: Option<Term>,
 }
 
-/// The changes after a read, until the leader's key is deleted.
+/// One leader's term of office: a watch that is followed until the leader's key is deleted.
 struct Term {
-    /// A stored key. Without one, the next put decides.
+    /// The leader's stored key. If there was no leader, the next key that is put becomes it.
     leader: Option<Bytes>,
     updates: WatchUpdates,
     unsent: Option<(VecDeque<Event>, Charge)>,
@@ -67,7 +67,7 @@ impl Term {
                     return Ok(event);
                 }
             }
-            // The next update may wait for this memory.
+            // Release the last update's memory charge first, because the next update may be waiting for it.
             self.unsent = None;
             let (update, charge) = self.updates.next().await.ok_or(Error::STOPPED)??;
             self.unsent = Some((update.events.into(), charge));

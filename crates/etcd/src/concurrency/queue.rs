@@ -14,11 +14,11 @@ use crate::{Call, Error, Result, kv, lease, pb};
 
 /// The TTL of the lease that a caller without one gets, as in etcd. Nothing renews it.
 const DEFAULT_TTL_SECONDS: i64 = 60;
-/// The pause after a failure that may pass.
+/// The pause before a retry after a transient failure.
 const BACKOFF: Duration = Duration::from_millis(500);
 const WITHDRAW_ATTEMPTS: u32 = 20;
 
-/// A key, without its value, and a revision at which it was first.
+/// The winning key, without its value, and a header with a revision at which it was first in the queue.
 pub(super) struct Winner {
     pub header: Option<pb::ResponseHeader>,
     pub kv: pb::KeyValue,
@@ -31,16 +31,18 @@ pub(super) async fn lease_or_default(call: &Call, lease: i64) -> Result<i64> {
     }
 }
 
-/// Waits without a deadline. Returns `None` if the key is deleted first. Dropping the future leaves the queue.
+/// Joins the queue `name` and waits, without a deadline, to be first. Returns `None` if the caller's key is deleted
+/// before then. Dropping the future leaves the queue.
 pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> Result<Option<Winner>> {
     trace::key(&name);
     let lease = lease_or_default(call, lease).await?;
     let (call, (mut reply, result)) = (call.renewed(), oneshot::channel());
     let (joined, has_joined) = oneshot::channel::<()>();
-    // A task, because the put may commit after the caller has left.
+    // Run in a separate task: the put may commit after the caller has cancelled, and the key must then be deleted.
     tokio::spawn(async move {
         let key = keys::key_of(&name, lease);
-        // A key that exists keeps its place. Its new `mod_revision` protects it from the withdrawal of an earlier call.
+        // Put the key even if it exists. It keeps its place in the queue, and its new `mod_revision` stops an earlier,
+        // cancelled call from deleting it.
         let oldest = pb::RangeRequest { keys_only: true, ..keys::oldest(&name) };
         let joining = vec![keys::put(&key, value, lease).into(), keys::get(&key).into(), oldest.into()];
         let (header, own, is_first) = match run(&call, joining).await {
@@ -49,7 +51,8 @@ pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> R
         };
         drop(joined);
         let must_withdraw = if is_first {
-            // An earlier call may have won with this key.
+            // If the caller has left, delete the key only if this call created it. Otherwise an earlier call may be
+            // holding the lock with it.
             reply.send(Ok(Some(Winner { header, kv: own.clone() }))).is_err() && own.version == 1
         } else {
             tokio::select! {
@@ -80,12 +83,12 @@ async fn run(
     Ok((response.header, found.collect::<Vec<_>>().try_into().map_err(|_| Error::unexpected())?))
 }
 
-/// A waiter must not keep the page that its key came from in memory.
+/// Copies the key and drops the value, so that a long wait does not keep a whole scan page in memory.
 fn detached(kv: pb::KeyValue) -> pb::KeyValue {
     pb::KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::new(), ..kv }
 }
 
-/// Keeps the caller's place through an outage.
+/// Waits to be first. Transient errors are retried, so the caller keeps its place through an outage.
 async fn wait(call: &Call, name: &[u8], own: &pb::KeyValue) -> Result<Option<Winner>> {
     loop {
         match follow_predecessors(call, name, own).await {
@@ -114,7 +117,8 @@ async fn follow_predecessors(call: &Call, name: &[u8], own: &pb::KeyValue) -> Re
     }
 }
 
-/// Uses the node's rights, because the caller may have lost its own.
+/// Leaves the queue by deleting the key, unless a later call has put it again. This uses the node's rights, because the
+/// caller's may have been revoked.
 async fn withdraw(call: &Call, own: &pb::KeyValue) {
     for attempt in 1..=WITHDRAW_ATTEMPTS {
         let request = keys::if_modified_at(&own.key, own.mod_revision, keys::delete(&own.key));

@@ -47,8 +47,8 @@ pub(crate) fn method_path(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
-/// Accepts only a POST that no browser sent. A browser lends its place in the network and its client certificate to
-/// every page, and this port has no page of its own.
+/// Accepts only a POST without an `Origin` header. This prevents cross-site request forgery: any web page could
+/// otherwise use a browser's network access and client certificate.
 pub(crate) fn check_head(head: &Parts) -> Result<()> {
     if head.method != Method::POST {
         return Err(Error::new(Code::Unimplemented, "Method Not Allowed"));
@@ -60,7 +60,8 @@ pub(crate) fn check_head(head: &Parts) -> Result<()> {
     Ok(())
 }
 
-/// Reads the next object of a body as protobuf. `limit` applies before the growth by base64.
+/// Reads the next JSON object of a body and converts it to protobuf. The text may exceed `limit` by a third, to allow
+/// for base64.
 pub(crate) async fn next_request(
     body: &mut Inbound,
     schema: &Schema,
@@ -70,7 +71,7 @@ pub(crate) async fn next_request(
     match body.next_text(limit / 3 * 4, |part| splitter.end_in(part)).await {
         Ok(None) => Ok(None),
         Ok(Some((text, charge))) => Ok(Some((parse(schema, &text)?.into(), charge))),
-        // The code of malformed gRPC. Text has no other framing to get wrong.
+        // `Internal` is how a framing error is reported for gRPC. In JSON, it can only mean a truncated body.
         Err(Error { code: Code::Internal, .. }) => Err(Error::new(Code::InvalidArgument, "unexpected EOF")),
         Err(error) => Err(error),
     }
@@ -80,14 +81,14 @@ pub(crate) async fn respond(flow: &Arc<Flow>, schema: &'static Schema, reply: Re
     let text = move |before: &str, message: Bytes, after: &str| {
         let mut text = String::with_capacity(message.len() / 3 * 4 + 256) + before;
         print(schema, &message[HEADER_BYTES..], &mut text);
-        // Spare capacity would not be charged.
+        // Shrink the buffer, because only its length is charged to the memory budget.
         Bytes::from((text + after).into_bytes().into_boxed_slice())
     };
     let mut responses = match reply {
         Reply::One(message, _charge) => return Ok(whole(flow, StatusCode::OK, JSON, text("", message, ""))),
         Reply::Long(long) => {
             let parts = print::parts(&long);
-            // An error ends the body before its last chunk.
+            // The status is already sent, so an error aborts the chunked body and the client sees it as truncated.
             let frames =
                 long.send(flow, parts).map_ok(Frame::data).map_err(|error| Status::new(error.code, error.message));
             return Ok(response(StatusCode::OK, JSON, StreamBody::new(frames).boxed_unsync()));
@@ -113,7 +114,8 @@ fn last_line(error: &Error) -> Bytes {
     format!("{}\n", json!({ "error": describe(error, older) })).into()
 }
 
-/// Adds to the `fields` of grpc-gateway 1 those of version 2, since builds of etcd 3.5 use either.
+/// Completes an error body. `fields` has the fields of grpc-gateway v1, and this adds those of v2, since builds of etcd
+/// 3.5 use either.
 fn describe(error: &Error, mut fields: Value) -> Value {
     fields["code"] = json!(i32::from(error.code));
     fields["message"] = json!(error.message);

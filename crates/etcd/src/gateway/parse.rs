@@ -19,7 +19,7 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
     .with_decode_padding_mode(DecodePaddingMode::Indifferent)
     .with_decode_allow_trailing_bits(true);
 static BASE64: [GeneralPurpose; 2] = [GeneralPurpose::new(&STANDARD, LENIENT), GeneralPurpose::new(&URL_SAFE, LENIENT)];
-/// From here on, a float may be a rounded integer.
+/// The magnitude from which an `f64` no longer represents every integer, so a JSON number may have been rounded.
 const INEXACT: f64 = (1u64 << 53) as f64;
 /// Lengths are padded to this size, so that they can be filled in after their contents.
 const LENGTH_BYTES: usize = 5;
@@ -60,7 +60,8 @@ impl<'de> Visitor<'de> for Object<'_> {
             if self.out.len() == start {
                 continue;
             }
-            // Protobuf would silently keep the last, and so drop an operation.
+            // Refuse a duplicate field, or a second member of a oneof. Protobuf would silently keep the last one, which
+            // could drop an operation.
             let clashes =
                 |other: &&&Field| other.number == field.number || (field.oneof.is_some() && other.oneof == field.oneof);
             if let Some(other) = set.iter().find(clashes) {
@@ -114,7 +115,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Does not quote the value, which may be large or secret.
+/// The error for a value of the wrong type. It does not quote the value, which may be large or secret.
 fn invalid<E: de::Error>(field: &Field) -> E {
     let expected = match &field.kind {
         Kind::Bool => "true or false",
@@ -173,7 +174,7 @@ impl<'de> Visitor<'de> for Value<'_> {
             }),
             Some(Kind::Bytes) => {
                 let base64 = &BASE64[usize::from(text.contains('-') || text.contains('_'))];
-                // Ruby and `base64` wrap lines, which Go skips.
+                // Ruby and the `base64` command wrap long lines. Accept the line breaks, as etcd's Go decoder does.
                 let text = if text.contains('\n') { &text.replace(['\r', '\n'], "") } else { text };
                 self.delimited(|out| base64.decode_vec(text, out).map_err(|_| invalid(field)))
             }

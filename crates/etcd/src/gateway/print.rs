@@ -28,7 +28,10 @@ pub(super) fn print(schema: &Schema, mut message: &[u8], out: &mut String) {
     out.push('}');
 }
 
-/// Divides the text of a long response at its placeholders. Any other row starts with its key, and users' bytes are base64.
+/// Prints a long response and splits the text at the placeholders for its deferred rows.
+///
+/// A text search finds them safely: a real `KeyValue` starts with `key` instead of `version`, and user data is in
+/// base64.
 pub(super) fn parts(long: &Long) -> Vec<Part> {
     let mut text = String::new();
     print(long.schema, &long.message[HEADER_BYTES..], &mut text);
@@ -50,7 +53,7 @@ fn list_printer() -> impl FnMut(Vec<pb::KeyValue>) -> Bytes {
             text.push_str(std::mem::replace(&mut separator, ","));
             print(schema, &kv.encode_to_vec(), &mut text);
         }
-        // Spare capacity would not be charged.
+        // Shrink the buffer, because only its length is charged to the memory budget.
         text.into_bytes().into_boxed_slice().into()
     }
 }

@@ -1,13 +1,14 @@
-//! Finds the end of a JSON object as its text arrives, and refuses a hopeless one early.
+//! Finds the end of a JSON object as its text arrives. An object that is too deep or has too many elements is refused
+//! before the rest is read.
 
 use tonic::Code;
 
 use crate::schema::{MAX_DEPTH, MAX_ELEMENTS};
 use crate::{Error, Result};
 
-/// Every other level of messages is inside a list.
+/// The deepest nesting of brackets. Two levels of messages take three, because every other message is in a list.
 const MAX_NESTING: usize = MAX_DEPTH / 2 * 3 + 2;
-/// No message has more than 16 fields.
+/// A limit on commas, which bounds the number of elements. No message has more than 16 fields.
 const MAX_COMMAS: usize = 16 * MAX_ELEMENTS;
 
 /// The state of the scan of one object. It leaves the syntax to the parser.

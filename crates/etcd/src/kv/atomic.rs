@@ -1,5 +1,6 @@
-//! Runs puts, or Kubernetes' compare-and-put, as atomic operations. They need no read, so the writers of one key share a
-//! log entry, in which each has its own revision.
+//! Runs plain puts, and Kubernetes' compare-and-put, as atomic operations, which the Raft state machine evaluates when
+//! it applies them. They need no read beforehand, so concurrent writes to one key can share a log entry. Each still
+//! gets its own revision.
 
 use bytes::Bytes;
 use drover_catalog::Version;
@@ -17,11 +18,13 @@ use crate::pb::request_op::Request::RequestPut;
 use crate::pb::response_op::Response::ResponsePut;
 use crate::{Call, Error, Result, pb};
 
-/// The release whose transactions can hold atomic operations.
+/// The first cluster version in which a transaction may contain atomic operations.
 pub(super) const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
 
-/// `request` touches only `key`. Returns `None`, having changed nothing, if it has another shape, its compare may be
-/// false, or the row has a lease or an imported revision.
+/// Runs a Txn that touches only `key` as one atomic operation.
+///
+/// Returns `None`, having changed nothing, if the general path must run it: it is not a single put without a lease, its
+/// compare may be false, or the existing row has a lease or an imported revision.
 pub(super) async fn put(call: &Call, request: &pb::TxnRequest, key: &Bytes) -> Result<Option<pb::TxnResponse>> {
     let Some(op) = operation(request, key, call.store.revisions) else { return Ok(None) };
     let answer = call.execute(Request::Write { kind: op.pack(), options: Default::default() }).await?;
@@ -46,7 +49,8 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
         Mutation { key: stored_key(&put.key), update: op.into_update() }
     };
     let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
-    // An operation is slightly larger than its row.
+    // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
+    // general path.
     if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
         return Ok(None);
     }
@@ -54,7 +58,7 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
     Ok(committed.map(|commit_ts| respond(call, commit_ts, vec![None; request.success.len()])))
 }
 
-/// Returns `None` after a conflict or a mismatch.
+/// Tries once to commit. Returns `None` after a conflict, or if the condition of an atomic operation does not hold.
 pub(super) async fn commit(
     call: &Call,
     start_ts: Timestamp,
@@ -98,14 +102,15 @@ fn replace(put: &pb::PutRequest, version: Option<u64>, revisions: Revisions) -> 
     AtomicOp { value: put.value.clone(), change, ..Default::default() }
 }
 
-/// A commit timestamp that proves the compare.
+/// For a compare of the form `mod_revision == N`, the commit timestamp that the row must have.
 fn required_version(compare: &pb::Compare, revisions: Revisions) -> Option<Timestamp> {
     let Some(TargetUnion::ModRevision(revision)) = compare.target_union else { return None };
     let is_equality = compare.target == CompareTarget::Mod as i32 && compare.result == CompareResult::Equal as i32;
     Some(revisions.timestamp(revision)).filter(|at| is_equality && revisions.revision(*at) == revision)
 }
 
-/// How a put changes the numbers of an [`Envelope`]. An existing row must already have `lease`.
+/// The rules by which an atomic put computes each metadata field of the new [`Envelope`]. The put fails if the existing
+/// row has a lease other than `lease`.
 pub(super) fn envelope(Revisions { base, origin, step, .. }: Revisions, lease: i64) -> Vec<HeaderField> {
     let format = Rule::Constant(Envelope::FORMAT.into());
     let create_revision = Rule::Created(Scale { base: base.cast_unsigned(), origin: origin.raw(), step });

@@ -15,8 +15,8 @@ use super::state::{Rows, mutations};
 use super::validate::Access;
 use crate::{Call, Result, View, lease, pb};
 
-/// A range enters the read set in parts of at most this many rows, so that a large commit can validate it in chunks.
-/// A part also ends with each page, which bounds its deleted keys.
+/// A range enters the read set in parts of at most this many rows, so that a large commit can validate it in chunks. A
+/// part also ends with each scan page, which limits the tombstones that its validation must skip.
 const PART_ROWS: usize = 4096;
 
 pub(super) async fn commit<'a>(call: &'a Call, request: &'a pb::TxnRequest, access: &Access) -> Result<Applied<'a>> {
@@ -44,10 +44,12 @@ pub(super) struct Evaluated<'a> {
     pub mutations: Vec<(Bytes, Update)>,
 }
 
-/// A put names a lease that is being revoked. The compares may have seen its keys, so they run again once those are gone.
+/// The id of a lease that a put names, and that is being revoked. The caller finishes the revocation and evaluates the
+/// Txn again, because the compares may have seen the lease's keys.
 pub(super) struct ClosedLease(pub i64);
 
-/// Reads what a Txn compares and writes. A deleted range may have `max_rows`.
+/// Reads the keys that a Txn compares or writes, chooses its branches, and computes its mutations. Fails if a deleted
+/// range has more than `max_rows` keys.
 pub(super) async fn evaluate<'a>(
     view: View<'_>,
     request: &'a pb::TxnRequest,
@@ -62,7 +64,8 @@ pub(super) async fn evaluate<'a>(
     let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
     let written = loader.load(path.written().collect(), Values::Omitted, max_rows);
     let ((), leases) = tokio::try_join!(written, view.get_many(&keys))?;
-    // The response takes a single key from these rows if they have it, so it needs its value.
+    // A Range of a single key is answered from the loaded rows if they include it. It may have been loaded without its
+    // value, so load that too.
     let shown = path.shown_keys().filter(|key| loader.rows.contains_key(key)).map(Interval::point).collect();
     loader.load(shown, Values::Whole, max_rows).await?;
     let Loader { rows, mut reads, .. } = loader;
@@ -128,7 +131,7 @@ impl Loader<'_> {
                 );
                 return Err(drover_kv::Error::definite(Reason::BatchTooLarge, message).into());
             }
-            // A row is also among the changes and the mutations.
+            // Allow for two more entries per row: one in the Txn's changes, and one in its mutations.
             self.view.call.hold(page.iter().map(|row| row.memory_bytes() + 2 * size_of_val(row)).sum())?;
             for row in page {
                 let key = stored_key(&row.kv.key);

@@ -1,4 +1,5 @@
-//! Compaction stores a mark, and releases the history below it. Garbage collection frees the space later.
+//! `Compact` stores its revision in a row, the *compaction mark*, and releases the history below it. Garbage collection
+//! frees the space later.
 
 use drover_etcdtypes::row::{MARK_KEY, all_user_keys, decode_mark, encode_mark};
 
@@ -19,7 +20,7 @@ pub(crate) async fn compact(call: &Call, request: pb::CompactionRequest) -> Resu
         Ok(())
     });
     let ((), committed) = stored.await?;
-    // A watch from the mark reads the changes after the revision before it.
+    // Keep one revision more: a watch that starts at the mark reads the changes since the preceding revision.
     let needed = call.store.revisions.timestamp(request.revision - 1);
     call.store.attachment.hold_history(needed).await.map_err(|error| Error::from(error).after_commit())?;
     Ok(pb::CompactionResponse { header: committed.header() })

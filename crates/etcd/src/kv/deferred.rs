@@ -1,7 +1,8 @@
 //! Rows of a response that are read only while it is sent.
 //!
-//! A gRPC message starts with its length, so the rows are first sized at their snapshot. In the response, a *placeholder*
-//! stands for them: a `KeyValue` without a key, whose `version` numbers them among the call's deferred rows, from 1.
+//! A gRPC message starts with its length, so the rows are first measured at their snapshot. The response then has a
+//! *placeholder* instead of them: a `KeyValue` without a key, whose `version` is a 1-based index into the call's list
+//! of [`Deferred`].
 
 use bytes::Bytes;
 use drover_etcdtypes::row::stored_key;
@@ -13,7 +14,7 @@ use crate::{Call, Error, Result, pb};
 
 const PAGE_BYTES: usize = 1 << 20;
 
-/// At least one row.
+/// A non-empty run of rows that one placeholder stands for.
 pub(crate) struct Deferred {
     /// The encoded size of the rows that remain.
     pub bytes: usize,
@@ -22,23 +23,23 @@ pub(crate) struct Deferred {
 
 enum Source {
     Scan(Scan),
-    /// Stored keys with the sizes of their rows, the next one last.
+    /// Stored keys with the encoded sizes of their rows, in reverse order so that they can be popped.
     Keys(Timestamp, Vec<(Bytes, usize)>),
 }
 
 impl Deferred {
-    /// `scan` has not started.
+    /// Defers the rows of `scan`, which must not have started. `bytes` is their encoded size.
     pub(super) fn of_scan(scan: Scan, bytes: usize) -> Self {
         Self { bytes, source: Source::Scan(scan.with_page_bytes(PAGE_BYTES)) }
     }
 
-    /// Rows in any order. Their keys stay in memory.
+    /// Defers `rows`, which need not be in key order. Only their keys stay in memory.
     pub(super) fn of_rows(at: Timestamp, rows: &[Found]) -> Self {
         let keys: Vec<_> = rows.iter().rev().map(|row| (stored_key(&row.kv.key), row.encoded_bytes())).collect();
         Self { bytes: keys.iter().map(|(_, bytes)| bytes).sum(), source: Source::Keys(at, keys) }
     }
 
-    /// The next page, which may be empty and is not charged. A failed read can be repeated.
+    /// Reads the next page, which may be empty. The caller must charge its memory, and may retry after an error.
     pub async fn next(&mut self, call: &Call) -> Result<Option<Vec<pb::KeyValue>>> {
         let rows = match &mut self.source {
             _ if self.bytes == 0 => return Ok(None),

@@ -1,4 +1,5 @@
-//! Runs a Txn whose range deletes exceed the limits of a request, as the node's one large transaction.
+//! Runs a Txn whose range deletes exceed the limits of an ordinary transaction. It becomes a *large transaction*, which
+//! commits in chunks. A node runs one of those at a time.
 
 use std::time::Duration;
 
@@ -14,13 +15,15 @@ use super::respond::{Plan, respond};
 use super::validate::Access;
 use crate::{Call, Error, Result, lease, pb};
 
-/// The time for its turn and for the reads of all runs.
+/// The timeout for waiting behind other large transactions, together with the reads of all attempts.
 const LONGEST: Duration = Duration::from_secs(300);
 /// The disk space of a row besides its key and value.
 const ROW_BYTES: usize = 96;
 
-/// The caller's rights on `access` have been checked. Once it has its turn, the Txn runs to its end even if the client
-/// leaves: etcdctl gives up after 5 s, and so would each of its retries.
+/// Runs the Txn. The caller's rights on `access` must have been checked.
+///
+/// Once started, it runs to its end even if the client disconnects. Otherwise it might never finish: etcdctl gives up
+/// after 5 s, and so would each retry.
 pub(super) async fn txn(call: &Call, request: pb::TxnRequest, access: Access) -> Result<pb::TxnResponse> {
     let mut own = call.for_update();
     own.deadline = Instant::now() + LONGEST;
@@ -36,7 +39,8 @@ pub(super) async fn txn(call: &Call, request: pb::TxnRequest, access: Access) ->
     Ok(response)
 }
 
-/// Reserves the written keys from the start, because a conflict costs a whole run.
+/// Commits the Txn, retrying after conflicts. Even the first attempt reserves the written keys against other writers,
+/// because a retry is expensive.
 async fn commit<'a>(
     call: &Call,
     large: &Large,
@@ -47,7 +51,7 @@ async fn commit<'a>(
     loop {
         let (id, run) = (TxnId(rand::random()), call.for_update().with_own_memory(large.memory_bytes()));
         let reservation = Reservation::new(id, access.writes.clone(), Duration::MAX);
-        // Reservations are advisory.
+        // A reservation only makes conflicts less likely, so its failure can be ignored.
         let _ = node.reserve(keyspace, reservation.clone(), None).await;
         let result = large.run(Some(reservation.clone()), Box::pin(attempt(&run, large, id, request, access))).await;
         let _ = node.reserve(keyspace, reservation.release(), None).await;
@@ -88,7 +92,7 @@ async fn attempt<'a>(
 fn check_space(call: &Call, mutations: &[Mutation]) -> Result<()> {
     let only_deletes = mutations.iter().all(|mutation| mutation.update == Update::Delete);
     let session = if only_deletes { &call.session.freeing() } else { &call.session };
-    // Each row is logged, locked and stored.
+    // Each row is written three times: to the Raft log, as a lock, and as a version.
     let bytes = mutations.iter().map(|mutation| 3 * (mutation.payload_bytes() + ROW_BYTES) as u64).sum();
     Ok(session.check_space(call.store.attachment.id(), mutations.iter().map(|mutation| &mutation.key), bytes)?)
 }

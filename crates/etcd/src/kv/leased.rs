@@ -1,7 +1,8 @@
 //! Puts a key with a lease, such as a Kubernetes Event, in one commit and without a read.
 //!
-//! The commit starts at a timestamp at which the lease is known to have been open, and has the lease's row in its read
-//! set. So a stale entry of [`OpenLeases`] costs only a conflict.
+//! The transaction's start timestamp is one at which the lease is known to have been open (not revoked), and its read
+//! set has the lease's row. If the lease was revoked since then, the commit conflicts, so a stale entry in
+//! [`OpenLeases`] is safe.
 
 use std::collections::HashMap;
 
@@ -46,7 +47,7 @@ pub(super) fn only_put(request: &pb::TxnRequest) -> Option<&pb::PutRequest> {
         [compare] => requires_absence(compare),
         _ => false,
     };
-    // A header has no negative numbers.
+    // The header fields of an atomic operation are unsigned, so a negative lease id needs the general path.
     (fits && put.lease > 0 && !put.ignore_value).then_some(put)
 }
 
@@ -59,8 +60,9 @@ fn requires_absence(compare: &pb::Compare) -> bool {
     compare.target == target as i32 && compare.result == CompareResult::Equal as i32
 }
 
-/// Returns `None`, having changed nothing, if the lease may not be open or is in another group, the compare is false, or
-/// the key exists without this lease or with an imported revision.
+/// Commits the put. Returns `None`, having changed nothing, if the general path must run it: the lease may not be open
+/// or is in another Raft group, the compare is false, or the key exists without this lease or with an imported
+/// revision.
 pub(super) async fn put(
     call: &Call,
     request: &pb::TxnRequest,
@@ -88,7 +90,8 @@ pub(super) async fn put(
     }
     let commit_ts = match atomic::commit(call, open_at, mutations, reads).await {
         Ok(Some(commit_ts)) => commit_ts,
-        // A false compare needs no write, so a full disk or a quota must not fail it.
+        // Fall back to the general path after any definite refusal. The compare may be false, and a Txn that writes
+        // nothing must succeed even on a full disk or over a quota.
         Err(error) if error.refusal().is_none() => return Err(error),
         Ok(None) | Err(_) => {
             store.open_leases.0.lock().remove(&put.lease);

@@ -12,14 +12,15 @@
 //! | read and commit, again after a conflict | `commit`; `one_key` with a compare-and-set; `large` in chunks |
 //! | apply them again at the commit's revision, and read the ranges | `respond` |
 //!
-//! The commonest puts first try `atomic` or `leased`, which leave the read and the compare to apply. The others `forward`
-//! to the leader of their keys, and wait in `queues`.
-//! The rows of a long response are `deferred`.
+//! The commonest puts first try a fast path, `atomic` or `leased`, in which the Raft state machine does the read and
+//! the compare. `forward` sends other Txns to the leader of their keys, where `queues` serializes those that write the
+//! same key. `deferred` reads the rows of a long response while it is being sent.
 //!
 //! # Invariants
 //!
-//! - The read set has every compared and every written key. A Range cannot influence a write, so it is not in it.
-//! - An absent key is never deleted, because that would be an event.
+//! - The read set has every compared and every written key. It omits the keys of a Range, which cannot influence a
+//!   write.
+//! - An absent key is never deleted, because watchers would see an event for it.
 //! - A key and its lease's index change in one transaction, which reads the lease's row.
 //! - An error after the commit is reported as an unknown outcome.
 

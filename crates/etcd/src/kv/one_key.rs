@@ -9,7 +9,8 @@ use super::respond::{Applied, Plan};
 use super::state::{Rows, mutations};
 use crate::{Call, Error, Result, pb};
 
-/// After this many races with other nodes, a transaction takes over, because it can reserve the key.
+/// After this many failed compare-and-sets, the Txn runs as a transaction, which can reserve the key against other
+/// writers.
 const ATTEMPTS: usize = 3;
 
 /// Returns `None`, having changed nothing, if the request needs a transaction: it changes a lease's index, or it writes
@@ -38,13 +39,16 @@ pub(super) async fn commit<'a>(
     Ok(None)
 }
 
-/// Whether a request expects the key to be absent. It is usually right, which saves the read.
+/// Whether the request has compares and would write the key if it were absent. The key usually is absent then, so the
+/// first compare-and-set assumes that and saves a read.
 pub(super) fn creates(request: &pb::TxnRequest, key: &Bytes) -> bool {
     !request.compare.is_empty() && plan(request, key, None).is_some()
 }
 
-/// The plan, if it writes the key and nothing else. A key may keep its lease without reading the lease's row, because a
-/// revocation takes effect only when it deletes the key.
+/// Plans the Txn, or returns `None` unless it writes exactly this one row.
+///
+/// A put may keep the key's present lease without checking the lease's row. If the lease is being revoked, that takes
+/// effect only when the revocation deletes the key.
 fn plan<'a>(request: &'a pb::TxnRequest, key: &Bytes, old: Option<pb::KeyValue>) -> Option<(Plan<'a>, Update)> {
     let lease = old.as_ref().map(|old| old.lease);
     let rows = Rows::from([(key.clone(), old)]);

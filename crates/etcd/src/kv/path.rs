@@ -29,7 +29,7 @@ pub(super) struct Path<'a> {
 }
 
 impl<'a> Path<'a> {
-    /// `rows` has all compared keys.
+    /// Evaluates the compares against `rows`, which must include all compared keys.
     pub fn choose(request: &'a pb::TxnRequest, rows: &Rows) -> Self {
         let mut path = Self { request, outcomes: Vec::new(), operations: Vec::new() };
         path.follow(request, rows);
@@ -99,7 +99,8 @@ fn branch(txn: &pb::TxnRequest, succeeded: bool) -> impl Iterator<Item = &Reques
     operations.iter().filter_map(|operation| operation.request.as_ref())
 }
 
-/// A compare must hold for every key in its range. Without any, the numbers are zero and a value matches nothing.
+/// Whether a compare holds for every key in its range. If the range is empty, the revisions, version and lease count as
+/// zero, and a compare of the value fails.
 fn holds(compare: &pb::Compare, rows: &Rows) -> bool {
     let keys = stored_range(&compare.key, &compare.range_end);
     let mut found = keys.iter().flat_map(|keys| within(rows, keys)).filter_map(|(_, kv)| kv.as_ref()).peekable();
@@ -109,7 +110,8 @@ fn holds(compare: &pb::Compare, rows: &Rows) -> bool {
     }
 }
 
-/// Follows etcd where the operand is of another kind than the target, or an enum is out of range.
+/// Whether a compare holds for one key. As in etcd, an operand of the wrong kind counts as zero or empty, an unknown
+/// target as equal, and an unknown operator as true.
 fn holds_for(compare: &pb::Compare, kv: &pb::KeyValue) -> bool {
     let mut operand = pb::KeyValue::default();
     match compare.target_union.clone() {

@@ -1,4 +1,5 @@
-//! Runs a node's writes to one key in turn, so that they do not conflict with each other. Only speed depends on it.
+//! Serializes a node's writes to each key, so that they do not conflict with each other. This is an optimization, and
+//! correctness does not depend on it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl KeyQueues {
-    /// Takes the keys in order, so that waits form no cycle.
+    /// Waits to be first in the queue of every key. It takes them in key order to avoid deadlocks.
     pub(super) async fn wait_all<'a>(&'a self, keys: BTreeSet<&'a Bytes>, deadline: Instant) -> Result<Vec<Turn<'a>>> {
         let _span = trace::span(Phase::Queue);
         let mut turns = Vec::with_capacity(keys.len());

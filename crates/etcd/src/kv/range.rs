@@ -48,7 +48,8 @@ async fn get(view: View<'_>, request: &pb::RangeRequest, key: &Bytes) -> Result<
     Ok(response)
 }
 
-/// Visits every row, because any of them may belong in the response. Reads long values only for those that do.
+/// Scans the whole range, as sorting, filtering or overlaying `changes` requires. Unless it sorts by value, it reads
+/// long values only for the rows that end up in the response.
 async fn whole(
     view: View<'_>,
     request: &pb::RangeRequest,
@@ -113,7 +114,7 @@ struct Listed {
     stopped_at: Option<Bytes>,
 }
 
-/// Returns `None` if the rows should not stay in memory.
+/// Reads the scan's rows into memory. Returns `None` if they do not fit and must be deferred.
 async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
     let (mut kvs, mut kept_bytes) = (Vec::new(), 0);
     while let Some(rows) = scan.next(view.call).await? {
@@ -129,7 +130,7 @@ async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
     Ok(Some(Listed { read: kvs.len() as u64, kvs, stopped_at }))
 }
 
-/// Sizes the rows, which takes none of their values.
+/// Measures the scan's rows without reading their values, and returns a placeholder for them.
 async fn defer(view: View<'_>, scan: Scan) -> Result<Listed> {
     let (mut sizing, mut read, mut bytes, mut last) = (scan.clone(), 0, 0, None);
     if scan.values == Values::Whole {

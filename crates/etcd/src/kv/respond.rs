@@ -8,12 +8,13 @@ use super::state::{Rows, State, within};
 use crate::pb::response_op::Response;
 use crate::{Error, Result, View, pb};
 
-/// What a Txn does.
+/// An evaluated Txn: the branches that it takes, and the rows that its response needs.
 pub(super) struct Plan<'a> {
     pub path: Path<'a>,
     /// The read set. The commit proves that it is unchanged.
     pub rows: Rows,
-    /// The responses of the Ranges at past revisions. They can be refused, so they are read before the commit.
+    /// The responses of the Ranges at past revisions. They are read before the commit, because a compacted revision
+    /// must fail the whole Txn.
     pub past: Vec<pb::RangeResponse>,
     pub writes: bool,
 }

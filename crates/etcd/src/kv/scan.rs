@@ -1,4 +1,4 @@
-//! Reads users' rows page by page, with their values or only with the sizes of those.
+//! Scans user keys page by page, with their values or only the values' lengths.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -82,7 +82,7 @@ impl Scan {
         self.request.cursor.is_some()
     }
 
-    /// The next page, which may be empty and is not charged. A failed read can be repeated.
+    /// Reads the next page, which may be empty. The caller must charge its memory, and may retry after an error.
     pub async fn next(&mut self, call: &Call) -> Result<Option<Vec<Found>>> {
         if self.has_ended {
             return Ok(None);

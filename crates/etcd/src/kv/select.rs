@@ -21,7 +21,8 @@ impl<'a> Selection<'a> {
         Self { request, limit, response: Default::default(), rows: Vec::new(), bytes: 0, peak_bytes: 0 }
     }
 
-    /// Adds a row, in any order. Returns how many bytes more the selection needs than it did at any time before.
+    /// Adds a row; rows may come in any order. Returns the growth of the selection's peak memory, in bytes, for the
+    /// caller to charge.
     pub fn add(&mut self, row: Found) -> usize {
         let (request, kv) = (self.request, &row.kv);
         self.response.count += 1;
@@ -43,7 +44,7 @@ impl<'a> Selection<'a> {
         grown
     }
 
-    /// Returns the response without its rows, and those.
+    /// Returns the response with an empty `kvs`, and the selected rows separately.
     pub fn finish(mut self) -> (pb::RangeResponse, Vec<Found>) {
         self.truncate();
         if self.request.keys_only {

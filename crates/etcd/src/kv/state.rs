@@ -20,10 +20,10 @@ pub(super) fn within<'a>(rows: &'a Rows, keys: &'a Interval) -> impl Iterator<It
 
 /// The keyspace partway through a Txn.
 pub(super) struct State<'a> {
-    /// Has all keys that the Txn writes.
+    /// The rows before the Txn, including all keys that it writes.
     before: &'a Rows,
     pub changes: Rows,
-    /// Zero before the commit, as in an envelope.
+    /// The revision of the Txn's writes. Before the commit it is zero, which an envelope reads as "this row's commit".
     revision: i64,
 }
 
@@ -68,7 +68,8 @@ impl<'a> State<'a> {
     }
 }
 
-/// The rows that a path writes, starting with its lowest user key. Its puts may name only `open_leases`.
+/// The mutations of the chosen branches, including those of the lease index, starting with the lowest user key. Fails
+/// if a put names a lease that is not in `open_leases`.
 pub(super) fn mutations(path: &Path<'_>, before: &Rows, open_leases: &[i64]) -> Result<Vec<(Bytes, Update)>> {
     let mut state = State::new(before, 0);
     for operation in &path.operations {

@@ -11,10 +11,11 @@ use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::pb::request_op::Request;
 use crate::{Error, Result, pb};
 
-/// Nesting multiplies `etcd.max_txn_ops`. A request may have this many compares and operations, or as many as fit one level.
+/// The limit on compares and operations across all nesting levels, since nesting multiplies `etcd.max_txn_ops`. It is
+/// raised if a flat Txn could have more.
 const MAX_NESTED_OPS: usize = 4_096;
 
-/// The stored keys of all branches.
+/// The stored keys that any branch of a Txn may read or write.
 #[derive(Debug, Default)]
 pub(super) struct Access {
     /// The keys that the response can reveal.
@@ -35,7 +36,8 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<()> {
     require(!request.key.is_empty(), Error::EMPTY_KEY).and(require(is_known, Error::INVALID_SORT))
 }
 
-/// `max_ops` limits the compares, and the operations of a branch. A nested Txn gets what its parents leave.
+/// Validates a Txn. `max_ops` limits its compares and the operations of each branch. As in etcd, a nested Txn's limit
+/// is its parent's limit less the parent's longest list.
 pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<Access> {
     let mut access = Access::default();
     access.add_txn(request, max_ops)?;
@@ -47,7 +49,7 @@ pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<Access> {
 }
 
 impl Access {
-    /// The key of a request that may write, and touches nothing but the present state of that key.
+    /// The request's key, if it may write, touches only that key, and reads no past revision.
     pub fn only_key(&self) -> Option<&Bytes> {
         let key = self.writes.first().filter(|_| !self.is_wide)?.start();
         self.reads.iter().chain(&self.writes).all(|other| other.start() == key).then_some(key)
@@ -102,11 +104,12 @@ impl Access {
     }
 }
 
-/// The writes of some operations. A key that one operation puts may not be written by another that can run with it.
+/// The keys that some operations write, for etcd's `duplicate key` check: a key that one operation puts may not be
+/// written by another that can run with it.
 #[derive(Default)]
 struct Written {
     puts: BTreeSet<Bytes>,
-    /// By their starts. None covers another, so their ends ascend too.
+    /// The deleted ranges, by start key. None covers another, so their ends ascend too.
     deletes: BTreeMap<Bytes, Interval>,
 }
 
@@ -121,7 +124,7 @@ impl Written {
             match &operation.request {
                 Some(Request::RequestTxn(txn)) => next = Self::by_txn(txn)?,
                 Some(Request::RequestPut(put)) => next.puts = [stored_key(&put.key)].into(),
-                // etcd lets a Txn delete all keys from one on, and also put some of them.
+                // etcd's check overlooks a delete with an unbounded end, so a Txn may also put keys in that range.
                 Some(Request::RequestDeleteRange(delete)) if delete.range_end != "\0" => {
                     stored_range(&delete.key, &delete.range_end).into_iter().for_each(|keys| next.add_delete(keys));
                 }
@@ -131,7 +134,8 @@ impl Written {
         })
     }
 
-    /// Takes time in proportion to `next` alone.
+    /// Whether one side puts a key that the other writes. It iterates only over `next`, which keeps the whole check
+    /// from being quadratic.
     fn overlaps(&self, next: &Self) -> bool {
         let has_put =
             |keys: &Interval| self.puts.range::<Bytes, _>(keys.start()..).next().is_some_and(|key| keys.contains(key));

@@ -1,8 +1,12 @@
-//! The clock on which TTLs are counted. Its protobuf encoding is the value of the clock row.
+//! The *lease clock*, on which TTLs are counted. Its protobuf encoding is the value of the clock row.
 //!
-//! The reaper advances the clock at each heartbeat. A renewal has only a commit timestamp, and cluster time can jump,
-//! stand still, and run during an outage. The row therefore lists *periods* in which both ran at the same pace. From
-//! them the next reaper bounds the reading at each renewal, and continues the count.
+//! Cluster time, the physical part of commit timestamps, is unsuitable for TTLs: it can jump or stand still, and it
+//! runs during an outage, when no client can renew. So the reaper (the node that expires leases) keeps this clock, and
+//! advances it at each heartbeat. A *reading* is a time on this clock, in milliseconds.
+//!
+//! A renewal records only its commit timestamp. To convert that, the row lists *periods* in which the lease clock and
+//! cluster time ran at the same pace. From them a new reaper computes an upper bound on the reading at each renewal,
+//! and continues each TTL where its predecessor stopped.
 //!
 //! The fields 3 and 4 belong to the `legacy` form.
 
@@ -14,7 +18,7 @@ use super::legacy;
 use super::pace::{HEARTBEAT_MS, MAX_COUNTED_MS};
 use super::renewal::Renewal;
 
-/// The most that a restart adds to what was left of a TTL.
+/// The most that a lease gains when its TTL restarts after a long outage.
 const GRACE_MS: u64 = 60_000;
 /// How far the clock may drift from cluster time, in either direction, within one period.
 const DRIFT_MS: i64 = 100;
@@ -45,16 +49,19 @@ pub(super) struct Period {
     /// The reading at that heartbeat.
     #[prost(uint64, tag = "2")]
     pub end_ms: u64,
-    /// The reading at a renewal is at most its cluster time plus this.
+    /// Converts cluster time in this period to the lease clock: a renewal's reading is at most its cluster time plus
+    /// this offset.
     #[prost(sint64, tag = "3")]
     pub offset_ms: i64,
-    /// The reading after the first long outage that followed.
+    /// The reading at which this period's renewals had their TTLs restarted: the end of the first long outage after
+    /// them.
     #[prost(uint64, optional, tag = "4")]
     pub restart_ms: Option<u64>,
 }
 
 impl Clock {
-    /// Decodes the row. One that no reaper of this cluster can have written yields a new clock, which restarts all TTLs.
+    /// Decodes the clock row. If it is malformed or comes from another cluster (its heartbeat is not before its own
+    /// commit), this returns a new clock, which restarts all TTLs.
     pub fn of(row: &Versioned) -> Self {
         let clock = legacy::decode(&row.value).or_else(|| Self::decode(&row.value[..]).ok());
         clock.filter(|clock| clock.heartbeat_ts() < Some(row.commit_ts)).unwrap_or_default()
@@ -74,10 +81,12 @@ impl Clock {
         self.heartbeat_ts().map_or(0, |last| unix_ms(now).saturating_sub(unix_ms(last)))
     }
 
-    /// Records the heartbeat at `at`. `renewals` are those of all open leases.
+    /// Advances the clock by `by_ms` for the heartbeat that committed at `at`. `renewals` are the latest renewals of
+    /// all open leases, whose periods must be kept.
     pub fn advance(&mut self, at: Timestamp, by_ms: u64, renewals: impl Iterator<Item = Renewal>) {
         self.now_ms = self.now_ms.saturating_add(by_ms);
-        // A renewal since the previous heartbeat has at least that one's cluster time, and at most this one's reading.
+        // Take the worst case for a renewal between two heartbeats: the earlier one's cluster time, and the later one's
+        // reading.
         let offset_ms = self.now_ms.wrapping_sub(self.heartbeat_ts().map_or(0, unix_ms)).cast_signed();
         let fits = |last: &mut Period| {
             last.restart_ms.is_none() && (0..=2 * DRIFT_MS).contains(&last.offset_ms.saturating_sub(offset_ms))
@@ -96,7 +105,8 @@ impl Clock {
         }
     }
 
-    /// A reading by which a lease has had its TTL, if a heartbeat has followed its renewal.
+    /// The reading by which a lease has certainly had its full TTL. `None` if no heartbeat has followed the renewal
+    /// yet.
     pub fn deadline_ms(&self, renewal: Renewal) -> Option<u64> {
         let period = self.periods.get(self.period_of(renewal))?;
         let renewed_ms = unix_ms(renewal.at).saturating_add_signed(period.offset_ms).min(period.end_ms);
@@ -124,7 +134,8 @@ impl Clock {
         self.periods.partition_point(|period| period.end_ts < renewal.at.raw())
     }
 
-    /// Drops the periods without a renewal. If too many remain, joins those for which that delays expiries least.
+    /// Drops the periods that contain no renewal. If too many remain, merges the neighbours whose merging delays
+    /// expiries least.
     fn shrink(&mut self, renewals: impl Iterator<Item = Renewal>) {
         let mut needed = vec![None; self.periods.len() + 1];
         for index in renewals.map(|renewal| self.period_of(renewal)) {
@@ -143,7 +154,8 @@ impl Clock {
 impl Period {
     fn delay_if_joined_ms(self, next: Self) -> u64 {
         let drift_ms = self.offset_ms.abs_diff(next.offset_ms).min(self.end_ms.abs_diff(next.end_ms));
-        // A restart must not be lost. Only one pair has it on one side alone.
+        // Merging a restarted period with one that is not would lose the restart, so make that pair the most expensive.
+        // There is at most one such pair.
         let [own_ms, next_ms] = [self, next].map(|period| period.restart_ms.unwrap_or(u64::MAX));
         drift_ms.max(own_ms.abs_diff(next_ms))
     }

@@ -21,7 +21,7 @@ pub(crate) async fn time_to_live(
         return Ok(pb::LeaseTimeToLiveResponse { header: call.header().await?, id, ttl: -1, ..Default::default() });
     };
     let renewal = Renewal::decode(row)?;
-    // etcd rounds down, and some time has always passed.
+    // etcd rounds down, so even a new lease reports one second less than its TTL. Subtract a millisecond to match.
     let remaining_ms = read_clock(view).await?.remaining_ms(renewal, view.at).saturating_sub(1);
     let [ttl, granted_ttl] = [remaining_ms, renewal.ttl_ms].map(|ms| (ms / 1_000).cast_signed());
     let mut keys = Vec::new();

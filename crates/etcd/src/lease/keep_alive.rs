@@ -25,7 +25,8 @@ pub(crate) fn keep_alive(
 ) -> Responses<pb::LeaseKeepAliveResponse> {
     let renewals = requests.map(move |request| {
         let call = call.renewed();
-        // Without its own task, a renewal would keep its place among the node's requests while the client does not read.
+        // Spawn the renewal, so that it finishes and frees its admission slot even if the client stops reading
+        // responses.
         let (task, response) = async move { traced(&call, request?.id).await }.remote_handle();
         tokio::spawn(task);
         response
@@ -33,7 +34,7 @@ pub(crate) fn keep_alive(
     renewals.buffered(CONCURRENT_RENEWALS).boxed()
 }
 
-/// Each renewal is a command of its own.
+/// Renews a lease, and records that as a separate command in traces and metrics.
 async fn traced(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     let mut command = Command::start(call.session.memory(), PROTOCOL, "LeaseKeepAlive");
     let result = command.run(pin!(renew(call, id))).await;
@@ -41,7 +42,8 @@ async fn traced(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     result
 }
 
-/// Retries until the deadline, because an error ends the stream of all the client's leases. Renewing twice is harmless.
+/// Renews a lease. Transient errors are retried until the deadline, because an error would end the stream that keeps
+/// all of the client's leases alive. Renewing twice is harmless.
 async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     trace::identify(&call.session);
     let _charge = call.session.memory().receive(RENEWAL_BYTES)?;
@@ -58,7 +60,8 @@ async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
 pub(super) async fn try_renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     if let Some(row) = read_latest(call, renewal_key(id)).await? {
         let ttl = Lease::decode(row.value.clone())?.ttl_seconds;
-        // The value changes only if the lease is revoked, so concurrent renewals all succeed.
+        // Rewrite the same value: the new commit timestamp is the renewal. Comparing the value instead of the version
+        // lets concurrent renewals all succeed.
         if let Some(at) = swap(call, renewal_key(id), Expectation::Value(row.value.clone()), Some(row.value)).await? {
             return Ok(pb::LeaseKeepAliveResponse { header: call.at(at).header(), id, ttl });
         }

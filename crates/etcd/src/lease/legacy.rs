@@ -1,7 +1,8 @@
 //! The clock row of release 0.4, which reapers write until the cluster version is 0.5.
 //!
-//! It lists *gaps*, each of which has restarted the TTLs of earlier renewals. Since the last one, the clock and cluster
-//! time agree only roughly, so a reaper that takes over such a row restarts the other TTLs.
+//! Instead of periods it lists *gaps*: outages or jumps of cluster time, each of which restarted the TTLs of earlier
+//! renewals. After the last gap, the lease clock and cluster time agree only roughly, so a reaper that takes over such
+//! a row also restarts the TTLs of later renewals.
 
 use drover_catalog::Version;
 use drover_hlc::Timestamp;
@@ -10,7 +11,7 @@ use prost::Message;
 use super::clock::{Clock, Period};
 
 pub(super) const PERIODS_SINCE: Version = Version::new(0, 5);
-/// The most that cluster time gains or loses after the last gap.
+/// A drift between cluster time and the lease clock that exceeds this is recorded as a gap.
 const JUMP_MS: u64 = 10_000;
 
 #[derive(Message)]
@@ -27,13 +28,13 @@ struct Row {
 
 #[derive(Message)]
 struct Gap {
-    /// The cluster time that the TTLs had reached.
+    /// The cluster time up to which the TTLs had been counted when the gap began.
     #[prost(uint64, tag = "1")]
     start_ts: u64,
-    /// The last renewal that it concerns.
+    /// The gap applies to renewals up to this commit timestamp.
     #[prost(uint64, tag = "2")]
     end_ts: u64,
-    /// The reading at which they restarted.
+    /// The reading of the lease clock at which their TTLs restarted.
     #[prost(uint64, tag = "3")]
     end_ms: u64,
 }

@@ -2,21 +2,25 @@
 //!
 //! # Model
 //!
+//! A lease is stored as three kinds of rows. It is *open* until a revocation starts, and *closed* while its keys are
+//! deleted in batches.
+//!
 //! | state | lease row | renewal row | index rows |
 //! |---|---|---|---|
-//! | open | read by every attach | rewritten by every keep-alive | one for each key |
-//! | closed | refuses attaches | absent | those that are left to delete |
+//! | open | read by each put that attaches a key | rewritten by every keep-alive | one for each key |
+//! | closed | makes such puts fail | absent | those that are left to delete |
 //!
 //! A revocation (`revoke`) usually deletes everything in one transaction. It closes the lease first if the keys do not
-//! fit, or if attaches keep conflicting with it.
+//! fit, or if puts that attach keys keep conflicting with it.
 //!
-//! One node at a time expires leases. Its driver (`reap`) feeds a watch of these rows to the pure `reaper`, which counts
-//! TTLs on a `clock` whose `pace` leaves out outages. `repair` restores the table above after a recovery.
+//! One node at a time, the *reaper*, expires leases. `reap` watches these rows and feeds their changes to the state
+//! machine in `reaper`. That counts TTLs on the lease clock (`clock`), which pauses during outages (`pace`). `repair`
+//! makes the rows consistent again after a recovery.
 //!
 //! # Invariants
 //!
 //! - No response reports a lease as missing while one of its keys exists.
-//! - A lease expires only if its renewal row is the one that the reaper has counted from.
+//! - A lease expires only if its renewal row is unchanged since the reaper started to count its TTL.
 
 mod clock;
 mod gauges;
@@ -61,16 +65,16 @@ async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
     Ok(view.get(lease_key(id)).await?.map(|row| Lease::decode(row.value)).transpose()?)
 }
 
-/// Reads a row without a call to the oracle.
+/// Reads the latest version of a row, without asking the timestamp oracle.
 async fn read_latest(call: &Call, key: Bytes) -> Result<Option<Versioned>> {
     Ok(call.reader().get(key).await?)
 }
 
-/// Writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the expectation held. The row
-/// never grows, so a full disk admits this for as long as it can.
+/// A compare-and-set that writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the
+/// expectation held. It takes no new space, so it is among the last writes to be refused as a disk fills up.
 ///
-/// The write may be applied twice. It would otherwise wait for a silent leader until its deadline, while TTLs run under the
-/// next one.
+/// The write is sent again after [`RESEND_AFTER`], so it may be applied twice. Without that, it would wait for an
+/// unresponsive leader until its deadline, while TTLs keep running under the new leader.
 async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>) -> Result<Option<Timestamp>> {
     let update = value.map_or(Update::Delete, |value| Update::Put { value, ttl_ms: None });
     let (call, kind) = (call.finishing(), WriteKind::CompareAndSet { key: key.clone(), expect, update });

@@ -1,23 +1,26 @@
 //! Decides how much of the time between two heartbeats counts against the TTLs.
 //!
-//! A heartbeat takes about as long as a keep-alive, so one that is merely slow counts in full. One that takes over
-//! [`MAX_COUNTED_MS`] counts like the one before it: an outage then counts next to nothing, while the clock of a cluster that
-//! is always slow keeps running.
+//! A heartbeat is a write like a keep-alive, so it shows whether clients could renew. An interval of up to
+//! [`MAX_COUNTED_MS`] counts in full. A longer one counts only as much as the previous interval, up to that limit. An
+//! outage thus costs a lease almost nothing, while leases still expire in a cluster that is always slow.
 
 use drover_guards::{self as guards, Guard};
 
 /// The time between heartbeats.
 pub(super) const HEARTBEAT_MS: u64 = 250;
-/// The most that one heartbeat counts.
+/// The most that one heartbeat advances the lease clock.
 pub(super) const MAX_COUNTED_MS: u64 = 1_500;
-/// A longer time between heartbeats is a *stall*. The shortest lease has more left when its client renews it.
+/// An interval between heartbeats that exceeds this is a *stall*. A shorter delay is harmless, because even the
+/// shortest lease has more than this left when its client renews it.
 const STALL_MS: u64 = 1_000;
 /// How long keep-alives may need to get through after a stall. Their requests try another leader every second.
 const RECOVERY_MS: u64 = 1_500;
-/// After a longer outage, gRPC's backoff keeps clients from reconnecting for seconds.
+/// An outage longer than this restarts the TTLs, because gRPC's backoff then keeps clients from reconnecting for
+/// seconds.
 const LONG_OUTAGE_MS: u64 = 5_000;
 
-/// Each `now_ms` is the monotonic time since the reaper first saw the row that it takes over.
+/// The timing of the recent heartbeats. Every `now_ms` argument is monotonic time since the reaper first saw the clock
+/// row that it took over.
 #[derive(Default)]
 pub(super) struct Pace {
     heartbeat_ms: u64,
@@ -38,7 +41,7 @@ impl Pace {
         now_ms - self.heartbeat_ms
     }
 
-    /// The part of that time which counts.
+    /// How much of the time since the last heartbeat counts against the TTLs.
     pub fn counted_ms(&self, now_ms: u64) -> u64 {
         match self.elapsed_ms(now_ms) {
             elapsed_ms if elapsed_ms <= MAX_COUNTED_MS || !guards::on(Guard::OutageSparesLeases) => elapsed_ms,
@@ -53,14 +56,15 @@ impl Pace {
         if elapsed_ms > STALL_MS {
             self.stall = Some((now_ms, self.counted_ms(now_ms)));
         }
-        // Heartbeats that arrive together are one.
+        // Heartbeats that are observed in the same millisecond count as one.
         if elapsed_ms > 0 {
             (self.heartbeat_ms, self.interval_ms) = (now_ms, elapsed_ms);
         }
         elapsed_ms > STALL_MS
     }
 
-    /// The counted time that must not expire a lease yet. A stall may have been an election, in which nobody could renew.
+    /// The time that a recent stall added to the clock, and that must not expire a lease yet. The stall may have been
+    /// an election, during which no client could renew.
     pub fn withheld_ms(&self) -> u64 {
         self.stall.map_or(0, |(_, counted_ms)| counted_ms)
     }

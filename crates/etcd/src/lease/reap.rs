@@ -30,9 +30,11 @@ use crate::{Call, Error, Result, Store};
 
 /// The time between a standby's reads of the clock row.
 const POLL_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_MS);
-/// A standby takes over after this many reads without a new heartbeat. A read waits for one that is in flight.
+/// A standby takes over after this many reads without a new heartbeat. A read waits for a heartbeat that is in flight,
+/// so a slow write alone causes no takeover.
 const TAKEOVER_POLLS: u32 = 3;
-/// The same for a reaper that has yet to advance the clock. While watches lag, reapers would only depose each other.
+/// Replaces [`TAKEOVER_POLLS`] until the standby has seen the current reaper advance the clock. Without the longer
+/// wait, nodes whose watches lag would keep deposing each other and expire nothing.
 const NEW_REAPER_POLLS: u32 = 12;
 const CONCURRENT_TASKS: usize = 64;
 /// The timeout for reading all leases, and for revoking one. Either can be far larger than a request.
@@ -70,7 +72,8 @@ impl Seen {
     }
 }
 
-/// Waits until the clock row is absent, abandoned or this node's.
+/// Waits until this node may become the reaper: the clock row is absent, has stopped changing, or already names this
+/// node.
 async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Seen> {
     let (mut seen, mut polls, mut first) = (Seen::now(None), 0, None);
     while let Some(row) = read_latest(&Call::background(store), CLOCK_KEY.into()).await? {
@@ -115,7 +118,7 @@ async fn run(store: &Arc<Store>, id: u64, seen: Seen, metrics: &Metrics) -> Resu
             }
             Some(written) = heartbeats.next() => match written {
                 Ok(Some(at)) => reaper.wrote(at),
-                // The watch delivers the version that came first.
+                // Another write to the clock row came first. The watch will deliver it.
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%error, "the clock of the etcd leases has stopped"),
             },

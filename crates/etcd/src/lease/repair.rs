@@ -1,8 +1,9 @@
 //! Makes the keys, the leases and their index agree again after `drover recover`.
 //!
-//! Their ranges may have survived from different times, and a key without its lease or index row would never expire. No
-//! survivor need hold all of them, so the running cluster repairs them: the lease row decides whether a lease exists, and
-//! a key's envelope which lease it has. Each fix is a transaction, so nodes and clients may run at the same time.
+//! A recovery may restore each key range from a different point in time, and a key without its lease row or index row
+//! would never expire. The offline tool cannot fix that, because no surviving node need hold all the ranges. So the
+//! running cluster does: the lease row decides whether a lease exists, and a key's envelope decides which lease it has.
+//! Each fix is a transaction, so it is safe while clients write and other nodes repair.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns when some node has checked every row since the last recovery.
 pub(super) async fn repair(store: &Arc<Store>) {
-    // Only a recovery raises the floor above the base.
+    // Skip a keyspace that was never recovered. Only a recovery raises its lowest readable revision above its first
+    // one.
     let mut rest = (store.revisions.floor > store.revisions.base).then(Interval::all);
     while let Some(keys) = &rest {
         match repair_page(store, keys).await {
@@ -36,7 +38,7 @@ pub(super) async fn repair(store: &Arc<Store>) {
     }
 }
 
-/// Returns the keys that are left.
+/// Repairs one page of `keys`, and returns the range that remains.
 async fn repair_page(store: &Arc<Store>, keys: &Interval) -> Result<Option<Interval>> {
     let (call, done) = (Call::background(store), row::encode_mark(store.revisions.floor));
     if read_latest(&call, REPAIR_KEY.into()).await?.is_some_and(|found| found.value == done) {
@@ -65,7 +67,7 @@ async fn repair_page(store: &Arc<Store>, keys: &Interval) -> Result<Option<Inter
     call.renewed().transact(record).await.map(|_| None)
 }
 
-/// The lease that a row concerns, and the key that it attaches to it.
+/// The lease that a row refers to and, for a user key or an index row, the attached key.
 fn subject(Entry { key, version }: Entry) -> Option<(i64, Option<Bytes>)> {
     // A slice would keep its whole page in memory.
     let key = Bytes::copy_from_slice(&key);
@@ -79,7 +81,8 @@ fn lease_of(value: Bytes) -> Option<i64> {
     Envelope::decode(value).ok().map(|envelope| envelope.lease).filter(|id| *id != 0)
 }
 
-/// A lost lease loses its renewal row with its first key, so that its holder cannot keep it alive.
+/// Makes the renewal row, `key` and its index row agree with the lease row. If the lease row was lost, the renewal row
+/// is deleted together with the first key, so that keep-alives cannot succeed once a key is gone.
 async fn fix(txn: Transaction, id: i64, key: Option<Bytes>) -> Result<()> {
     let lease = txn.get(row::lease_key(id)).await?.and_then(|value| Lease::decode(value).ok());
     let open = lease.filter(|lease| !lease.is_closed);

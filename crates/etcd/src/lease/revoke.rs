@@ -15,7 +15,7 @@ use super::inspect::attached_keys;
 use super::{ITEM_BYTES, conceal_keys, read_lease, swap};
 use crate::{Call, Error, Result, View, pb};
 
-/// After this many conflicts, a revocation closes the lease to stop the attaches.
+/// After this many conflicts, a revocation closes the lease, so that no more keys can be attached to it.
 const CLOSE_AFTER_CONFLICTS: u32 = 2;
 /// The part of a transaction's size that is kept for the lease's own rows and the read set.
 const RESERVED_BYTES: usize = 512;
@@ -41,8 +41,9 @@ pub(crate) async fn revoke(call: &Call, request: pb::LeaseRevokeRequest) -> Resu
 
 /// Revokes a lease if its last renewal is still the one at `renewed`.
 pub(super) async fn expire(call: &Call, id: i64, renewed: Timestamp) -> Result<()> {
-    // The renewal row's disk may be too full for keep-alives, while the heartbeat is in another group. This put fails as
-    // a keep-alive would, and otherwise changes nothing, since no renewal row is empty.
+    // Check that keep-alives can be written: the renewal row's disk may be full while heartbeats succeed in another
+    // Raft group. This compare-and-set is then refused as a keep-alive would be. Otherwise it changes nothing, since no
+    // renewal row is empty.
     swap(call, renewal_key(id), Expectation::Value(Bytes::new()), Some(Bytes::new())).await?;
     match begin(call, id, Some(renewed)).await?.0 {
         Step::Skipped | Step::Closed => finish_revocation(call, id).await,
@@ -57,10 +58,10 @@ pub(crate) async fn finish_revocation(call: &Call, id: i64) -> Result<()> {
 
 /// Deletes or closes an open lease. Returns the commit timestamp.
 async fn begin(call: &Call, id: i64, renewed: Option<Timestamp>) -> Result<(Step, Timestamp)> {
-    // A full disk must admit closing the lease, which is a put.
+    // Closing the lease is a put, but it leads to freeing space, so a nearly full disk must accept it.
     let call = &call.finishing();
     match try_begin(call, id, renewed, CLOSE_AFTER_CONFLICTS).await {
-        // The index can have more deleted rows than a commit validates.
+        // The lease's index may have too many tombstones for one commit to validate. Close the lease instead.
         Err(error) if error == Error::TOO_LARGE => try_begin(call, id, renewed, 0).await,
         result => result,
     }
@@ -110,7 +111,8 @@ async fn authorize_close(txn: &Transaction, view: View<'_>, id: i64) -> Result<(
     view.call.check(&[], &attached_keys(view, id).await?).await
 }
 
-/// Returns a timestamp at which the lease is not closed. The future is boxed because most callers never await it.
+/// Deletes a closed lease and its keys, batch by batch. Returns a timestamp at which the lease is absent or open. The
+/// future is boxed to keep the callers' futures small, since they rarely get here.
 fn finish(caller: &Call, id: i64) -> BoxFuture<'_, Result<Timestamp>> {
     Box::pin(async move {
         loop {
@@ -122,7 +124,8 @@ fn finish(caller: &Call, id: i64) -> BoxFuture<'_, Result<Timestamp>> {
                 }
                 txn.add_read_key(&lease_key(id));
                 let batch = Batch::read(view, id).await?;
-                // The whole index may be too large to validate, and a closed lease gains no keys.
+                // Validate only this batch's index rows. The whole index may be too large, and a closed lease gains no
+                // keys.
                 batch.keys.iter().for_each(|key| txn.add_read_key(&index_key(id, key)));
                 batch.delete(&txn, view).await.map(|()| batch.is_last)
             });

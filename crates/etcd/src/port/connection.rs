@@ -46,7 +46,8 @@ pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: drover_f
 
 async fn handshake(server: &Server, socket: TcpStream) -> io::Result<((Box<dyn Duplex>, bool), Arc<ConnectionInfo>)> {
     match server.acceptor.accept(socket, Protocol::AnyHttp).await? {
-        // Such a client may wait for the server's first frame.
+        // ALPN has chosen HTTP/2. Do not wait for the preface, since the client may be waiting for the server's first
+        // frame.
         (stream, info) if stream.is_http2() => Ok(((Box::new(stream), true), info)),
         (stream, info) => Ok((sniff_http2(stream).await?, info)),
     }

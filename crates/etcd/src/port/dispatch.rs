@@ -1,4 +1,4 @@
-//! Runs one call, in either encoding.
+//! Runs one call, whether it arrived as gRPC or as JSON.
 
 use std::future::pending;
 use std::pin::pin;
@@ -28,15 +28,15 @@ use crate::{Call, Error, Responses, Result, auth};
 /// How long a [`Handler::Local`] without a timeout waits for the cluster.
 const LOCAL_WAIT: Duration = Duration::from_secs(5);
 
-/// The responses of a call, each encoded after its gRPC header.
+/// The responses of a call. Each is encoded protobuf, preceded by the gRPC message header.
 pub(crate) enum Reply {
-    /// A large response comes with its charge.
+    /// A single response, with its memory charge if it is large.
     One(Bytes, Option<Charge>),
     Long(Box<Long>),
     Stream(Responses<Bytes>),
 }
 
-/// Runs and counts a call.
+/// Runs a call and records its metrics.
 pub(super) async fn run(
     connection: &Connection,
     endpoint: &Endpoint,
@@ -115,7 +115,8 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
     }
 }
 
-/// etcd lists leases without a leader, so etcdctl sets no timeout, and would repeat `Unavailable` for a whole outage.
+/// Fails `LeaseLeases` with a non-retryable code if it has no timeout and there is no leader. etcd lists leases without
+/// a leader, so etcdctl sets no timeout, and would retry `Unavailable` for the whole outage.
 fn refuse_endless_retries(head: &Head<'_>, endpoint: &Endpoint) -> Result<()> {
     if head.timeout.is_none() && endpoint.method.request == "LeaseLeasesRequest" && head.node.is_leaderless() {
         trace::blame_server();
@@ -125,7 +126,8 @@ fn refuse_endless_retries(head: &Head<'_>, endpoint: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the memory of a large response. Its rows stay charged to `call` meanwhile, which holds off further ones.
+/// Waits until a large response can be charged to the memory budget. Its rows stay charged to `call` meanwhile, which
+/// limits how many such responses can pile up.
 async fn charged(call: &Call, message: Bytes) -> Result<Reply> {
     if message.len() <= SMALL_BYTES {
         return Ok(Reply::One(message, None));
@@ -163,7 +165,7 @@ impl Head<'_> {
             .any(|value| value == "true")
     }
 
-    /// Completes when a lasting call must end. Clients resume a stream after `Unavailable`.
+    /// Completes with an error when a stream or a blocking call must end. Clients resume a stream after `Unavailable`.
     fn interrupted(&self, call: &Call) -> BoxFuture<'static, Error> {
         let (node, stopping) = (Arc::clone(self.node), self.connection.server.listener.stopping().child_token());
         let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());

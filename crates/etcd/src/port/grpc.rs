@@ -10,7 +10,8 @@ use tonic::Status;
 use super::Reply;
 use crate::{Error, Result};
 
-/// Some clients refuse trailers over 8 KiB, and a cause may quote a key.
+/// Drover's error message is truncated to this length. It may quote a long key, and some clients refuse trailers over 8
+/// KiB.
 const CAUSE_CHARS: usize = 1 << 10;
 
 pub(super) fn respond(flow: &Arc<Flow>, reply: Result<Reply>) -> Response<Outbound> {

@@ -1,7 +1,7 @@
 //! Sends one response in parts, and reads its [`Deferred`] rows as the client receives them.
 //!
-//! A part is charged as a response until it is written, and reads wait while that pool is full. Any number of long
-//! responses thus take turns in bounded memory.
+//! Each part is charged to the memory pool for responses until it is written to the socket, and reads wait while that
+//! pool is full. Memory is therefore bounded however many long responses are in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use crate::{Call, Error, Responses, Result, pb};
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A response with placeholders.
+/// A response that has placeholders for deferred rows.
 pub(crate) struct Long {
-    /// Encoded after its gRPC header. It stays charged to `call`.
+    /// The gRPC message header and the encoded response. Its memory stays charged to `call`.
     pub message: Bytes,
     pub schema: &'static Schema,
     pub deferred: Vec<Deferred>,
     pub call: Call,
 }
 
-/// Encodes the successive pages of one placeholder. None is empty.
+/// Encodes the successive pages of rows that replace one placeholder. It never gets an empty page.
 pub(crate) type Encoder = Box<dyn FnMut(Vec<pb::KeyValue>) -> Bytes + Send>;
 
 pub(crate) enum Part {
@@ -40,7 +40,8 @@ pub(crate) enum Part {
 }
 
 impl Long {
-    /// An error leaves the message incomplete. It is always a timeout, because the call may have written.
+    /// Streams the parts. An error leaves the message incomplete, and is always reported as a timeout, because the call
+    /// may have committed a write.
     pub fn send(self, flow: &Arc<Flow>, parts: Vec<Part>) -> Responses<Chunk> {
         // A task reads ahead, and frees the call's memory even if the client stalls.
         let (sender, mut chunks) = mpsc::channel(1);
@@ -69,7 +70,8 @@ impl Long {
     }
 }
 
-/// Outlasts a short outage, because the client could only start the whole response again.
+/// Reads the next non-empty page. It retries through a short outage, because after an error the client would have to
+/// fetch the whole response again.
 async fn next_page(call: &Call, rows: &mut Deferred) -> Result<Option<Vec<pb::KeyValue>>> {
     let deadline = Instant::now() + STALL_TIMEOUT;
     let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);

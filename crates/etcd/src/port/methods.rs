@@ -34,7 +34,8 @@ pub(crate) struct Method {
 type Unary = for<'a> fn(&'a Node, &'a Call, Bytes) -> Result<BoxFuture<'a, Result<Bytes>>>;
 type Local = for<'a> fn(&'a Node, Instant, Bytes) -> Result<BoxFuture<'a, Result<Bytes>>>;
 
-/// A handler between encoded messages, so that the port's code exists once for all methods.
+/// A method's handler. It takes and returns encoded messages, so that the port's code need not be generic over their
+/// types.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     Unary(Unary),
@@ -46,7 +47,7 @@ pub(crate) enum Handler {
     Following(fn(Call, Bytes) -> Result<Responses<Bytes>>),
     /// Streams in both directions.
     Streaming(fn(Call, Requests<Bytes>) -> Responses<Bytes>),
-    /// The credentials are in the request.
+    /// `Authenticate`, whose credentials are in the request instead of the metadata.
     Authenticate,
 }
 

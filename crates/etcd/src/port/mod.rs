@@ -8,10 +8,10 @@
 //!
 //! # Invariants
 //!
-//! - A call is authenticated before any of its body is read. Only `Authenticate` and health checks send one without
-//!   credentials, of at most 1 KiB.
+//! - A call is authenticated before any of its body is read. Only `Authenticate` and health checks may send a body
+//!   without credentials, of at most 1 KiB.
 //! - A request is measured before it is decoded, and charged for its decoded size until its call ends.
-//! - A call that can last ends with its attachment, its caller's credentials, or the node.
+//! - A stream or a blocking call ends when the keyspace is detached, its credentials are revoked, or the node stops.
 
 mod connection;
 mod dispatch;
@@ -65,10 +65,10 @@ pub struct Server {
     listener: Listener,
 }
 
-/// A supported method, or what to use instead.
+/// A supported method, or an `Unimplemented` error that names the alternative.
 type Route = Result<Arc<Endpoint>>;
 
-/// A method, with all that its calls would otherwise look up.
+/// A method with its schemas and metrics, which are looked up once at startup.
 struct Endpoint {
     name: &'static str,
     method: &'static Method,
@@ -141,7 +141,7 @@ impl Server {
 
     async fn started_node(&self) -> Result<&Arc<Node>> {
         if !self.node.initialized() {
-            // `node` reports a timeout.
+            // After a timeout, `self.node()` below returns the error.
             let _ = Box::pin(tokio::time::timeout(START_TIMEOUT, self.node.wait())).await;
         }
         self.node()

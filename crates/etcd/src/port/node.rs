@@ -20,11 +20,13 @@ use crate::{Cluster, Error, Result};
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long probes must keep failing before there is no leader. An election must not make Kubernetes list again.
+/// How long probes must keep failing before the node reports `no leader`. It outlasts an ordinary election, because
+/// that error ends Kubernetes' watches and makes it list everything again.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
 /// The time between polls of the members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the keyspace must be refused before the operator is warned. A new cluster has no version at first.
+/// How long the port may be unable to serve its keyspace before it logs a warning. A short failure is normal until a
+/// new cluster has set its cluster version.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// What calls need of a node that has joined its cluster.
@@ -69,7 +71,8 @@ impl Node {
         tokio::join!(self.stores.maintain(&metrics), self.keep_probing(), self.keep_surveying(), self.log_start());
     }
 
-    /// Why the node could not serve a read at its last probe. Health checks need no credentials, so they cause no work.
+    /// The result of the last background probe. Health checks return this cached result, so that unauthenticated
+    /// callers cannot create load.
     pub fn health(&self) -> Result<()> {
         self.last_probe.lock().clone()
     }
@@ -111,7 +114,7 @@ impl Node {
         self.last_size_bytes.load(Relaxed)
     }
 
-    /// Tells the operator what keeps the port from serving, and then which step is in force.
+    /// Logs why the port cannot serve, if that lasts. Once it can, logs the timestamp step between revisions.
     async fn log_start(&self) {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         let step = loop {
@@ -151,7 +154,7 @@ impl Node {
     async fn keep_surveying(&self) {
         loop {
             sleep(SURVEY_INTERVAL).await;
-            // A member that goes down stays listed only if it was listed before.
+            // Refresh the cached list. A member that is down can be listed only if it was seen while it was up.
             self.cluster.members().await;
         }
     }

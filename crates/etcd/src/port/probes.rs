@@ -27,7 +27,7 @@ fn health(server: &Server) -> Result<()> {
     if server.listener.stopping().is_cancelled() { Err(Error::STOPPED) } else { server.node()?.health() }
 }
 
-/// `None` if the request is no probe.
+/// Serves `/version`, `/health`, `/livez` and `/readyz`. Returns `None` for any other request.
 pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Outbound>> {
     let has = |wanted| head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == wanted));
     // kubeadm's liveness probe excludes both a lost quorum and a full disk, so that neither restarts anything.
@@ -37,7 +37,8 @@ pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Out
     let has_alarm = || !has("exclude=NOSPACE") && node.is_some_and(|node| !node.stores.full_nodes().is_empty());
     let lacks_leader = health == Err(Error::NO_LEADER);
     let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
-    // etcd serves each of its checks alone too. No node is a learner to clients, or raises the alarm `CORRUPT`.
+    // etcd also serves each check under its own path. Drover never reports a learner or the alarm `CORRUPT`, so those
+    // checks always pass.
     let path = match head.uri.path() {
         "/livez/serializable_read" | "/readyz/non_learner" | "/readyz/data_corruption" => "/livez",
         "/readyz/serializable_read" | "/readyz/linearizable_read" => "/readyz",

@@ -1,4 +1,4 @@
-//! Reads requests in either encoding, as protobuf that is safe to decode.
+//! Reads gRPC or JSON requests, and returns them as protobuf whose decoded size has been checked.
 
 use bytes::{Buf, Bytes};
 use drover_front::budget::SMALL_BYTES;
@@ -14,7 +14,8 @@ use crate::{Error, Requests, Result, gateway};
 
 /// The largest request from a caller without credentials.
 pub(super) const PUBLIC_BYTES: usize = 1 << 10;
-/// The largest request in a stream, which has at most two keys. It is not charged once its handler has it.
+/// The largest request in a stream. It can be small, since such a request has at most two keys, and must be, since its
+/// memory is not charged once the handler has it.
 const STREAMED_BYTES: usize = 256 << 10;
 
 /// The unread body of a call.
@@ -33,7 +34,7 @@ impl Reader {
         };
         let overhead = schema.measure(&message)?;
         if overhead > SMALL_BYTES {
-            // A message must not be refused because of its own charge.
+            // Release the first charge before taking the larger one, so that the message does not count twice.
             drop(charge);
             charge = memory.receive(message.len() + overhead)?;
         }

@@ -1,9 +1,10 @@
-//! Limits a request before it is decoded. Two bytes encode an empty operation, which takes a hundred times that.
+//! Bounds a request's decoded size before it is decoded. An empty operation is two bytes on the wire, but a hundred
+//! times that in memory.
 
 use super::{Encoded, Kind, Schema, next_field};
 use crate::{Error, Result};
 
-/// The depth of an operation's request inside 32 Txns.
+/// The deepest nesting of messages. It allows 32 nested Txns, each of which takes two levels.
 pub(crate) const MAX_DEPTH: usize = 64;
 /// Maximum nested messages and list items. A full Txn has 81,920 at the highest `etcd.max_txn_ops`.
 pub(crate) const MAX_ELEMENTS: usize = 96 << 10;

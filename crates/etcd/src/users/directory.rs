@@ -12,10 +12,10 @@ use tonic::Code;
 use crate::pb::permission::Type;
 use crate::{Error, Result, pb};
 
-/// The lowest key as a `key`, and no end as a `range_end`.
+/// etcd's `\0`: as a `key` it is the lowest key, and as a `range_end` it means no upper bound.
 const UNBOUNDED: Bytes = Bytes::from_static(b"\0");
 
-/// The commands of a call, in order.
+/// The catalog commands that carry out a call, in order.
 pub(super) type Plan = Result<Vec<AccessCommand>>;
 
 pub(super) struct Directory {
@@ -104,7 +104,8 @@ impl Directory {
         }
     }
 
-    /// etcd takes a deleted role from its users, while the catalog deletes only an unused one.
+    /// Revokes the role from its users and then deletes it. etcd does both at once, but the catalog deletes only an
+    /// unused role.
     pub fn role_delete(&self, pb::AuthRoleDeleteRequest { role }: &pb::AuthRoleDeleteRequest) -> Plan {
         self.confined_role(role)?;
         let users = self.access.users.iter().filter(|(_, roles)| roles.contains(role));

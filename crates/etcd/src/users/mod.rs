@@ -1,11 +1,11 @@
-//! etcd's calls for users and roles, on Drover's. The session requires role `admin` for all of them.
+//! etcd's user and role management, mapped to Drover's users and roles. Every call requires the role `admin`.
 //!
 //! Each call reads all users and roles. The pure `directory` then answers it, or plans its catalog commands.
 //!
 //! # Invariants
 //!
 //! - No call grants a right outside the port's keyspace, or changes a role that has one.
-//! - A call that takes several commands removes rights before it adds any, and repeating it completes it.
+//! - A call that takes several commands removes rights before it adds any. If it fails halfway, a retry completes it.
 
 mod directory;
 #[cfg(test)]
@@ -71,7 +71,8 @@ async fn change(node: &Node, call: &Call, plan: &(dyn Fn(&Directory) -> Plan + S
                     commands.remove(0);
                     has_changed = true;
                 }
-                // If another call came first, a new plan has other commands, or the error in etcd's words.
+                // A concurrent call may have changed the users. Plan again, which yields other commands or etcd's own
+                // error.
                 Err(error) if error.code == Code::FailedPrecondition => {
                     commands = plan(&read(node, call).await?)?;
                     if commands.first() == Some(&command) {

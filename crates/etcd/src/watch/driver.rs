@@ -1,4 +1,5 @@
-//! Connects the state of a stream to its client and its native stream.
+//! The I/O loop of a watch stream. It connects the state machine in `watches` to the client and to Drover's native
+//! watch stream.
 
 use std::time::Instant;
 
@@ -17,7 +18,7 @@ use super::watches::{Command, End, Input, NOTIFY_INTERVAL, NativeId, Update, Wat
 use crate::pb::event::EventType;
 use crate::{Call, Error, Requests, Responses, Result, Store, pb};
 
-/// Runs until the responses are dropped, even if the requests end.
+/// Serves one watch stream. It runs until the responses are dropped, even if the client closes its sending side.
 pub(crate) fn watch(call: Call, requests: Requests<pb::WatchRequest>) -> Responses<pb::WatchResponse> {
     let next = |mut driver: Box<Driver>| async move { Ok(Some((driver.next().await?, driver))) };
     match Driver::new(call, requests) {
@@ -26,7 +27,8 @@ pub(crate) fn watch(call: Call, requests: Requests<pb::WatchRequest>) -> Respons
     }
 }
 
-/// The Go client gives up its watches on these two errors, and resumes them after a timeout.
+/// Reports `no leader` and `too many requests` as a timeout. The Go client abandons its watches on those two errors,
+/// but resumes them after a timeout.
 fn resumable(error: Error) -> Error {
     if error == Error::NO_LEADER || error == Error::TOO_MANY_REQUESTS {
         return Error { cause: error.cause, ..Error::TIMED_OUT };
@@ -37,13 +39,14 @@ fn resumable(error: Error) -> Error {
 struct Driver {
     call: Call,
     requests: Fuse<Requests<pb::WatchRequest>>,
-    /// At most one task. It finishes its reads even if the client stalls.
+    /// The task that does the reads for the current request, if any. As a task, it finishes even if the client stalls.
     preparing: JoinSet<Result<Input>>,
-    /// Short, because the native stream takes commands whether or not its updates are read.
+    /// Commands to the native stream. The channel needs no bound, because that stream consumes commands even while its
+    /// updates are not read.
     commands: mpsc::UnboundedSender<WatchCommand>,
     updates: WatchUpdates,
     watches: Watches,
-    /// The memory of the events in `watches`.
+    /// The memory charges for the events that are queued in `watches`.
     charges: Vec<Charge>,
 }
 
@@ -129,7 +132,8 @@ async fn ended(call: Call, native: NativeId, error: Error) -> Result<Input> {
     if error.code == Code::Unavailable {
         return Err(error);
     }
-    // The safe point keeps rising, so a watch from just above it would fail again.
+    // Report the current revision as `compact_revision`. Garbage collection keeps advancing, so a new watch from the
+    // oldest available revision would fail again.
     let end = if error == Error::COMPACTED {
         End::Compacted(call.now().await?.revision())
     } else {

@@ -2,7 +2,8 @@
 //!
 //! # Model
 //!
-//! An etcd stream is one native stream, and each of its watches a native watch of whole transactions.
+//! Each etcd watch stream maps to one *native* stream of Drover's own watch API, and each of its watches to a native
+//! watch that delivers transactions whole.
 //!
 //! ```text
 //! requests ──▶ request: reads the revision and the mark ──▶ ┌─────────┐ ──▶ responses
@@ -16,9 +17,11 @@
 //! # Invariants
 //!
 //! - Requests take effect one at a time, because clients match `created` responses to them by order.
-//! - A client that resumes above the header of any response with events or progress misses and repeats nothing.
+//! - A client that resumes after the header revision of any response with events or progress misses and repeats
+//!   nothing.
 //! - The fragments of a revision are adjacent in the stream, because the Go client has one buffer for them.
-//! - A failure that may pass ends the stream with a status on which clients resume. Any other cancels its watch.
+//! - A transient failure ends the stream with a status on which clients resume. Any other failure cancels only its
+//!   watch.
 
 mod driver;
 mod request;

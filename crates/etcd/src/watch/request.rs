@@ -1,4 +1,4 @@
-//! Completes a client's request with what has to be read for it.
+//! Does the reads that a watch request needs, and turns it into an input of the state machine.
 
 use drover_etcdtypes::row::stored_range;
 use drover_guards::{self as guards, Guard};
@@ -54,8 +54,11 @@ async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input>
     Ok(Input::Create { options, source, revision })
 }
 
-/// All past events of a watch of one key, if its current version proves that it has not changed after the start. An
-/// absent key proves nothing, because garbage collection removes tombstones.
+/// A shortcut that lets a watch of one key start in the past without reading history. If the key was last written at or
+/// before the start revision, this returns the events so far: that write, or none.
+///
+/// Returns `None` if the history is needed. That includes an absent key, whose tombstone may have been garbage
+/// collected.
 async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequest) -> Result<Option<Vec<pb::Event>>> {
     let (store, start) = (&now.call.store, request.start_revision);
     if !request.range_end.is_empty() || !(1..=now.revision()).contains(&start) {
@@ -64,7 +67,8 @@ async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequ
     let version = match now.get(keys.start().clone()).await {
         Ok(Some(version)) => version,
         Err(error) if error.code != Code::Unavailable => return Err(error),
-        // An ordinary watch waits for its group without ending the stream's other watches.
+        // If the key's Raft group is unavailable, fall back to an ordinary watch, which waits for it. An error would
+        // end the stream's other watches too.
         Ok(None) | Err(_) => return Ok(None),
     };
     let written = store.revisions.revision(version.commit_ts);
@@ -76,7 +80,8 @@ async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequ
     Ok((!needs_previous).then(|| vec![pb::Event { kv: Some(kv), ..Default::default() }]))
 }
 
-/// The mark, or the current revision if garbage collection has passed it. Clients start a new watch there.
+/// The `compact_revision` to report, at which clients start a new watch. It is the compaction mark, or the current
+/// revision if the history at the mark has been garbage collected.
 async fn compact_revision(now: View<'_>, keys: &Interval, mark: i64) -> Result<i64> {
     let before = now.call.at(now.call.store.revisions.timestamp(mark - 1));
     match before.get(keys.start().clone()).await {
@@ -85,7 +90,8 @@ async fn compact_revision(now: View<'_>, keys: &Interval, mark: i64) -> Result<i
     }
 }
 
-/// Clients compare the reasons that concern credentials with the text of a Go status.
+/// The `cancel_reason` for an error. Authentication and permission errors are formatted like a Go gRPC status, because
+/// clients match that exact text.
 pub(super) fn cancel_reason(error: &Error) -> String {
     match error.code {
         Code::PermissionDenied | Code::Unauthenticated => {

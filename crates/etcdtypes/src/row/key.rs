@@ -10,11 +10,11 @@ const RENEWAL: &[u8] = b"\0\0r";
 /// The length of a row's tag and its lease id.
 const HEAD_BYTES: usize = LEASE.len() + size_of::<i64>();
 
-/// The key of the compaction mark.
+/// The key of the compaction mark, which stores the revision of the last `Compact`.
 pub const MARK_KEY: &[u8] = b"\0\0c";
 /// The key of the clock that times the leases. It holds timestamps of its cluster, so a restore skips it.
 pub const CLOCK_KEY: &[u8] = b"\0\0q";
-/// The key that names the source and the run of an import. A restore skips it.
+/// The key of the row that identifies an import's source cluster and its current run. A restore skips it.
 pub const IMPORT_KEY: &[u8] = b"\0\0i";
 /// The key that records the last recovery after which the leases were repaired.
 pub const REPAIR_KEY: &[u8] = b"\0\0v";
@@ -86,7 +86,7 @@ pub fn indexed_key(index: &Bytes) -> Option<Bytes> {
     (index.starts_with(INDEX) && index.len() > HEAD_BYTES).then(|| index.slice(HEAD_BYTES..))
 }
 
-/// The lease of a lease, renewal or index row.
+/// The lease id in the key of a lease row, a renewal row or an index row.
 pub fn lease_id(stored: &[u8]) -> Option<i64> {
     let rest = [INDEX, LEASE, RENEWAL].into_iter().find_map(|tag| stored.strip_prefix(tag))?;
     rest.first_chunk().copied().map(i64::from_be_bytes)

@@ -17,7 +17,7 @@
 //! # Invariants
 //!
 //! - Stored keys sort as user keys do, and no range of user keys contains an internal row.
-//! - No row has a native TTL, because that expiry sends no event.
+//! - No row uses Drover's own TTL, because such an expiry produces no watch event.
 
 mod key;
 mod value;

@@ -14,7 +14,8 @@ const MAX_VARINT_BYTES: usize = 10;
 #[non_exhaustive]
 pub struct Malformed;
 
-/// A user's value and its metadata. A zero revision stands for the row's commit, which its writer cannot know.
+/// The stored form of a user's value, with etcd's metadata. A writer cannot know its commit revision in advance, so a
+/// revision of zero means "the revision at which this row was committed".
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Envelope {

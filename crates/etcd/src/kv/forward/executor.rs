@@ -1,4 +1,4 @@
-//! Runs the Txns of other nodes.
+//! The executor's side of forwarding: runs the Txns that other nodes send to this one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::{Call, Store, pb};
 /// How long after [`Request::since`] a Txn may commit, unless `txn.max_age_ms` is shorter.
 const MAX_AGE: Duration = Duration::from_secs(10);
 
-/// Never returns.
+/// Accepts forwarded Txns. Never returns.
 pub(crate) async fn serve(store: Arc<Store>) {
     let attachment = store.attachment.clone();
     let handler = move |users, request| {
@@ -34,7 +34,7 @@ pub(crate) async fn serve(store: Arc<Store>) {
     attachment.accept_forwarded(handler).await;
 }
 
-/// Returns `None` only if nothing was changed.
+/// Runs one forwarded Txn. Returns `None` if nothing was changed and the origin should run it instead.
 async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Option<Reply> {
     let Request { id, since, timeout_ms, txn } = Request::decode(request).ok()?;
     let (id, since) = (TxnId(id.try_into().ok()?), Timestamp::from_raw(since));
@@ -54,7 +54,8 @@ async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Opti
     }
     let mutations = mutations.into_iter().map(|(key, update)| Mutation { key, update }).collect();
     let commit = CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, timeout_ms: None };
-    // After this, the record of the origin's rollback may be gone.
+    // The origin fences this commit with a rollback record, which is kept only for a limited time. So the commit must
+    // not happen later than this.
     let not_after =
         Timestamp::new(since.physical().saturating_add_ms(store.txn_max_age.min(MAX_AGE).as_millis() as u64), 0);
     let committed = call.session.commit_by(store.attachment.id(), commit, Some(not_after), call.timeout()).await;

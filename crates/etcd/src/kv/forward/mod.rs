@@ -1,14 +1,15 @@
 //! Runs a Txn on the node that leads its keys, where its reads cost no round trip and all nodes' Txns share one queue.
 //!
-//! The *origin* has the client, and chooses a transaction id. The *executor* evaluates the Txn and commits it under that
-//! id. If no reply arrives, the origin rolls the id back, which either fences the executor or finds its commit. The rows
-//! just below the commit determine the response, so nothing else is stored.
+//! The *origin* is the node that the client is connected to, and it chooses a transaction id. The *executor* evaluates
+//! the Txn and commits it under that id. If no reply arrives, the origin *settles* the outcome: it tries to roll the id
+//! back, which either fences the executor or finds its commit. The response is not stored, because the origin can
+//! rebuild it from the snapshot just before the commit.
 //!
 //! # Invariants
 //!
 //! - An id is sent once, and its executor commits at most once.
 //! - The origin runs a Txn again only if the reply or the rollback shows that the id can never commit.
-//! - An executor never forwards. One that no longer leads is only slower.
+//! - An executor never forwards. If it has lost the leadership, it still runs the Txn correctly, only more slowly.
 
 mod executor;
 mod origin;
@@ -20,14 +21,16 @@ use prost::{Message, Oneof};
 
 use crate::pb;
 
-/// The origin runs a larger request itself, and reads a larger response itself.
+/// The largest forwarded request or response. The origin runs a larger request itself, and rebuilds a larger response
+/// from the commit timestamp.
 const MAX_BYTES: usize = 256 << 10;
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     #[prost(bytes = "vec", tag = "1")]
     id: Vec<u8>,
-    /// A timestamp that was issued before the request was sent. A rollback's record ages from it.
+    /// A timestamp that was issued before the request was sent. The commit's deadline and the lifetime of a rollback
+    /// record both count from it.
     #[prost(uint64, tag = "2")]
     since: u64,
     #[prost(uint64, tag = "3")]
@@ -39,7 +42,7 @@ struct Request {
 
 #[derive(Clone, PartialEq, Message)]
 struct Reply {
-    /// `None` if it is unknown.
+    /// `None` if the executor does not know whether the Txn has committed.
     #[prost(oneof = "Outcome", tags = "1, 2, 3, 4")]
     outcome: Option<Outcome>,
 }

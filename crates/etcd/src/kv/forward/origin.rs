@@ -19,11 +19,12 @@ use crate::kv::respond::respond;
 use crate::kv::validate::Access;
 use crate::{Call, Error, Result, Store, pb};
 
-/// After this many conflicts, the origin takes over, because it can reserve the keys.
+/// After this many conflicts the origin runs the Txn itself, because a local transaction can reserve its keys against
+/// other writers.
 const ATTEMPTS: usize = 3;
-/// Settling takes a write for each key that a Txn may write.
+/// A Txn with more writes is not forwarded, because [`settle`] needs a rollback for each key that it may write.
 const MAX_WRITES: usize = 32;
-/// How long a node gets no Txns after it has not accepted one. It may have no etcd port.
+/// How long to stop forwarding to a node that has declined a Txn, for example because it has no etcd port.
 const PAUSE: Duration = Duration::from_secs(1);
 const LEADER_POLL: Duration = Duration::from_millis(100);
 
@@ -35,13 +36,13 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Notes the timestamp of a current revision. Txns are forwarded only with a recent one.
+    /// Records a recently issued timestamp for [`Request::since`]. The node's health probe supplies it.
     pub fn observe(&self, at: Timestamp) {
         self.issued.fetch_max(at.raw(), Ordering::Relaxed);
     }
 }
 
-/// Returns `None`, having changed nothing, if the Txn must run on this node.
+/// Forwards a Txn to the leader of its keys. Returns `None`, having changed nothing, if the Txn must run on this node.
 pub(in crate::kv) async fn run(
     call: &Call,
     request: &pb::TxnRequest,
@@ -90,7 +91,8 @@ pub(in crate::kv) async fn run(
     Ok(None)
 }
 
-/// The other node that leads all keys and leases of a Txn. A range counts by its start.
+/// The remote node that leads all keys and leases of a Txn, if there is one. For a range, only its first key is
+/// considered.
 fn leader(store: &Store, access: &Access) -> Option<NodeId> {
     let keys = access.writes.iter().chain(&access.reads).map(|keys| keys.start().clone());
     let mut leaders =
@@ -98,7 +100,8 @@ fn leader(store: &Store, access: &Access) -> Option<NodeId> {
     leaders.next()?.filter(|first| leaders.all(|other| other == Some(*first)))
 }
 
-/// Returns `None` if the outcome is unknown. Leaves half of the call's time for settling it.
+/// Sends the Txn to `node`. Returns `None` if the outcome is unknown. It waits for at most half of the call's remaining
+/// time, to leave the rest for [`settle`].
 async fn send(call: &Call, node: NodeId, id: TxnId, since: Timestamp, txn: &pb::TxnRequest) -> Option<Outcome> {
     let timeout = call.timeout()?.min(call.store.attachment.default_timeout()) / 2;
     let (timeout_ms, txn) = (timeout.as_millis() as u64, txn.encode_to_vec().into());
@@ -112,10 +115,11 @@ async fn send(call: &Call, node: NodeId, id: TxnId, since: Timestamp, txn: &pb::
     }
 }
 
-/// Rolls the transaction back, unless it has committed.
+/// Resolves an unknown outcome: rolls the transaction back, unless it has committed.
 ///
-/// Its record is under the lowest key that it writes, which depends on its compares. The candidates must be tried in
-/// ascending order: a rollback under a higher one would remove a lock of a transaction that can still commit.
+/// The record that decides a transaction is stored under its primary key, the lowest one that it writes. That depends
+/// on the compares, so this tries every candidate. The order must be ascending: a rollback under a higher key would
+/// remove a lock of a transaction that can still commit.
 async fn settle(call: &Call, id: TxnId, since: Timestamp, access: &Access) -> Result<Outcome> {
     for key in access.written_keys() {
         let why = match call.session.abort(call.store.attachment.id(), id, key.clone(), since, call.timeout()).await {
@@ -131,7 +135,8 @@ async fn settle(call: &Call, id: TxnId, since: Timestamp, access: &Access) -> Re
     Ok(Outcome::Returned(()))
 }
 
-/// The commit has validated all that the executor read, so the Txn takes the same path just below it.
+/// Rebuilds the response of a Txn that committed at `at`, by evaluating it on the snapshot just before. The commit
+/// validated all of the executor's reads, so the compares choose the same branches.
 async fn rebuild(call: &Call, request: &pb::TxnRequest, access: &Access, at: Timestamp) -> Result<pb::TxnResponse> {
     let before = call.at(at.prev().ok_or_else(Error::unexpected)?);
     let evaluated = evaluate(before, request, access, 0).await?.map_err(|_| Error::unexpected())?;

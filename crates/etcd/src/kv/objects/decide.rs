@@ -1,23 +1,24 @@
-//! What leases and locks forbid a revert to do.
+//! Decides which keys a revert must skip because they belong to a lease or a lock.
 
 use drover_objects::RevertOutcome::{self, Kept, Lost};
 
 use crate::concurrency::key_of;
 use crate::pb::KeyValue;
 
-/// Whether the key is a place in the queue of a lock or an election.
+/// Whether the key has the form `NAME/LEASE`, which the holders and waiters of locks and elections use.
 pub(super) fn is_lock(kv: &KeyValue) -> bool {
     kv.lease != 0 && kv.key.ends_with(&key_of(b"", kv.lease))
 }
 
-/// Why `present` must not be replaced with `old`, if so.
+/// The outcome and the reason to report if `present` must not be replaced with `old`.
 pub(super) fn obstacle(
     old: Option<&KeyValue>,
     present: Option<&KeyValue>,
     open_leases: &[i64],
 ) -> Option<(RevertOutcome, &'static str)> {
     let [old_lease, present_lease] = [old, present].map(|kv| kv.map_or(0, |kv| kv.lease));
-    // Any leased key may stand for a leadership, as Patroni's does. Its holder would not notice the loss.
+    // Any leased key may be a leader key, as Patroni's is. If it were taken away, its holder would go on acting as the
+    // leader.
     if present_lease != 0 && (present_lease != old_lease || present.is_some_and(is_lock)) {
         Some((Kept, "a client holds it with a lease"))
     } else if old.is_some_and(is_lock) {

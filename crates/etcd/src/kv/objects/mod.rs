@@ -1,7 +1,7 @@
-//! Shows etcd's keys to tools, and reverts them.
+//! Lists, reads and reverts etcd's keys for `drover objects`, `drover revert` and the console.
 //!
-//! The compaction mark does not apply here. Kubernetes raises it every five minutes, but the store keeps the history for
-//! its retention period, and for any hold.
+//! These reads ignore the compaction mark. Kubernetes compacts every five minutes, but the store still has the history
+//! for its retention period, or longer if a hold on garbage collection covers it.
 
 mod decide;
 mod revert;
@@ -76,7 +76,7 @@ fn call(snapshot: &Snapshot) -> Result<Call> {
     Ok(Call::new(Arc::new(store), &snapshot.session, None))
 }
 
-/// The first keys of `rows`, and the row at which the rest starts.
+/// Reads the first page of `rows`. Also returns the stored key at which the next page starts.
 async fn page(snapshot: &Snapshot, rows: &Interval, values: Values, limit: usize) -> Result<Page<Found>> {
     let call = call(snapshot)?;
     let mut scan =

@@ -1,7 +1,8 @@
 //! One step of a revert: a page of keys, each written by an ordinary put or delete.
 //!
-//! A batch is decided at one snapshot, but each key has its own commit, which validates that key and its lease. So a
-//! busy key delays no other, and each event has its own revision: Kubernetes' clients resume a watch after any event.
+//! A batch of keys is evaluated at one snapshot, but each key has its own commit, which validates that key and its
+//! lease. A busy key therefore delays no other. Each event also gets its own revision, which matters because
+//! Kubernetes' clients may resume a watch after any event, and would miss the rest of a shared revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ const BATCH_KEYS: usize = 64;
 /// A key that may need a write.
 struct Unit {
     name: Bytes,
-    /// The row to write.
+    /// The stored key to write.
     row: Bytes,
     old: Option<pb::KeyValue>,
 }
@@ -61,7 +62,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let mut done: Vec<_> = units.extract_if(.., too_long).map(lost).collect();
     for batch in units.chunks(BATCH_KEYS) {
         let (call, mut pending) = (call(&revert.target)?, Vec::from_iter(batch));
-        // A key that conflicts is newer on the next attempt, and then needs no commit.
+        // Retry the keys that conflicted. They now have a write after the revert's cutoff, so they need no commit and
+        // the loop ends.
         while !pending.is_empty() {
             let mut reports = attempt(revert, &call, &pending).await?.into_iter();
             pending.retain(|_| reports.next().flatten().map(|report| done.push(report)).is_none());
@@ -70,7 +72,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     Ok((done, cursor))
 }
 
-/// The units at the start of `rows`, in key order.
+/// The first page of keys in `rows` that may need a write, in key order.
 async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
     let (old, old_end) = page(&revert.old, rows, Values::Whole, STEP_KEYS).await?;
     let (later, later_end) = match &revert.rename {
@@ -92,7 +94,8 @@ async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
     }
     pairs.retain(|_, [old, later]| !revert.is_in_place() || content(old.as_ref()) != content(later.as_ref()));
     let units = pairs.into_iter().map(|(name, [mut old, _])| {
-        // A copy has no lease. That of a lock's key would then block its queue for good, so it stays recognizable.
+        // A copy under a new name drops its lease. A lock's key without a lease would block the lock forever, so it
+        // keeps the lease here, and `obstacle` then recognizes and skips it.
         if let Some(old) = old.as_mut().filter(|old| revert.rename.is_some() && !is_lock(old)) {
             old.lease = 0;
         }
@@ -101,7 +104,8 @@ async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
     Ok((units.collect(), end))
 }
 
-/// Decides and writes as many of the first units as one read returns. `None` stands for a conflict.
+/// Reverts the leading `units`, as many as fit one read. Returns a report for each, or `None` where the commit
+/// conflicted.
 async fn attempt(revert: &Revert, call: &Call, units: &[&Unit]) -> Result<Vec<Option<RevertedObject>>> {
     let (view, rows) = (call.now().await?, Vec::from_iter(units.iter().map(|unit| unit.row.clone())));
     let (versions, _) = call.reader().at(view.at).get_many(&rows).await?;
@@ -133,7 +137,7 @@ async fn attempt(revert: &Revert, call: &Call, units: &[&Unit]) -> Result<Vec<Op
     join_all(writes).await.into_iter().collect()
 }
 
-/// Returns false if the key or its open lease has changed since `view`.
+/// Commits the put or delete of one key. Returns false if the key or its open lease has changed since `view`.
 async fn write(view: View<'_>, unit: &Unit, key: Bytes, present: Option<pb::KeyValue>) -> Result<bool> {
     let operation = match unit.old.clone() {
         Some(pb::KeyValue { value, lease, .. }) => pb::PutRequest { key, value, lease, ..Default::default() }.into(),
@@ -177,7 +181,8 @@ async fn unchanged_since(view: View<'_>, rows: &BTreeSet<Bytes>, since: Timestam
     }
 }
 
-/// Like [`unchanged_since`] for a cutoff that has been collected. It sees only the recent deletions.
+/// The fallback for [`unchanged_since`] when the history at the cutoff has been garbage collected. It detects only the
+/// deletions whose tombstones still exist.
 async fn without_tombstone(view: View<'_>, rows: BTreeSet<Bytes>, revert: &Revert) -> Result<BTreeSet<Bytes>> {
     let checks = rows.into_iter().map(|key| async move {
         match view.call.execute(Request::LatestCommitTs { key: key.clone(), options: Default::default() }).await? {

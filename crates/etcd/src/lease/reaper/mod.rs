@@ -2,9 +2,9 @@
 //!
 //! # Model
 //!
-//! The input is the changes of the lease rows, the renewal rows and the clock row, in commit order. A heartbeat is a write
-//! of the clock row, and counts once it comes back as such a change. That proves that writes succeed, that every group with
-//! these rows has a leader, and that all earlier renewals have been seen.
+//! The input is a watch of the lease rows, the renewal rows and the clock row, in commit order. A heartbeat is a write
+//! of the clock row, and it advances the clock only when the watch delivers it. That proves that writes succeed, that
+//! every Raft group with these rows has a leader, and that all earlier renewals have been seen.
 
 #[cfg(test)]
 mod tests;
@@ -23,11 +23,12 @@ use super::renewal::Renewal;
 
 /// The delay before a failed task runs again, and before the reaper finishes another node's revocation.
 const RETRY_MS: u64 = 1_000;
-/// A disk stays full for long, and every lease on it retries.
+/// The retry delay after a full disk. It is longer, because that condition lasts and affects many leases at once.
 const DISK_FULL_RETRY_MS: u64 = 10_000;
 /// After this long without leases, the reaper deletes the clock row.
 const IDLE_MS: u64 = 5_000;
-/// The heartbeats that may be ahead of the watch. A reaper whose watch is stuck falls silent, so that another takes over.
+/// How many heartbeats may be written but not yet delivered by the watch. A reaper whose watch is stuck thus stops
+/// writing, and another node takes over.
 const MAX_UNSEEN: usize = 2;
 
 /// What to do about a lease once it is due.
@@ -40,7 +41,8 @@ pub(super) enum Task {
     Finish,
 }
 
-/// Each `now_ms` is the monotonic time since the driver first saw the row that the reaper takes over.
+/// The reaper's state machine. Every `now_ms` argument is monotonic time since the driver first saw the clock row that
+/// the reaper took over.
 pub(super) struct Reaper {
     clock: Clock,
     /// The version of the clock row.
@@ -54,7 +56,7 @@ pub(super) struct Reaper {
     is_deposed: bool,
     /// The task of each lease, and the reading at which it is due.
     leases: HashMap<i64, (Task, u64)>,
-    /// The leases whose task is not running, by that reading.
+    /// The due time and id of each lease whose task is not running, earliest first.
     queue: BTreeSet<(u64, i64)>,
 }
 
@@ -116,7 +118,8 @@ impl Reaper {
         self.unseen.extend((Some(at) > self.version).then_some(at));
     }
 
-    /// Takes a task that is due. Its success arrives as a change, and its failure through [`Reaper::retry`].
+    /// Takes a task that is due. The reaper learns of its success from the watch, and of its failure through
+    /// [`Reaper::retry`].
     pub fn take_due(&mut self) -> Option<(i64, Task)> {
         let now_ms = self.clock.now_ms.saturating_sub(self.pace.withheld_ms());
         let &(due_ms, id) = self.queue.first().filter(|(due_ms, _)| *due_ms < now_ms)?;
@@ -124,7 +127,8 @@ impl Reaper {
         Some((id, self.task(id)?))
     }
 
-    /// Queues a failed task again. After a full disk the TTL restarts instead, because space may return just before a retry.
+    /// Queues a failed task again. An expiry that failed on a full disk becomes a renewal: the client's keep-alives
+    /// were refused too, and it needs time to send one after space returns.
     pub fn retry(&mut self, id: i64, task: Task, was_disk_full: bool) {
         match task {
             _ if self.task(id) != Some(task) => {}
@@ -137,11 +141,12 @@ impl Reaper {
     }
 
     fn confirm(&mut self, at: Timestamp, now_ms: u64) {
-        // A keyspace without leases has no heartbeats, which is no outage.
+        // Without leases there is no clock row and no heartbeat. That silence must not count as an outage.
         let was_idle = self.version.replace(at).is_none();
         self.unseen.retain(|written| *written > at);
         let is_takeover = !std::mem::replace(&mut self.has_taken_over, true);
-        // Only cluster time tells how long there was no reaper. If it has jumped, expiries are merely late.
+        // After a takeover, only cluster time tells how long there was no reaper. A jump may look like an outage, which
+        // only delays expiries.
         let silence_ms = self.pace.elapsed_ms(now_ms).max(if is_takeover { self.clock.silence_ms(at) } else { 0 });
         self.clock.advance(at, self.pace.counted_ms(now_ms), open(&self.leases).map(|(_, renewal, _)| renewal));
         let restarts = !was_idle && is_long_outage(silence_ms);

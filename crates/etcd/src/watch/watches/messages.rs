@@ -8,7 +8,8 @@ use crate::pb;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NativeId(pub u64);
 
-/// The first four are requests. Each has the `revision` that was current after it arrived.
+/// An input of the state machine. The first four come from client requests, and carry the current `revision` as read
+/// after the request arrived.
 #[derive(Debug)]
 pub(crate) enum Input {
     Create { options: Options, source: Source, revision: i64 },
@@ -22,7 +23,7 @@ pub(crate) enum Input {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Options {
-    /// Zero in a request lets the stream choose.
+    /// The watch id. Zero in a request asks the server to assign one.
     pub id: i64,
     /// The first revision, or zero to start after the current one.
     pub start: i64,
@@ -36,13 +37,13 @@ pub(crate) struct Options {
 pub(crate) enum Source {
     /// Stored keys, and whether their events have `prev_kv`.
     Keys { keys: Interval, previous: bool },
-    /// Likewise, and `events` are all that happened from the start to the current revision. It needs no history.
+    /// Like `Keys`, but the `events` from the start to the current revision are already known, so no history is needed.
     Unchanged { keys: Interval, previous: bool, events: Vec<pb::Event> },
-    /// Only a watch from this revision on can succeed.
+    /// The start revision is compacted. The value is the `compact_revision` to report.
     Compacted(i64),
 }
 
-/// All further events of a watch up to the revision `resolved`. Its first update has none.
+/// The next events of a native watch, complete up to the revision `resolved`. A watch's first update has no events.
 #[derive(Debug)]
 pub(crate) struct Update {
     pub native: NativeId,
@@ -60,10 +61,11 @@ pub(crate) enum End {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// Starts a watch after an issued revision, or after the current one.
+    /// Starts a native watch after the revision `after`, which must not be in the future, or else after the current
+    /// one.
     Create { native: NativeId, keys: Interval, previous: bool, after: Option<i64> },
     /// Ends a watch. Its queued updates still arrive.
     Cancel(NativeId),
-    /// Asks for an update that resolves the current revision.
+    /// Asks for an update whose `resolved` is at least the current revision.
     Resolve(NativeId),
 }

@@ -17,7 +17,8 @@ use progress::Progress;
 
 /// The time between the updates of an idle native watch, and so between progress notifications.
 pub(super) const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
-/// How early an update may arrive and still cause a notification, since the one before it may have been late.
+/// Tolerance for jitter: an update that arrives this much before [`NOTIFY_INTERVAL`] has passed still causes a progress
+/// notification.
 const NOTIFY_MARGIN: Duration = Duration::from_secs(1);
 /// A fragment holds this much, or one larger event. It is etcd's default limit on requests.
 const FRAGMENT_BYTES: usize = 1536 << 10;
@@ -60,7 +61,8 @@ impl Options {
         revision_of(event) >= self.start && if event.r#type() == EventType::Put { self.puts } else { self.deletes }
     }
 
-    /// Progress below the start would make the client resume too early.
+    /// Whether progress at `revision` may be reported. A client resumes after that revision, which must not take it
+    /// back before the watch's start.
     fn accepts_progress(&self, revision: i64) -> bool {
         revision >= self.start - 1
     }
@@ -129,7 +131,8 @@ impl Watches {
                 return self.compacted(id, at);
             }
             Source::Keys { keys, previous } => {
-                // A future start may have passed by the time that a watch "from now" begins.
+                // For a future start, begin at the revision that was read. Beginning "now" could miss events, because
+                // the start may have passed by then.
                 (keys, previous, (options.start > 0).then(|| revision.min(options.start - 1)), Vec::new())
             }
             Source::Unchanged { keys, previous, events } => (keys, previous, Some(revision), events),
@@ -207,7 +210,7 @@ impl Watches {
         (response.created, response.canceled, response.cancel_reason) = (true, true, reason);
     }
 
-    /// As in etcd, the header has no revision.
+    /// Cancels a watch whose history is compacted. As in etcd, the header has no revision.
     fn compacted(&mut self, id: i64, at: i64) {
         let response = self.respond(id, 0);
         (response.canceled, response.compact_revision) = (true, at);
@@ -221,7 +224,7 @@ impl Watches {
     }
 }
 
-/// The number of events in the first fragment, unless that has them all.
+/// The number of events in the first fragment, or `None` if they need no splitting.
 fn fragment_end(events: &[pb::Event]) -> Option<usize> {
     let mut bytes = 0;
     let overflowing = events.iter().position(|event| {

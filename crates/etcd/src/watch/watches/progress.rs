@@ -3,8 +3,8 @@
 //! The client resumes every watch of the stream after the response's revision. So all watches must have sent their
 //! events up to it, and none a later one. The watches advance independently, and it takes up to two rounds to align them:
 //!
-//! 1. All watches reach the request's revision. That suffices for one watch, and for a quiet stream.
-//! 2. All reach the highest revision that was sent, while later events are held.
+//! 1. Wait until all watches reach the request's revision. That suffices for one watch, and for a quiet stream.
+//! 2. Wait until all reach the highest revision that any has sent, and hold back later events meanwhile.
 //!
 //! A hold that lasts too long or grows too large returns to the first round, so an unavailable range delays the events of
 //! the others only once.
@@ -16,15 +16,16 @@ use prost::Message;
 
 use super::{Command, NO_WATCH, NativeId, Update, Watches, revision_of};
 
-/// Further requests share the response of the last one.
+/// The limit on pending progress requests. A further one replaces the last, and they share a response.
 const MAX_REQUESTS: usize = 128;
-/// Also ends a hold whose updates take the memory that the other watches wait for.
+/// How long events may be held back. This also breaks the deadlock in which held updates take the memory that the
+/// lagging watches need.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const HOLD_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The lowest revision that answers each request.
+    /// For each pending request, the lowest revision that its response may have.
     requests: VecDeque<i64>,
     /// The revision of the current round.
     target: i64,
@@ -33,7 +34,7 @@ pub(super) struct Progress {
     hold: Option<Hold>,
 }
 
-/// The updates above the target.
+/// The updates beyond the round's target revision, which are held back during the second round.
 struct Hold {
     until: Instant,
     updates: Vec<Update>,
@@ -103,7 +104,8 @@ impl Watches {
         self.commands.extend(self.progress.behind.iter().copied().map(Command::Resolve));
     }
 
-    /// Like etcd, drops the requests while a watch waits for a future revision.
+    /// Answers the progress requests that `revision` satisfies. As in etcd, they get no response while a watch waits
+    /// for a future revision.
     fn broadcast(&mut self, revision: i64) {
         let answered = self.progress.requests.iter().take_while(|wanted| **wanted <= revision).count();
         self.progress.requests.drain(..answered);
