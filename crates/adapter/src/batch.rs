@@ -1,4 +1,4 @@
-//! Runs the pipelines that share keys as one transaction, and again after a conflict.
+//! Runs a batch: the pipelines that write the same keys share one transaction, which is retried after a conflict.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use crate::{Result, Store, Txn};
 pub(crate) const MAX_JOBS: usize = 1024;
 pub(crate) const MAX_BYTES: usize = 4 << 20;
 pub(crate) const MAX_RUN: Duration = Duration::from_millis(300);
-/// Each conflict extends the next reservation by this much. It must outlast a run on a busy node, and delays the other
-/// nodes only if this one stalls.
+/// Each conflict adds this much to the lease of the batch's next reservation. The lease must outlast a run on a busy
+/// node. A long one delays other nodes only if this node stalls, because the batch releases it after each run.
 const LEASE_STEP: Duration = Duration::from_secs(1);
 /// How often a node forgets which keys were contended, and tries them without a reservation.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
@@ -48,22 +48,23 @@ struct Batch {
     store: Arc<Store>,
     keys: Keys,
     pipelines: VecDeque<Pipeline>,
-    /// Lowered to find the job for which a commit is refused.
+    /// The most jobs in the next transaction. A refused commit halves it, until the job that caused the refusal is
+    /// alone.
     max_jobs: usize,
     /// The conflicts since the last commit.
     conflicts: u32,
-    /// What the last run with a conflict read, and how long it took.
+    /// What the last conflicting run read, and how long it took. They size the next reservation.
     footprint: Vec<Interval>,
     took: Duration,
     /// Whether the first job has exceeded the limits of an ordinary transaction.
     needs_large: bool,
-    /// Kept through that job's conflicts.
+    /// The node's permit for a large transaction. The batch keeps it while it retries the first job after conflicts.
     large: Option<Arc<Large>>,
-    /// The rows that must not expire during that job.
+    /// The rows whose expiry must be postponed before the first job runs as the large transaction.
     expiring: Vec<Bytes>,
 }
 
-/// A batch has its own task, because it must outlive any one of its clients.
+/// Spawns the task of a batch. It cannot run in a client's task, because any client may leave before it ends.
 pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) {
     let (conflicts, footprint, took, needs_large, large, expiring) = Default::default();
     let (store, pipelines, max_jobs) = (Arc::clone(store), items.into(), MAX_JOBS);
@@ -110,7 +111,8 @@ impl Batch {
         }
     }
 
-    /// Removes the pipelines that are withdrawn or out of time, and returns whether any remain.
+    /// Removes the pipelines whose callers have left or whose deadlines have passed, and returns whether any remain.
+    /// Deadlines are extended while a large transaction may be the cause of the delay.
     async fn prune(&mut self) -> bool {
         let now = Instant::now();
         let is_late = self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now);
@@ -138,7 +140,8 @@ impl Batch {
         Ok(())
     }
 
-    /// With reservations, the nodes that write a contended key take turns at its leader.
+    /// The reservation for the next run, if its keys are contended or it is large. A reservation is an advisory lock at
+    /// the keys' leader, so the nodes that write them take turns instead of conflicting.
     fn reservation(&self, id: TxnId) -> Option<Reservation> {
         let mut contention = self.store.contention.lock();
         let contended = contention.keys(Instant::now());
@@ -203,7 +206,8 @@ impl Batch {
         self.answer(jobs, &outcome);
     }
 
-    /// Lets the jobs run again whose reads a large transaction has delayed, and returns whether there are any.
+    /// Clears the timeout errors of jobs whose reads were delayed by a large transaction, so that they run again.
+    /// Returns whether it cleared any.
     async fn forget_timeouts(&mut self, started: Instant) -> bool {
         let is_timeout = |error: &Error| error.reason == Reason::Timeout;
         let mut failures = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).flat_map(|step| &step.failure);
@@ -224,7 +228,7 @@ impl Batch {
         let is_spent = |txn: &Txn| txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN;
         // A large transaction runs one job, and no waiter.
         let is_full = |txn: &Txn, size: usize| txn.is_large() || (size > 0 && (size >= self.max_jobs || is_spent(txn)));
-        // Another node may have written these rows, and the waiters came before the jobs.
+        // Waiters run first: they arrived before the jobs, and another node may have written their rows.
         woken.note(self.keys.iter());
         woken.serve(txn, 0, &is_full).await;
         for (index, Pipeline { session, steps, cost, .. }) in self.pipelines.iter_mut().enumerate() {
@@ -239,13 +243,14 @@ impl Batch {
                     let savepoint = txn.savepoint();
                     let stopwatch = Stopwatch::start(txn);
                     let result = step.call.run(txn).await;
-                    // A later job that does not fit goes back to its client, so the earlier ones have only waited for it.
+                    // If a job other than a pipeline's first does not fit, the caller resubmits it. For the jobs before
+                    // it, its run then counts as waiting time.
                     if place == 0 || !result.as_ref().is_err_and(|error| error.reason == Reason::BatchTooLarge) {
                         cost.add_job(place, stopwatch.stop(txn));
                     }
                     woken.note(txn.written_since(&savepoint));
                     match txn.end_job(savepoint, result).await {
-                        // It may fit a transaction of its own, or else the large one.
+                        // Retry the job in the next transaction. If it was already alone, that must be the large one.
                         Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
                             (self.needs_large, self.expiring) = (size == 0, txn.take_expiring());
                             self.footprint.extend(txn.reads_below(&self.keys));

@@ -1,4 +1,4 @@
-//! Commits a transaction, and settles it if the response is lost.
+//! Commits a transaction. If the response is lost, *settles* it: requests a rollback, whose answer gives the outcome.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::{Result, Store};
 
 const SETTLE_BACKOFF: Duration = Duration::from_millis(50);
 
-/// A definite error means that the transaction will never commit. One without writes takes effect at its snapshot.
+/// Commits the mutations. A definite error means that the transaction will never commit. A read-only transaction sends
+/// nothing, because it is serialized at its snapshot.
 pub(crate) async fn commit(
     store: &Store,
     (session, large): (&Session, Option<&Large>),

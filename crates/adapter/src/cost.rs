@@ -1,4 +1,4 @@
-//! What batches and other nodes have done for one pipeline, for the slow log. The rest of its wait was for other commands.
+//! Where one pipeline's time went, for the slow log. Time that is not counted here is reported as queueing.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::Txn;
 
 #[derive(Default)]
 pub(crate) struct Cost {
-    /// Includes the rows that its batch fetched for all jobs.
+    /// The time spent on reads, including the batch's prefetch for all of its jobs.
     pub reads: Duration,
     pub commit: Duration,
     pub forwarded: Duration,
@@ -25,7 +25,7 @@ impl Cost {
         self.longest = self.longest.max((run + reads, index));
     }
 
-    /// Tells the running command, and returns the index of the job that ran longest.
+    /// Adds the times to the trace of the current command, and returns the index of the job that ran longest.
     pub fn report(self) -> usize {
         let Self { reads, commit, forwarded, attempts, run, longest } = self;
         let parts = [(Phase::Run, run), (Phase::Reads, reads), (Phase::Commit, commit), (Phase::Forwarded, forwarded)];

@@ -16,16 +16,17 @@ use crate::{Portable, Result, Txn};
 
 /// A function of a transaction. It may run several times, so it must have no other effect.
 pub trait Command<T>: Send + Sync + 'static {
-    /// An error rolls the command back and is final. One that depends on the data, such as a failed condition, belongs
-    /// in `T`, which is delivered only once the reads are validated.
+    /// Runs the command. An error rolls its writes back, and is reported without validating its reads. A failure that
+    /// depends on the data, such as a failed condition, therefore belongs in `T`, which is delivered only after
+    /// validation.
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<T>>;
 
-    /// The command's description for another node. By default it runs only on this one.
+    /// The command in a form that another node can run. By default it is never forwarded.
     fn portable(&self) -> Option<&dyn Portable> {
         None
     }
 
-    /// Reads the output of a portable command that took effect on another node. Returns `None` if it is malformed.
+    /// Reads the output of a forwardable command that took effect on another node. Returns `None` if it is malformed.
     fn read_output(&self, _output: Bytes) -> Option<T> {
         None
     }
@@ -85,21 +86,21 @@ impl<T> Done<Option<T>> {
     }
 }
 
-/// The snapshot and the memory of a batch that took effect.
+/// The snapshot timestamp and the memory charges of a committed batch.
 pub(crate) type Committed = (Timestamp, Arc<[Received]>);
 
 /// The jobs that one client sent together.
 pub(crate) struct Pipeline {
-    /// Bound to the store's attachment.
+    /// The client's session, bound to the store's keyspace.
     pub session: Session,
     pub arrived: Instant,
-    /// No run starts after this, unless a large transaction is the cause.
+    /// No run starts after this time. It is extended while a large transaction delays the pipeline.
     pub deadline: Instant,
     pub steps: Vec<Step>,
     pub cost: Cost,
 }
 
-/// A job of any output type.
+/// A [`Job`] whose output type is erased, so that jobs of different types can share a batch.
 pub(crate) struct Step {
     pub reads: Vec<Bytes>,
     pub writes: Vec<Bytes>,
@@ -119,7 +120,7 @@ pub(crate) trait Call: Send + Sync {
     fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
 
-/// The last job of a pipeline carries its cost.
+/// A job's result, or `None` if it did not run. The cost of a whole pipeline is sent with its last job.
 type Response<T> = (Option<Result<Done<T>>>, Cost);
 
 struct TypedCall<T> {
@@ -166,9 +167,9 @@ impl Pipeline {
         self.steps.first().is_none_or(|step| step.call.is_withdrawn())
     }
 
-    /// Gives the first `count` jobs their results, and returns the others to the client.
+    /// Sends the first `count` jobs their results. The others are reported as not run, and the caller resubmits them.
     pub fn answer(mut self, count: usize, outcome: &Result<Committed>) {
-        // In reverse, so that the client wakes once.
+        // The caller awaits the jobs in order, so answering in reverse wakes it only once.
         for (index, step) in self.steps.into_iter().enumerate().rev() {
             let outcome = (index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err));
             step.call.answer(outcome, std::mem::take(&mut self.cost));

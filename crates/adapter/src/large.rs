@@ -1,7 +1,8 @@
-//! What the node's one large transaction does for the jobs that it delays.
+//! Keeps jobs from timing out behind a large transaction.
 //!
-//! It can hold its rows for minutes, and a job must not time out just because of that. It therefore keeps a *notice*, an
-//! internal row that soon expires. A job on any node that is out of time continues to wait if it finds the notice.
+//! A job that exceeds the ordinary limits runs again in a *large transaction*, of which a node runs one at a time. That
+//! can block its rows for minutes. It therefore keeps renewing a *notice*, an internal row with a short TTL. A job on
+//! any node that reaches its deadline continues to wait if it finds the notice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{Store, Txn};
 
-/// No job waits or reads for longer.
+/// The longest that a job waits behind a large transaction, and that a large transaction may spend on reads.
 pub(crate) const LONGEST: Duration = Duration::from_secs(300);
 const NOTICE_KEY: Bytes = Bytes::from_static(b"\0\0l");
 const NOTICE_TTL: Duration = Duration::from_secs(10);
-/// Short, because it delays the error of every job while the cluster is unavailable.
+/// The timeout for reading the notice. It is short, because it delays every job's error while the cluster is
+/// unavailable.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 const POSTPONE_ATTEMPTS: usize = 3;
@@ -39,7 +41,8 @@ impl Store {
         *self.large_seen.lock() = may_delay_others.then(Instant::now);
     }
 
-    /// Keeps rows from expiring during the large transaction. After a failure, that may have to run again without them.
+    /// Postpones the expiry of rows that the large transaction will read. If this fails, they may expire while it runs,
+    /// and it then conflicts and runs again.
     pub(crate) async fn postpone(self: &Arc<Self>, keys: &[Bytes]) {
         for _ in 0..POSTPONE_ATTEMPTS {
             let Err(error) = Txn::postpone(self, keys).await else { return };
@@ -64,7 +67,8 @@ impl Store {
         if age < NOTICE_TTL {
             return true;
         }
-        // Soon after a notice, a slow lookup is probably queued behind the transaction's chunks.
+        // If a notice was seen recently, allow the default timeout: a slow read is probably queued behind the chunks of
+        // the large commit.
         let timeout = (age > 3 * NOTICE_TTL).then_some(LOOKUP_TIMEOUT);
         let is_found = matches!(Box::pin(self.reader(timeout).get(NOTICE_KEY)).await, Ok(Some(_)));
         if is_found {
@@ -73,10 +77,11 @@ impl Store {
         is_found
     }
 
-    /// Whether to try again after `error`, for a job that `arrived` then.
+    /// Whether a large transaction probably caused `error`, so that the job, which began at `arrived`, should be
+    /// retried.
     pub(crate) async fn is_delayed_by_large(&self, error: &Error, arrived: Instant) -> bool {
         let is_late = !error.is_unknown() && (error.reason == Reason::Timeout || is_conflict(error.reason));
-        // An error that comes at once has another cause, and would come again at once.
+        // An early error has another cause, and retrying it would spin.
         let waited = self.attachment().default_timeout() / 2..LONGEST;
         is_late && waited.contains(&arrived.elapsed()) && self.has_large().await
     }

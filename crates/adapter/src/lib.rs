@@ -20,10 +20,10 @@
 //! # Invariants
 //!
 //! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
-//! - A batch runs again only if its last run can never commit.
+//! - A batch is retried only once its previous transaction is certain not to commit.
 //! - A job that fails has no effect, and does not fail the others in its batch.
 //! - A full disk admits or refuses each job on its own, as its [`Purpose`] allows.
-//! - Every access, cached or not, is checked against the session of the job that makes it.
+//! - Every access, cached or not, is authorized with the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
 //! This crate knows no wire protocol and no row layout, except that `survey` expects rows to start with a name.

@@ -56,7 +56,8 @@ impl<T> Queue<T> {
         batches
     }
 
-    /// Removes the items that `may_start`, which sees only the earlier items that stay.
+    /// Removes and returns the items that satisfy `may_start`. During each call, the queue holds only the earlier items
+    /// that still wait. Does nothing if no item wants any of the `offered` keys.
     fn take(&mut self, offered: &Keys, may_start: impl Fn(&Self, &Keys) -> bool) -> Vec<(Keys, T)> {
         let mut taken = Vec::new();
         if self.is_wanted(offered) {

@@ -23,12 +23,13 @@ use crate::queue::Queue;
 use crate::wait::{Attempt, Lines};
 use crate::{Done, Job, Result, Row, commit};
 
-/// Further hints are dropped, and the sweeper's walk finds their rows.
+/// The capacity of the queue of *hints*: discarded ranges that the sweeper should visit at once. Further hints are
+/// dropped, and its periodic walk finds their rows.
 const MAX_HINTS: usize = 1024;
-/// How long writes that read nothing reuse a snapshot timestamp.
+/// How long blind writes, which read nothing, reuse a start timestamp instead of asking the oracle.
 const BLIND_SNAPSHOT_AGE: Duration = Duration::from_millis(500);
 
-/// Runs jobs on a served keyspace until its attachment ends.
+/// Runs jobs on a served keyspace until its attachment ends, as when the keyspace is detached or dropped.
 pub struct Store {
     attachment: Attachment,
     /// The node's own session. It reads and commits for batches, whose jobs may belong to different users.
@@ -45,7 +46,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates the store. A node should have one for each attachment, because only its jobs share batches.
+    /// Creates the store. A node should have one for each attachment, because jobs of different stores cannot share a
+    /// batch.
     pub fn new(attachment: Attachment) -> Arc<Self> {
         let (hints, discarded) = mpsc::channel(MAX_HINTS);
         Arc::new(Self {
@@ -237,7 +239,8 @@ impl Store {
         self.discarded.lock().await.recv().await.expect("the store keeps a sender")
     }
 
-    /// Whether the policy at hand grants writing `key`. A refusal needs [`Session::check`], which looks for a newer one.
+    /// Whether the node's cached policy lets `session` write `key`. The cache may be stale, so before refusing a
+    /// request call [`Session::check`], which looks for a newer policy.
     pub(crate) fn may_write(&self, session: &Session, key: &[u8]) -> bool {
         session.caller().permissions().is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.contains(key))
     }

@@ -1,6 +1,7 @@
 //! Lists and compares objects at past timestamps, for the protocols whose objects are reverted row by row.
 //!
-//! An object's first row, its *head*, is its memcomparable name. All of its other rows start with that key.
+//! The key of an object's first row, its *metadata row*, is its memcomparable name. All of its other rows start with
+//! that key.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::{Result, Row, Txn};
 /// The rows of each snapshot that one comparison reads.
 const PAGE_ROWS: usize = 256;
 
-/// Rows by what follows their prefix, in each of two snapshots.
+/// The rows of two snapshots side by side, keyed by the suffix after each side's prefix.
 pub type Pairs = BTreeMap<Bytes, [Option<Row>; 2]>;
 
 /// The part of `range` from `start` on.
@@ -21,8 +22,8 @@ pub fn starting_at(range: &Interval, start: impl Into<Bytes>) -> Option<Interval
     range.intersection(&Interval::new(start, End::Unbounded).ok()?)
 }
 
-/// Finds the first name in `range` that any of the snapshots may have, with one request to each. Returns it, if the
-/// requests got that far, and the range of the later names.
+/// Finds the first object name in `range` in any of the snapshots, with one request to each. Returns the name, unless
+/// the requests ended before they reached one, and the range in which to continue. The object need not exist.
 pub async fn first_name(snapshots: &mut [&mut Txn], range: Interval) -> Result<(Option<Bytes>, Option<Interval>)> {
     let mut keys = Vec::new();
     for txn in snapshots {
@@ -54,13 +55,14 @@ pub async fn compare(sides: [(&mut Txn, Option<Bytes>); 2], start: &[u8]) -> Res
             pairs.entry(key.slice(prefix.len()..)).or_default()[side] = Some(row);
         }
     }
-    // Beyond the shorter page, a row that is missing is only unread.
+    // Stop at the end of the shorter page. Beyond it, a row that seems missing on that side has just not been read.
     let next = ends.into_iter().min();
     pairs.retain(|suffix, _| next.as_ref().is_none_or(|next| suffix < next));
     Ok((pairs, next))
 }
 
-/// Where a step of a walk over objects works. Its cursor is a head and a suffix, or a key between two objects.
+/// The position of a resumable scan over objects. Its cursor is either the key of a metadata row followed by a suffix,
+/// or a key between two objects.
 #[non_exhaustive]
 pub struct Position {
     /// The object, which need not exist. `None` if the step only skips deleted rows.
@@ -71,7 +73,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Continues a walk over the objects in `rows`.
+    /// Finds the position at which `cursor` resumes a scan over the objects in `rows`.
     pub async fn find(snapshots: &mut [&mut Txn], rows: &Interval, cursor: Option<Bytes>) -> Result<Self> {
         let cursor = cursor.unwrap_or_else(|| rows.start().clone());
         let Some(range) = starting_at(rows, cursor.clone()).filter(|_| rows.contains(&cursor)) else {

@@ -2,18 +2,21 @@
 //!
 //! # Model
 //!
-//! A *generation* is the rows under one prefix, which are live while one row, their *head*, names it. A protocol drops
-//! them all by changing the head. The sweeper scans keys, reads the head of each generation at the same snapshot, and
-//! deletes the generation or skips it.
+//! A *generation* is the rows under one prefix, such as the elements of a collection. They are live while their
+//! object's *metadata row* references that prefix. A protocol drops them all by changing the metadata row. The sweeper
+//! scans keys, reads the metadata row of each generation at the same snapshot, and deletes the generation or skips it.
 //!
-//! It scans a range at once if a transaction of its node has [discarded](crate::Txn::discard) it. A slow walk of the
-//! keyspace finds what expiry, blind writes and lost hints leave behind. The nodes take turns in that walk, and pass its
-//! position in the row `00 00 'w'`. A keyspace that fits one turn needs no such row, so an idle one is never written.
+//! A transaction that [discards](crate::Txn::discard) a range sends its node's sweeper a *hint*, and the range is
+//! scanned at once. The *walk*, a slow scan of the whole keyspace, finds what expiry, blind writes and lost hints leave
+//! behind. The nodes take turns in that walk, and pass its position in the row `00 00 'w'`. A keyspace that fits one
+//! turn needs no such row, so an idle one is never written.
 //!
 //! # Invariants
 //!
-//! - Hints and positions only say where to look. Only a head read at a snapshot that has the rows condemns them.
-//! - Every delete names its attachment, so none applies after a detach. A restore may then write rows in any order.
+//! - Hints and positions only say where to look. Rows are deleted only if their metadata row, read at the same
+//!   snapshot, no longer references them.
+//! - Every delete carries the epoch of its attachment, so none applies after a detach. A restore may then write rows in
+//!   any order.
 
 use std::time::Duration;
 
@@ -29,7 +32,7 @@ use tokio::time::{Instant, sleep};
 use crate::forward::RECEIPT_MARK;
 use crate::{Result, Store, unexpected};
 
-/// Holds the first key of the next turn. It is empty during the rest between two walks.
+/// The row that stores where the next turn starts. Its value is empty during the pause between two walks.
 const POSITION_KEY: Bytes = Bytes::from_static(b"\0\0w");
 /// The first key after the internal rows.
 const FIRST_KEY: Bytes = Bytes::from_static(b"\0\x01");
@@ -39,35 +42,42 @@ const TURN_PAGES: usize = 32;
 /// The mean time between a node's turns.
 const TURN_INTERVAL: Duration = Duration::from_secs(60);
 const REST_MS: u64 = 600_000;
-/// The time between turns while the keyspace is over its quota, against which dead rows count. There is no rest then.
+/// The time between turns while the keyspace is over its quota. Dead rows count against the quota, so there is also no
+/// pause between walks.
 const URGENT_INTERVAL: Duration = Duration::from_secs(5);
-/// The hints, and the generations of a page, that are swept concurrently.
+/// How many hints, and how many dead generations of one page, are swept concurrently.
 const PARALLEL: usize = 8;
 const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How a protocol stores generations. A head must name a generation before or together with its first row, and never
-/// again once it has stopped.
+/// How a protocol stores generations.
+///
+/// A metadata row must reference a generation no later than the commit of its first row. Once it has dropped the
+/// reference, it must never reference that generation again.
 pub trait Layout: Sync {
-    /// The key of the head and the prefix of the generation, if `row` belongs to one.
+    /// The key of the metadata row and the prefix of the generation, if `row` belongs to one.
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)>;
 
-    /// Whether a head with this value names the generation. True if the value cannot be decoded.
+    /// Whether a metadata row with this value references the generation. Must be true if the value cannot be decoded,
+    /// so that damage never causes a deletion.
     fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
 
-    /// A row that may name a generation in the head's place, and hands it to the head in one transaction.
+    /// The key of the object's *draft*: a second row that keeps a generation alive while it is being filled. The
+    /// protocol must move the reference from the draft to the metadata row in one transaction.
     fn draft(&self, _head_key: &Bytes) -> Option<Bytes> {
         None
     }
 
-    /// Finishes the work that commands have left in a live generation. The head's value may be outdated by now.
+    /// Does deferred clean-up in a live generation, such as deleting trimmed rows. The given value of the metadata row
+    /// may be stale.
     fn maintain(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 }
 
 impl Store {
-    /// Sweeps only what its transactions have discarded so far. Use it instead of [`Store::sweep`].
+    /// Sweeps the ranges that this store's transactions have discarded so far, and returns. It is for a short-lived
+    /// store, on which [`Store::sweep`] does not run.
     pub fn sweep_discarded<'a>(&'a self, layout: &'a dyn Layout) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut hints = self.discarded.lock().await;
@@ -127,7 +137,8 @@ impl Sweeper<'_> {
         self.store.background.check_quota(self.store.attachment().id()).is_err()
     }
 
-    /// Two nodes may take the same turn, which only repeats work.
+    /// Sweeps the next part of the keyspace, and stores the position. Two nodes may take the same turn, which only
+    /// repeats work.
     async fn take_turn(&self) -> Result<()> {
         let start = self.get(POSITION_KEY, None).await?.map_or(FIRST_KEY, |position| position.value);
         if start.is_empty() && !self.is_urgent() {
@@ -144,7 +155,7 @@ impl Sweeper<'_> {
         self.write(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
     }
 
-    /// Returns the rest of the range after `clean_pages` pages without dead rows.
+    /// Sweeps `range`. Stops after `clean_pages` pages without dead rows, and returns the unread part.
     async fn sweep(&self, mut range: Interval, mut clean_pages: usize) -> Result<Option<Interval>> {
         while clean_pages > 0 {
             let (entries, at, is_last) = self.page(&range).await?;
@@ -152,7 +163,7 @@ impl Sweeper<'_> {
             generations.dedup();
             generations.retain(|(_, prefix)| !prefix.ends_with(RECEIPT_MARK));
             let (mut dead, mut live) = (Vec::new(), Vec::new());
-            // All heads come first, because deleting may outlast the snapshot.
+            // Read all metadata rows before deleting, which may take so long that the snapshot is garbage-collected.
             for (key, prefix) in generations {
                 match self.get(key.clone(), Some(at)).await? {
                     Some(head) if self.layout.is_live(&prefix, head.value.clone()) => live.push((key, head.value)),
@@ -184,7 +195,7 @@ impl Sweeper<'_> {
 
     /// The part of `range` after a row and its whole generation.
     fn rest(&self, range: &Interval, row: &Bytes) -> Option<Interval> {
-        // A row that is its own prefix may be the head of further generations.
+        // A row that equals its generation's prefix may be a nested metadata row. Do not skip the generations under it.
         let generation = self.layout.generation(row).filter(|(_, prefix)| prefix != row);
         let done = generation.map_or_else(|| Interval::point(row.clone()), |(_, prefix)| Interval::prefix(prefix));
         Interval::new(done.end().as_key()?.clone(), range.end().clone()).ok()
@@ -227,8 +238,8 @@ impl Sweeper<'_> {
     }
 }
 
-/// Runs a request that is safe to repeat. A page that has a successor is followed by a pause of its own duration, which
-/// leaves the group to the clients at least half of the time.
+/// Runs an idempotent request, with retries. If more pages follow, it then sleeps for as long as the request took,
+/// which limits its duty cycle to 50%.
 async fn paced<T, F>(request: impl Fn() -> F, has_successor: fn(&T) -> bool) -> Result<T>
 where
     F: Future<Output = Result<T>>,

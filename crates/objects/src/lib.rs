@@ -1,4 +1,5 @@
-//! The data of a served keyspace as its clients know it (`docs/internals/design/0034-objects.md`).
+//! The data of a served keyspace as a protocol's clients see it, instead of as rows
+//! (`docs/internals/design/0034-objects.md`).
 //!
 //! # Model
 //!
@@ -7,8 +8,9 @@
 //!
 //! # Invariants
 //!
-//! - A view has no state, and works on a node without its port. A call does a bounded amount of work, and returns a cursor.
-//! - A cursor is a client's input. It can neither widen a range nor cause a write that the caller's grants do not allow.
+//! - A view has no state, and also works on a node that has not opened the protocol's port. A call does a bounded
+//!   amount of work, and returns a cursor.
+//! - A cursor is untrusted input. It can neither widen a range nor cause a write that the caller's grants do not allow.
 //! - Showing or copying data needs the read grant. A write grant is not enough.
 //! - A revert writes by the protocol's own rules, and checks [`Revert::decide`] in the transaction that writes.
 
@@ -41,9 +43,9 @@ pub type Content = (Object, Page<ObjectEntry>);
 pub struct Snapshot {
     /// The keyspace.
     pub attachment: Attachment,
-    /// The caller's session, which is not bound yet.
+    /// The caller's session, not yet bound to the keyspace.
     pub session: Session,
-    /// An issued timestamp.
+    /// The timestamp to read at. The oracle must already have issued it.
     pub at: Timestamp,
 }
 
@@ -81,7 +83,8 @@ pub trait View: Send + Sync {
     /// Takes one step of a revert, which is safe to repeat and to run twice at once.
     fn revert<'a>(&'a self, revert: &'a Revert, cursor: Option<Bytes>) -> BoxFuture<'a, Result<Page<RevertedObject>>>;
 
-    /// Whether its objects have items. Otherwise no call names one.
+    /// Whether objects consist of individually addressable items, as a table does. If not, `item` is `None` in every
+    /// call.
     fn has_items(&self) -> bool {
         false
     }

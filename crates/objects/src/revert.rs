@@ -7,23 +7,25 @@ use drover_wire::proto::v1::RevertObjectsRequest;
 
 use crate::{RevertOutcome, Snapshot};
 
-/// A valid request. The caller may read `names` in `old`, and read and write their new names in `target`.
+/// A validated request to revert objects. The caller may read `names` in `old`, and read and write their new names in
+/// `target`.
 ///
-/// Its unit is a key, a table's item or a queue's message. [In place](Self::is_in_place), it covers the units that differ
-/// between `old` and `target`, and reports no others. Otherwise it covers all units of `old`, and without a new name also
-/// those that only the target has now.
+/// A revert decides each *unit* separately: a key, a table's item or a queue's message. [In place](Self::is_in_place),
+/// it covers and reports only the units that differ between `old` and `target`. Otherwise it covers all units of `old`
+/// and, unless it renames them, also those that exist only in the target.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Revert {
     /// The state to return to.
     pub old: Snapshot,
-    /// The keyspace to write, at the cutoff. That snapshot may have been collected unless the revert is in place.
+    /// The keyspace to write. Its timestamp is the *cutoff*: units that were written later are left alone. Unless the
+    /// revert is in place, that snapshot may have been garbage-collected.
     pub target: Snapshot,
     /// The objects, by their old names.
     pub names: Interval,
     /// The only item to revert.
     pub item: Option<Bytes>,
-    /// Replaces the start of `names`, with which each of them begins.
+    /// A new prefix for the names. It replaces `names.start()`, which is then a prefix of them all.
     pub rename: Option<Bytes>,
     /// Neither overwrite nor delete. Always set with `rename`.
     pub missing_only: bool,
@@ -65,7 +67,7 @@ impl Revert {
         Self { old, target, names, item, rename, missing_only, dry_run: request.dry_run }
     }
 
-    /// Whether objects return to their own history.
+    /// Whether the source and the target have the same keyspace and names.
     pub fn is_in_place(&self) -> bool {
         self.rename.is_none() && self.old.attachment.id() == self.target.attachment.id()
     }
@@ -78,7 +80,7 @@ impl Revert {
         }
     }
 
-    /// Decides a unit. `is_newer` says that it was written or deleted after the cutoff.
+    /// Decides what to do with a unit. `is_newer` says that it was written or deleted after the cutoff.
     pub fn decide(&self, difference: Difference, is_newer: bool) -> RevertOutcome {
         match difference {
             Difference::None => RevertOutcome::Unchanged,

@@ -24,9 +24,11 @@ use crate::{Command, Job, Purpose, Result, Store, Txn, Version};
 const RECEIPTS_SINCE: Version = Version::new(0, 5);
 /// A larger command runs on its origin.
 const MAX_REQUEST_BYTES: usize = 2 << 20;
-/// The executor may wait for a batch, commit it and settle that, each with the default timeout.
+/// How long the origin waits for a response, in default timeouts. The executor may need one each to wait for a batch,
+/// to commit it, and to settle that commit.
 const RESPONSE_TIMEOUTS: u32 = 3;
-/// The receipt's group may need an election, and then a dead executor's locks must expire.
+/// How long the origin tries to settle a request without a response, in default timeouts. The reply record's group may
+/// need an election, and then a dead executor's locks must expire.
 const SETTLE_TIMEOUTS: u32 = 2;
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
@@ -40,10 +42,10 @@ pub(crate) struct Outgoing<'a> {
 type IsAbandoned<'a> = &'a (dyn Fn() -> bool + Sync);
 
 impl Store {
-    /// Runs pipelines on the leader of `anchor`. Returns an outcome for at least the first; the others had no effect. An
-    /// error is unknown, and replaces the outcomes. The request is cancelled once it `is_abandoned`.
+    /// Runs pipelines on the leader of `anchor`. Returns outcomes for one or more leading pipelines; the others had no
+    /// effect. With an error, it is unknown whether those leading pipelines took effect, and their outcomes are empty.
     ///
-    /// The future must run to its end.
+    /// Do not drop the future. To cancel the request, make `is_abandoned` return true.
     pub(crate) async fn exchange(
         self: &Arc<Self>,
         anchor: &Bytes,
@@ -70,7 +72,7 @@ impl Store {
         let (attachment, outcomes) = (self.attachment(), response.outcomes.iter());
         attachment.count_forwarded("ran", outcomes.clone().map(|outcome| outcome.outputs.len()).sum());
         attachment.count_forwarded("returned", outcomes.filter(|outcome| outcome.is_returned()).count());
-        // The commands have taken effect, so a lack of memory cannot refuse them.
+        // The commands have already taken effect, so their outputs are delivered even if the memory budget is full.
         let charge = self.background.memory().receive(response.encoded_len());
         (response.outcomes, Ok((Timestamp::from_raw(response.snapshot), charge.into_iter().collect())))
     }
@@ -122,7 +124,8 @@ impl Store {
         Ok(response)
     }
 
-    /// Takes the response from the executor or from the receipt, whichever tells first.
+    /// Waits for the executor's response. If the call fails or the request is abandoned, gets the outcome from the
+    /// reply record instead.
     async fn outcome(
         self: &Arc<Self>,
         ticket: &Ticket,

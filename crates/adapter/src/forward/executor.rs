@@ -19,16 +19,19 @@ use crate::batch::{MAX_BYTES, MAX_RUN};
 use crate::cost::Stopwatch;
 use crate::{Command, Job, Result, Store, Txn};
 
-/// Outputs are stored once more in the receipt. A command with a larger one runs on its origin.
+/// The limit on the outputs of one request, which are all stored in its reply record. A command whose output does not
+/// fit runs on its origin instead.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// The time of a faster command is not worth its bytes in the receipt.
+/// The run time of a faster command is not reported, to keep the reply record small.
 const MIN_REPORTED: Duration = Duration::from_millis(1);
 
 type Open = dyn Fn(&Session, Bytes) -> Option<Arrived> + Send + Sync;
 
 impl Store {
-    /// Runs other nodes' [portable](crate::Portable) commands until the future is dropped. `open` reads one for its user.
-    /// If it cannot, the origin sends the whole commands, and after that runs them itself.
+    /// Runs other nodes' [forwardable](crate::Portable) commands until the future is dropped.
+    ///
+    /// `open` decodes one command for the given user. If it returns `None`, the origin resends the commands in their
+    /// self-contained form. If that fails too, the origin runs them itself.
     pub fn execute_forwarded(self: &Arc<Self>, open: Arc<Open>) -> BoxFuture<'_, ()> {
         let store = Arc::clone(self);
         Box::pin(self.attachment().accept_forwarded(move |users, request| {
@@ -70,7 +73,8 @@ struct Execution {
 
 impl Command<Bytes> for Execution {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<Bytes>> {
-        // With its own reason, the error could start the large transaction or another run.
+        // Hide the error's reason from the batch, which might otherwise retry this job or start the large transaction
+        // for it. The origin does that.
         Box::pin(
             async move { self.respond(txn).await.map_err(|error| Error::definite(Reason::Unavailable, error.message)) },
         )
@@ -79,14 +83,16 @@ impl Command<Bytes> for Execution {
 
 impl Execution {
     async fn respond(&self, txn: &mut Txn) -> Result<Bytes> {
-        // In this order, so that a request that `execute` has returned cannot run.
+        // Set the flag before checking the deadline. If `execute` finds it unset at the deadline and gives the request
+        // back to the origin, the check below is then certain to fail.
         self.has_run.store(true, Ordering::SeqCst);
         let may_run = Instant::now() < self.deadline && self.ticket.admits(txn).await?;
-        // It ends with the job's own savepoint.
+        // This savepoint only detects writes. The batch ends it together with the job's own.
         let start = txn.savepoint();
         let outcomes = if may_run { self.run_pipelines(txn).await } else { Vec::new() };
         let response = Response { snapshot: txn.now().raw(), outcomes, is_unreadable: false }.encode_to_vec();
-        // This also drops the commands' purposes, so a full disk returns them all.
+        // The reply record is written with the node's rights. This also resets the job's `Purpose`, so a full disk
+        // refuses the whole request, and the origin admits each command itself.
         txn.act_for(self.node.clone());
         if txn.has_written_since(&start) {
             self.ticket.record(txn, &response).await?;
@@ -124,7 +130,7 @@ impl Execution {
     }
 }
 
-/// Only a command with an output has an effect.
+/// Runs one command. Its writes are rolled back unless it returns an output of at most `max_bytes`.
 async fn run_command(txn: &mut Txn, arrived: &Arrived, max_bytes: usize) -> Result<Option<Bytes>> {
     txn.act_for(arrived.actor.clone());
     let savepoint = txn.savepoint();

@@ -13,7 +13,7 @@ pub(super) struct Request {
     pub reads: Vec<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub writes: Vec<Bytes>,
-    /// One for each user of the request.
+    /// The commands of each client, in the same order as the users that are sent with the request.
     #[prost(message, repeated, tag = "4")]
     pub pipelines: Vec<Commands>,
 }
@@ -24,12 +24,12 @@ pub(super) struct Commands {
     pub commands: Vec<Bytes>,
 }
 
-/// The default returns all commands to their origin.
+/// The executor's response. An empty one means that nothing took effect, and the origin must run all commands itself.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Response {
     #[prost(fixed64, tag = "1")]
     pub snapshot: u64,
-    /// For the first pipelines. The others did not fit the transaction.
+    /// The outcomes of the leading pipelines. The others did not fit the transaction, and did not run.
     #[prost(message, repeated, tag = "2")]
     pub outcomes: Vec<Outcome>,
     /// Nothing ran, because the executor could not read a command.
@@ -37,16 +37,16 @@ pub(super) struct Response {
     pub is_unreadable: bool,
 }
 
-/// What became of one pipeline. The default returns it to its origin.
+/// The result of one pipeline. An empty one means that it had no effect, and the origin must run it itself.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Outcome {
-    /// For its first commands. The others had no effect.
+    /// The outputs of the pipeline's leading commands. The others had no effect.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub outputs: Vec<Bytes>,
-    /// It is a waiter, and must go on waiting.
+    /// Whether the pipeline is a blocked command that found no data, and must keep waiting.
     #[prost(bool, tag = "2")]
     pub found_nothing: bool,
-    /// For its commands that took a noticeable time, whether or not they had an effect.
+    /// The run times of its slower commands, whether or not they had an effect.
     #[prost(message, repeated, tag = "3")]
     pub times: Vec<Time>,
 }

@@ -2,23 +2,25 @@
 //!
 //! # Model
 //!
-//! The *origin* has the client. It picks one of a pipeline's declared rows as the *anchor*, and sends the pipelines of an
-//! anchor together to its leader, the *executor*. There the request is one job, which joins the batches of that node.
+//! The *origin* is the node to which the client is connected. It picks one of a pipeline's declared rows as the
+//! *anchor*, and sends the pipelines of an anchor together to its leader, the *executor*. There the request is one job,
+//! which joins the batches of that node.
 //!
 //! ```text
 //! origin ─── sender ─── exchange ═══▶ executor ─── batch
 //! chooses    gathers        │            │
-//!                           └─ receipt ──┘    a row that keeps the outputs, or fences the request
+//!                           └reply record┘    a row that keeps the outputs, or fences the request
 //! ```
 //!
-//! The executor returns a command that it cannot finish, for whatever reason, and the origin runs it itself. Errors, full
-//! disks and the large transaction thus need no messages.
+//! If the executor cannot finish a command, for whatever reason, it *returns* the command without effect, and the
+//! origin runs it itself. Errors, full disks and the large transaction thus need no messages.
 //!
 //! # Invariants
 //!
-//! - A request is sent at most once, and takes effect in at most one transaction, which writes its receipt.
-//! - The origin runs or resends a command only once the response or the receipt shows that it can never take effect.
-//! - An executor never forwards. One that no longer leads is only slower.
+//! - A request is sent at most once, and takes effect in at most one transaction, which writes its reply record.
+//! - The origin runs or resends a command only once the response or the reply record shows that it can never take
+//!   effect.
+//! - An executor never forwards. If it has lost the leadership, it still runs the commands correctly, only more slowly.
 
 mod exchange;
 mod executor;
@@ -37,21 +39,26 @@ pub(crate) use receipt::RECEIPT_MARK;
 
 use crate::Command;
 
-/// A command that another node can run. Each row that it declares must be a prefix under which a receipt can be stored:
-/// the protocol must ignore the keys that continue with `00 "receipt"`.
+/// A command that another node can run.
+///
+/// A reply record may be stored under any row that it declares. The protocol must therefore ignore keys that consist of
+/// such a row, `00 "receipt"` and a suffix.
 pub trait Portable: Sync {
     /// The client, whose grants the executor checks.
     fn user(&self) -> &Session;
 
-    /// Unless `is_whole`, it may leave out what the executor probably has, such as a script's source.
+    /// Encodes the command for the executor. Unless `is_whole` is set, it may omit what the executor has probably
+    /// cached, such as a script's source.
     fn encode(&self, is_whole: bool) -> Bytes;
 
-    /// Whether it is worth forwarding even if its rows are idle.
+    /// Whether the command may read rows that it has not declared, as a script does. Each such read would cost a round
+    /// trip, so the command is forwarded even if its rows are not busy.
     fn has_undeclared_reads(&self) -> bool {
         false
     }
 
-    /// Whether it should no longer take effect. It then returns to this node, unless it has committed.
+    /// Whether the client has left. The forwarded request is then cancelled unless it has committed, and this node
+    /// handles the command.
     fn is_abandoned(&self) -> bool {
         false
     }
@@ -65,7 +72,7 @@ pub struct Arrived {
 
 impl Arrived {
     /// `command` runs with the rights of the bound session `actor`, and its output goes to [`Command::read_output`]. It
-    /// returns `None` if it is a waiter that finds nothing. Any error returns it to its origin.
+    /// returns `None` if it is a waiter that finds nothing. After any error, the origin runs the command itself.
     pub fn new(actor: Session, command: impl Command<Option<Bytes>>) -> Self {
         Self { actor, command: Box::new(command) }
     }

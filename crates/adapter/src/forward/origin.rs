@@ -14,30 +14,32 @@ use crate::Store;
 use crate::job::Pipeline;
 use crate::queue::Keys;
 
-/// A row stops being busy after one or two of these without a forwarded command.
+/// A row stays busy for one to two of these periods after its last contended batch or forwarded command.
 const BUSY_PERIOD: Duration = Duration::from_secs(10);
 /// A period ends early with this many busy rows.
 const MAX_BUSY_ROWS: usize = 4096;
 /// How many rows of one batch become busy.
 const BUSY_ROWS_PER_BATCH: usize = 16;
-/// How long a node that has declined a request gets no other.
+/// How long nothing is forwarded to a node after it has declined a request.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Each request in flight takes a stream of a peer's connection. Further commands run on their origin.
+/// The most forwarded requests in flight, because each occupies a stream of a peer connection. Further commands run on
+/// this node.
 const MAX_REQUESTS: usize = 256;
 
-/// What a store knows as an origin. Does no I/O.
+/// The state that a store needs to forward commands. Does no I/O.
 #[derive(Default)]
 pub(crate) struct Origin {
-    /// The rows whose batches were shared, had a conflict or read other rows, in this period and the last.
+    /// The *busy* rows of this period and the last: those whose batches had several clients, a conflict or undeclared
+    /// reads. Commands that write them are forwarded.
     busy: [HashSet<Bytes>; 2],
     period_end: Option<Instant>,
     paused: HashMap<NodeId, Instant>,
     /// The newest timestamp seen, and when.
     clock: Option<(Timestamp, Instant)>,
     tickets: u64,
-    /// The receipt rows of the requests in flight.
+    /// The keys of the reply records that requests in flight are using.
     slots: HashSet<Bytes>,
-    /// By anchor.
+    /// The channel to each anchor's sender task.
     pub(super) senders: HashMap<Bytes, UnboundedSender<Pipeline>>,
 }
 
@@ -50,7 +52,7 @@ impl Origin {
     fn note_busy(&mut self, row: &Bytes, now: Instant) {
         self.age(now);
         if !self.busy[0].contains(row) {
-            // A row may be a slice of a large request.
+            // Copy the key, because a slice could keep a large request in memory.
             self.busy[0].insert(Bytes::copy_from_slice(row));
         }
     }
@@ -71,12 +73,14 @@ impl Origin {
         self.clock.is_some()
     }
 
-    /// The first timestamp must be a fresh one, so that the tickets exceed those from before a restart.
+    /// Records a timestamp of the cluster. The first timestamp must be a fresh one, so that the tickets exceed those
+    /// from before a restart.
     pub(super) fn observe(&mut self, time: Timestamp, now: Instant) {
         self.clock = self.clock.max(Some((time, now)));
     }
 
-    /// Takes a slot until [`Origin::release`]. The request must commit within about `lifetime`.
+    /// Issues the ticket for a request that must commit within about `lifetime`. It occupies one of the anchor's reply
+    /// record slots until [`Origin::release`].
     pub(super) fn issue(&mut self, anchor: &Bytes, me: NodeId, now: Instant, lifetime: Duration) -> Option<Ticket> {
         let (time, seen) = self.clock.filter(|_| self.slots.len() < MAX_REQUESTS)?;
         let row =
@@ -95,7 +99,7 @@ impl Origin {
 }
 
 impl Store {
-    /// Lets later commands on these rows go to their leader.
+    /// Marks rows as busy, so that later commands on them are forwarded to their leader.
     pub(crate) fn note_busy(&self, rows: &Keys) {
         let (mut origin, now) = (self.origin.lock(), Instant::now());
         rows.iter().take(BUSY_ROWS_PER_BATCH).for_each(|row| origin.note_busy(row, now));
@@ -107,7 +111,8 @@ impl Store {
         is_busy && self.executor_of(row).is_some()
     }
 
-    /// Returns `None` if the pipeline should run here. On idle rows, forwarding would save one round trip and cost a row.
+    /// Chooses the row to whose leader the pipeline is forwarded, or returns `None` if it should run here. On a row
+    /// that is not busy, forwarding would save only one round trip, and cost the write of a reply record.
     pub(crate) fn anchor_of(&self, pipeline: &Pipeline) -> Option<Bytes> {
         let mut steps = pipeline.steps.iter().map_while(|step| Some((step, step.call.portable()?)));
         let anchor = steps.find_map(|(step, command)| match command.has_undeclared_reads() {
@@ -117,7 +122,7 @@ impl Store {
         (self.executor_of(anchor).is_some() && self.may_write(&pipeline.session, anchor)).then(|| anchor.clone())
     }
 
-    /// The leader of `anchor`, if it is another node that could store a receipt.
+    /// The leader of `anchor`, if it is another node that could store a reply record.
     pub(super) fn executor_of(&self, anchor: &Bytes) -> Option<NodeId> {
         let attachment = self.attachment();
         let leader = attachment.remote_leader(anchor)?;
@@ -126,7 +131,8 @@ impl Store {
         self.origin.lock().paused.get(&leader).is_none_or(|until| *until <= Instant::now()).then_some(leader)
     }
 
-    /// How long a command may wait for its executor's batches. It then has most of its time left to run on its origin.
+    /// How long a forwarded command may wait before it starts. Most of its deadline then remains to run it on its
+    /// origin.
     pub(super) fn forwarding_timeout(&self) -> Duration {
         self.attachment().default_timeout() / 4
     }

@@ -1,12 +1,13 @@
-//! The row that decides whether a forwarded request takes effect.
+//! The *reply record*: a row that stores the response of a forwarded request, and decides whether it takes effect.
 //!
 //! ```text
 //! key     anchor | 00 "receipt" | origin (8) | slot (1)
 //! value   time (8) | number (8) | nothing, or: nonce (12) | the response, encrypted with ChaCha20-Poly1305
 //! ```
 //!
-//! An origin has one request at a time in each slot, with ascending tickets. The executor runs a request only if the row
-//! has a lower ticket, and an origin that gets no response writes its ticket itself. Both validate the row, so one wins.
+//! An origin has one request at a time in each slot, with ascending tickets. The executor runs a request only if the
+//! row has a lower ticket, and an origin that gets no response writes its ticket itself, to fence the request. Both
+//! transactions have the row in their read set, so only one of them commits.
 //!
 //! A grant on the anchor also covers the row, but a response can hold other keys' data. It is therefore encrypted with a
 //! secret that exists only while the request is in flight.
@@ -23,14 +24,14 @@ use super::malformed;
 use crate::{Result, Txn};
 
 pub(crate) const RECEIPT_MARK: &[u8] = b"\0receipt";
-/// How long after [`Ticket::not_after`] a request can still be settled.
+/// How long the reply record is kept after [`Ticket::not_after`]. The origin must learn the outcome within this time.
 const KEPT_MS: u64 = 60_000;
 
 pub(super) fn row(anchor: &[u8], origin: NodeId, slot: u8) -> Bytes {
     [anchor, RECEIPT_MARK, &origin.0.to_be_bytes(), &[slot]].concat().into()
 }
 
-/// Identifies one request.
+/// Identifies one forwarded request and its reply record. Tickets are ordered by `time`, then by `number`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Ticket {
     #[prost(bytes = "bytes", tag = "1")]
@@ -40,14 +41,14 @@ pub(super) struct Ticket {
     pub time: u64,
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// The request commits by this timestamp, so its row need not last.
+    /// The latest commit timestamp of the request. After it no fence is needed, so the reply record can expire.
     #[prost(uint64, tag = "4")]
     pub not_after: u64,
     #[prost(bytes = "bytes", tag = "5")]
     pub secret: Bytes,
 }
 
-/// The default stands for an absent row.
+/// A decoded reply record. The default value represents an absent row.
 #[derive(Default)]
 struct Stored {
     order: (u64, u64),
@@ -101,7 +102,7 @@ impl Ticket {
     }
 
     async fn write(&self, txn: &mut Txn, nonce: &[u8], text: &[u8]) -> Result<()> {
-        // The row also fences the earlier requests of its slot.
+        // Never shorten the expiry, because the row also fences the earlier requests of its slot.
         let expire_at = self.read(txn).await?.expire_at.max(Some(self.expiry()));
         let value = [&self.time.to_be_bytes(), &self.number.to_be_bytes(), nonce, text].concat();
         txn.put(self.row.clone(), value.into(), expire_at)

@@ -14,7 +14,7 @@ use crate::Store;
 use crate::job::Pipeline;
 use crate::wait::Attempts;
 
-/// Requests leave this often in the time that one takes. Fewer make commands wait, and more cost CPU and receipts.
+/// How many requests are sent per round trip. Fewer make commands wait, and more cost CPU time and reply records.
 const REQUESTS_PER_TRIP: u32 = 4;
 const MAX_IN_FLIGHT: usize = 8;
 const FIRST_GAP: Duration = Duration::from_millis(1);
@@ -65,7 +65,8 @@ async fn run(store: Arc<Store>, anchor: Bytes, mut arrivals: UnboundedReceiver<P
     }
 }
 
-/// Returns the pipelines that did not fit the request or its transaction, and the time that it took.
+/// Sends one request and answers its pipelines. Returns those that did not fit the request or its transaction, and the
+/// round-trip time.
 async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) -> (Vec<Pipeline>, Duration) {
     let started = Instant::now();
     pipelines.extract_if(.., |pipeline| is_abandoned(pipeline)).for_each(|pipeline| store.run_here(pipeline));
@@ -87,9 +88,9 @@ async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) 
     (rest, took)
 }
 
-/// What the executor does not report of an exchange counts as forwarding.
+/// Adds a round trip to the pipeline's cost. Any time that the executor did not report counts as forwarding.
 fn add_cost(Pipeline { cost, .. }: &mut Pipeline, outcome: &Outcome, mut took: Duration) {
-    // A later command without an output goes back to its client.
+    // Skip the commands that the caller will resubmit: those after the first that have no output.
     for time in outcome.times.iter().filter(|time| (time.index as usize) < outcome.outputs.len().max(1)) {
         let (run, reads) = (Duration::from_micros(time.run_us), Duration::from_micros(time.reads_us));
         cost.add_job(time.index as usize, (run, reads));

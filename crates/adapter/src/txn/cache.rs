@@ -16,10 +16,11 @@ const MAX_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Cache {
     rows: Rows,
-    /// The ranges of which `rows` has every row, by their start. One may hide another, which costs only a fetch.
+    /// The ranges that are fully cached in `rows`, by start key. If ranges overlap, a lookup may miss the earlier one,
+    /// which costs only a fetch.
     complete: BTreeMap<Bytes, Interval>,
     memory_bytes: usize,
-    /// Raises [`MAX_BYTES`].
+    /// The size limit, if it is above [`MAX_BYTES`].
     pub max_bytes: usize,
 }
 
@@ -40,13 +41,14 @@ impl Cache {
         *self = Self { max_bytes: self.max_bytes, ..Self::default() };
     }
 
-    /// Adds rows, which are all that exist in the range `complete`.
+    /// Adds rows. If `complete` is given, they are all the rows that exist in that range.
     pub fn insert(&mut self, rows: impl IntoIterator<Item = (Bytes, Option<Row>)>, complete: Option<Interval>) {
         if self.is_full() {
             self.clear();
         }
         for (key, row) in rows {
-            // A row keeps its whole page in memory, so a second copy of it would too.
+            // Keep the cached copy of a row. Each copy is a slice of a response, so a new one would pin another
+            // response.
             if let Entry::Vacant(entry) = self.rows.entry(key) {
                 self.memory_bytes += ROW_BYTES + payload_bytes(entry.key(), row.as_ref());
                 entry.insert(row);
@@ -75,7 +77,7 @@ impl Cache {
         (!reverse || part.end() == range.end()).then_some(part)
     }
 
-    /// The bounds of what is unknown around a `key` that is unknown.
+    /// The bounds of the gap between fully cached ranges that contains the uncached `key`.
     pub fn gap_around(&self, key: &Bytes) -> (Bytes, End) {
         let start = self.last_complete(Bound::Included(key)).and_then(|below| below.end().as_key().cloned());
         let end = self.complete.range::<Bytes, _>((Bound::Excluded(key), Bound::Unbounded)).next();

@@ -3,8 +3,9 @@
 //! # Model
 //!
 //! A read looks in `writes`, then in `cache`, then asks the `snapshot`. Only [`Txn::get`], [`Txn::get_many`] and
-//! [`Txn::validate_range`] add to the read set. The other reads are for rows that a validated row guards: the protocol
-//! must rewrite that row whenever it changes them.
+//! [`Txn::validate_range`] add to the read set. The commit does not validate the other reads. They are for *guarded*
+//! rows, such as a collection's elements: whenever the protocol changes those, it must also rewrite a row that is in
+//! the read set.
 //!
 //! A write grant also allows reading, because a command reads a row to update it. A protocol calls [`Txn::check`] before
 //! it shows data to a client.
@@ -41,11 +42,13 @@ use crate::{Result, Version};
 const ROW_BYTES: usize = 96;
 /// Memory is charged in units of at least this size.
 const CHARGE_BYTES: usize = 64 << 10;
-/// The units double up to this size, because smaller charges share an eighth of the budget with ordinary requests.
+/// Successive charges double up to this size, because small charges all come from the eighth of the budget that
+/// ordinary requests need too.
 const LARGE_CHARGE_BYTES: usize = 1 << 20;
-/// A transaction that holds this much is told that its own size is the problem.
+/// If the memory budget refuses a transaction of at least this size, the error is `BATCH_TOO_LARGE` instead of the
+/// budget's own.
 const LARGE_BYTES: usize = 24 << 20;
-/// The limit of a transaction without a node, and so without a budget.
+/// The memory limit of an [empty](Txn::empty) transaction, which has no budget to charge.
 const UNCHARGED_BYTES: usize = 64 << 20;
 
 /// A live row.
@@ -107,16 +110,18 @@ pub struct Txn {
     cache: Cache,
     neighbours: Neighbours,
     writes: Writes,
-    /// The read set. Each entry says whether its reader may write it, and so may reserve it.
+    /// The read set. The flag says whether the job's user may also write the entry. Only such entries are reserved
+    /// after a conflict, so that a reader cannot block writers.
     read_keys: BTreeMap<Bytes, bool>,
     read_ranges: Vec<(Interval, bool)>,
     read_bytes: usize,
-    /// A large transaction's prepares also conflict on rows that it did not read.
+    /// Ranges that cover a large transaction's writes. They are reserved after a conflict, because its prepares can
+    /// also conflict on rows that it did not read.
     written_hulls: Vec<Interval>,
     discarded: Vec<Interval>,
-    /// What the running job has declared.
+    /// Why the running job writes, if it has called [`Txn::admit_as`].
     purpose: Option<Purpose>,
-    /// Its reads that may soon expire, after [`Txn::outlast_expiries`].
+    /// The rows that the running job has read and that expire soon. `None` until it calls [`Txn::outlast_expiries`].
     expiring: Option<Vec<Bytes>>,
     /// The memory that the commands hold.
     held: usize,
@@ -156,8 +161,8 @@ impl Txn {
         self.now
     }
 
-    /// Lets the job take effect only at or before `not_after`, such as the end of a lease on a cached row. If the commit
-    /// would be later, the job runs again. Like a read, the bound outlasts a rollback.
+    /// Lets the job take effect only at or before `not_after`, such as the end of a lease on a cached row. If the
+    /// commit would be later, the job runs again. Rolling back to a savepoint does not remove the bound.
     ///
     /// Fails if `not_after` is before [`Txn::now`], because no later run could meet it either. Renew the lease first.
     pub fn commit_by(&mut self, not_after: Timestamp) -> Result<()> {
@@ -195,7 +200,8 @@ impl Txn {
         self.snapshot.as_ref().map(|snapshot| snapshot.store.attachment().id())
     }
 
-    /// Whether rows may have the formats of this release. Always true for an [empty](Txn::empty) transaction.
+    /// Whether the cluster version is at least `version`, so that its row formats may be written. Always true for an
+    /// [empty](Txn::empty) transaction.
     pub async fn has_version(&self, version: Version) -> Result<bool> {
         let Some(snapshot) = &self.snapshot else { return Ok(true) };
         snapshot.store.attachment().has_version(version).await
@@ -216,7 +222,7 @@ impl Txn {
         self.written_since(savepoint).map(|key| payload_bytes(key, self.writes.rows()[key].as_ref())).sum()
     }
 
-    /// Returns bytes that no other call returns. They ascend within a transaction.
+    /// Returns a unique id. The ids of one transaction ascend.
     pub fn unique_id(&mut self) -> [u8; 20] {
         self.issued_ids += 1;
         let mut id = [0; 20];
@@ -231,7 +237,8 @@ impl Txn {
         snapshot.check(reads, writes).await
     }
 
-    /// Buffers a put, or a delete if `expire_at` has passed. Fails beyond a limit. Expiries end in the year 4199.
+    /// Buffers a put, or a delete if `expire_at` has passed. Fails beyond a limit. The latest possible expiry is in the
+    /// year 4199.
     pub fn put(&mut self, key: Bytes, value: Bytes, expire_at: Option<Timestamp>) -> Result<()> {
         if expire_at.is_some_and(|at| at <= self.now) {
             return self.delete(key);
@@ -266,10 +273,10 @@ impl Txn {
         self.discarded.push(range);
     }
 
-    /// Charges memory until the enclosing savepoint ends. Reads charge the rows that they return, except for
-    /// [`Txn::walk`]. Call it before allocating anything whose size the client chooses.
+    /// Charges `bytes` to the node's memory budget until the enclosing savepoint ends. Reads charge the rows that they
+    /// return, except for [`Txn::walk`]. Call it before allocating anything whose size the client chooses.
     pub fn hold(&mut self, bytes: usize) -> Result<()> {
-        // Rows that were fetched in advance must not make a command fail.
+        // Drop the cache first, so that prefetched rows never push a command over the limit.
         if self.large.as_ref().is_some_and(|large| self.memory_bytes().saturating_add(bytes) > large.memory_bytes()) {
             self.cache.clear();
         }

@@ -1,7 +1,7 @@
 //! Fetches the rows around those that a large transaction reads one at a time.
 //!
-//! A script that cleans up a backlog reads a few rows for each job, and would pay a round trip for each. Those rows share
-//! a prefix, so a page on either side of a miss saves later requests.
+//! A script that cleans up a backlog reads a few rows for each queue entry, and would pay a round trip for each. Those
+//! rows share a prefix, so a page on either side of a miss saves later requests.
 
 use bytes::Bytes;
 use drover_keys::{End, Interval};
@@ -11,15 +11,16 @@ use super::snapshot::Snapshot;
 use super::writes::Rows;
 use crate::Result;
 
-/// A transaction with fewer misses gains little.
+/// Prefetching starts after this many cache misses. A transaction with fewer would gain little.
 const MIN_MISSES: usize = 64;
 const PAGE_ROWS: usize = 256;
-/// The cache may take this fraction of the memory. By default, that holds 100,000 jobs of 2 KB, to be read in any order.
+/// The large transaction's memory divided by this is the cache's limit. By default that holds 100,000 queue entries of
+/// 2 KB, which a script can then read in any order.
 const CACHE_SHARE: usize = 2;
-/// The pages are worth their cost if they serve this many reads for each miss.
+/// Prefetching stops if the cache fills up with fewer than this many reads per miss.
 const MIN_READS_PER_MISS: usize = 8;
 
-/// The reads since the cache was last emptied.
+/// The statistics that decide whether to prefetch, since the cache was last emptied.
 #[derive(Default)]
 pub(super) struct Neighbours {
     reads: usize,
@@ -28,7 +29,8 @@ pub(super) struct Neighbours {
 }
 
 impl Txn {
-    /// Called before `key` is read.
+    /// Prefetches a page on each side of `key` if it is not cached and misses are frequent. Call it before reading
+    /// `key`.
     pub(super) async fn fetch_neighbours(&mut self, key: &Bytes) {
         let Self { neighbours, cache, writes, snapshot: Some(snapshot), large: Some(large), .. } = self else { return };
         neighbours.reads += 1;
@@ -51,7 +53,8 @@ impl Txn {
                 let (pages, parts): (Vec<_>, Vec<_>) = below.into_iter().chain(above).unzip();
                 cache.insert(pages.into_iter().flatten(), parts.into_iter().reduce(|low, high| low.hull(&high)));
             }
-            // A neighbour may be locked, or in an unavailable group. The read itself reports its own failure.
+            // Stop prefetching, but do not fail: only a neighbouring row may be locked or unavailable. The read of
+            // `key` reports its own errors.
             Err(_) => neighbours.has_failed = true,
         }
     }

@@ -1,4 +1,4 @@
-//! Reads of the history, for a protocol's view of its objects.
+//! Reads of old snapshots and of write times, for the tools that list and revert objects.
 
 use bytes::Bytes;
 use drover_front::{Attachment, Session};
@@ -32,7 +32,7 @@ impl Txn {
         })
     }
 
-    /// Like [`Txn::written_after`], with the rows, which the commit does not validate.
+    /// Like [`Txn::written_after`], but also returns the rows, and does not add them to the read set.
     pub fn peek_since<'a>(&'a mut self, keys: &'a [Bytes], since: Timestamp) -> BoxFuture<'a, Result<Vec<Dated>>> {
         Box::pin(async move {
             let rows = self.peek_many(keys).await?;

@@ -18,11 +18,14 @@ use drover_kv::TxnId;
 use super::{Row, Txn};
 use crate::{Result, Store};
 
-/// Longer than the reads and the commit of a large transaction. Stored rows depend on it.
+/// How far an expiry is postponed: longer than the reads and the commit of a large transaction. This is part of the
+/// stored format, because readers subtract it.
 const DELAY_MS: u64 = 600_000;
-/// The logical part of a postponed expiry. That of any other is 0, or `u16::MAX` after a TTL.
+/// The logical counter that marks an expiry timestamp as postponed. Other expiries have 0, or `u16::MAX` if they come
+/// from a TTL.
 const MARK: u16 = 0xde1a;
-/// Locks are few and small, and a script checks them first.
+/// Limits on the rows that are postponed. They are meant to cover a script's locks, which are few, small and read
+/// first.
 const MAX_ROWS: usize = 64;
 const MAX_VALUE_BYTES: usize = 16 << 10;
 
@@ -36,7 +39,8 @@ pub(super) fn original(stored: Timestamp) -> Option<Timestamp> {
 }
 
 impl Row {
-    /// Whether the row is stored beyond its expiry. [`Store::get`] returns it even then, so read it again in a job.
+    /// Whether the row's expiry was postponed. [`Store::get`] may return such a row after its real expiry, so read it
+    /// again in a job.
     pub fn is_postponed(&self) -> bool {
         self.is_postponed
     }
@@ -51,13 +55,14 @@ impl Row {
 }
 
 impl Txn {
-    /// Asks that the rows which the running job reads from now on do not expire during its run as the large transaction.
-    /// That rewrites them, so call [`Txn::changed_since`] first.
+    /// Tracks the expiring rows that the running job reads from now on. If the job must run again as the large
+    /// transaction, their expiry is postponed first. That rewrites them, so make any [`Txn::changed_since`] call before
+    /// this one.
     pub fn outlast_expiries(&mut self) {
         self.expiring.get_or_insert_default();
     }
 
-    /// Called before `key` joins the read set.
+    /// Records `key` for postponing if it qualifies. Call it before `key` joins the read set.
     pub(super) fn note_expiry(&mut self, key: &Bytes, row: &Row) {
         if self.expiring.as_ref().is_some_and(|keys| keys.len() < MAX_ROWS)
             && row.may_expire_in_a_large_run(self.now)
@@ -87,10 +92,11 @@ impl Txn {
         txn.commit().await
     }
 
-    /// Called before the commit. The deletions belong to no job, so they need no grant and survive its rollback.
+    /// Adds deletions of the overdue rows that were fetched, just before the commit. They belong to no job, so they
+    /// need no grant and no job's rollback undoes them.
     ///
-    /// Returns whether the jobs must run again afterwards. That is so if they only read, since their reads may be too many to
-    /// validate.
+    /// Returns whether the jobs must run again after the commit. That is the case if they only read: their read set may
+    /// be too large to validate, so the deletions commit without it.
     pub(super) fn delete_overdue(&mut self) -> bool {
         let overdue = self.snapshot.as_mut().map(|snapshot| std::mem::take(snapshot.overdue.get_mut()));
         let Some(overdue) = overdue.filter(|keys| !keys.is_empty() && guards::on(Guard::OverdueRowDeleted)) else {

@@ -17,7 +17,8 @@ use crate::Result;
 /// The most requests that [`Txn::page`] sends.
 const PAGE_REQUESTS: usize = 4;
 
-/// Sees one row. It continues with the number of bytes that it kept, which are then charged.
+/// A callback for each row of a scan. `Continue(n)` says that it kept `n` bytes, which are charged to the memory
+/// budget.
 type Visitor<'a> = dyn FnMut(&Bytes, &Row) -> ControlFlow<(), usize> + Send + 'a;
 
 /// How to read a range.
@@ -43,8 +44,8 @@ impl Txn {
         self.cache.insert([], Some(range));
     }
 
-    /// Visits rows in order, in bounded memory, until `visit` breaks. It continues with the number of bytes that it kept,
-    /// which are charged. `expected_rows` sizes the first request.
+    /// Visits rows in order, in bounded memory, until `visit` breaks. `Continue(n)` charges the `n` bytes that `visit`
+    /// has kept. `expected_rows` sizes the first request.
     pub async fn walk(
         &mut self,
         range: Interval,
@@ -147,7 +148,7 @@ impl Txn {
         self.visit_within(range, walk, usize::MAX, visit).await.map(drop)
     }
 
-    /// Returns the unread part of `range` if the `requests` did not suffice.
+    /// Scans `range` with at most `requests` requests. Returns the unread part if they did not suffice.
     fn visit_within<'a>(
         &'a mut self,
         range: Interval,

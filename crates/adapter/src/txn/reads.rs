@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use super::{ROW_BYTES, Row, Txn, check_count};
 use crate::Result;
 
-/// A read of more keys already saves round trips.
+/// Neighbouring rows are prefetched only for reads of at most this many keys. A larger read already saves round trips.
 const FEW_KEYS: usize = 8;
 
 impl Txn {
@@ -33,7 +33,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Reads a row that a validated row guards.
+    /// Reads a row without adding it to the read set. That is safe if every change to it also rewrites a row that is in
+    /// the read set.
     pub async fn peek(&mut self, key: &Bytes) -> Result<Option<Row>> {
         Ok(self.peek_many(slice::from_ref(key)).await?.pop().flatten())
     }
@@ -88,7 +89,8 @@ impl Txn {
         if snapshot.latest_commit(key).await? > Some(since) {
             return Ok(true);
         }
-        // This read comes second, so that its success proves that no later tombstone had been collected.
+        // The row may have expired, so check whether it existed at `since`. This read must come second: its success
+        // proves that garbage collection had not removed a tombstone that the check above needed.
         match snapshot.get(slice::from_ref(key), since).await {
             Err(error) if error.reason == Reason::SnapshotTooOld => Ok(true),
             then => Ok(then?.iter().any(Option::is_some)),

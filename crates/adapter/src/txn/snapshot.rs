@@ -29,7 +29,7 @@ pub(super) struct Snapshot {
     pub at: Timestamp,
     /// The session of the running job.
     pub user: Session,
-    /// The postponed rows that it has reported as absent.
+    /// The postponed rows that were read after their real expiry, and reported as absent. The commit deletes them.
     pub overdue: Mutex<Vec<Bytes>>,
     pub read_time: Mutex<Duration>,
     taken: Instant,
@@ -38,7 +38,7 @@ pub(super) struct Snapshot {
     requests: AtomicUsize,
 }
 
-/// Adds its lifetime to a total.
+/// Adds the elapsed time to a total when it is dropped.
 struct ReadTimer<'a>(&'a Mutex<Duration>, Instant);
 
 impl Drop for ReadTimer<'_> {
@@ -99,8 +99,8 @@ impl Snapshot {
         }
     }
 
-    /// Reads up to `rows` rows from one end of `range`. Returns them, and the part of `range` that has no others.
-    /// A leader skips a limited number of deleted rows, so that part may have no rows at all.
+    /// Reads up to `rows` rows from one end of `range`. Returns them, and the part of `range` that was scanned. A
+    /// leader skips a limited number of deleted rows, so that part may have no rows at all.
     pub async fn page(
         &self,
         range: &Interval,
@@ -152,7 +152,8 @@ impl Snapshot {
         self.count_request().map(|()| self.store.reader(None).at(self.at))
     }
 
-    /// Each request has its own timeout. A transaction that is slow because of their number is too large.
+    /// Counts a request, and fails with `BATCH_TOO_LARGE` if the transaction has sent many and exceeded its lifetime.
+    /// Each request has its own timeout, so nothing else bounds their total time.
     fn count_request(&self) -> Result<()> {
         let (requests, lifetime) = (self.requests.fetch_add(1, Ordering::Relaxed), self.lifetime);
         if requests < MANY_REQUESTS || self.taken.elapsed() < lifetime {

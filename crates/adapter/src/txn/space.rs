@@ -3,7 +3,8 @@
 use super::{ROW_BYTES, Txn};
 use crate::Result;
 
-/// Why a job writes. Each purpose may go further into the reserve of a full disk than the one before.
+/// Why a job writes. As a disk fills into its reserved space, the purposes are refused in this order, so that consumers
+/// can still drain their queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
@@ -29,7 +30,8 @@ impl Txn {
         self.check_space(purpose).is_ok()
     }
 
-    /// Whether the keyspace has kept growing since it exceeded its quota. Only proven consumers should then add to it.
+    /// Whether the keyspace has kept growing since it exceeded its quota. The protocol should then admit additions only
+    /// from clients that it knows to be draining a queue.
     pub fn is_quota_overrun(&self) -> bool {
         let store = self.snapshot.as_ref().map(|snapshot| &snapshot.store);
         store.is_some_and(|store| store.background.is_quota_overrun(store.attachment().id()))
@@ -43,7 +45,7 @@ impl Txn {
         })
     }
 
-    /// The job's savepoint is the outermost.
+    /// Checks the running job's writes against the free disk space. They are the writes since the outermost savepoint.
     fn check_space(&self, purpose: Purpose) -> Result<()> {
         let Some(store) = self.snapshot.as_ref().map(|snapshot| &snapshot.store) else { return Ok(()) };
         let session = match purpose {
@@ -52,7 +54,8 @@ impl Txn {
             Purpose::Frees => &store.background.freeing(),
             Purpose::Finishes => &store.background.finishing(),
         };
-        // Only a large transaction could cross a whole part of the reserve. It logs each row, locks it and stores it.
+        // The size matters only for a large transaction, which could use up all the space reserved for its purpose.
+        // Each row is written three times: to the log, as a lock and as a version.
         let stored_bytes = 3 * (self.writes.payload_bytes() + self.writes.rows().len() * ROW_BYTES);
         let bytes = if self.is_large() { stored_bytes as u64 } else { 0 };
         session.check_space(store.attachment().id(), self.writes.since(0), bytes)

@@ -15,9 +15,10 @@ use super::{Row, Savepoint, Txn};
 use crate::job::Committed;
 use crate::{Result, Store, commit};
 
-/// Three times this many ranges fit a reservation.
+/// The most ranges that a large transaction reserves for each of its read keys, read ranges and written keys. All three
+/// together must fit one reservation.
 const MAX_HULLS: usize = 128;
-/// A large transaction probably wants the next rows too.
+/// The least number of rows that a scan fetches in a large transaction, which probably reads the next rows too.
 const LARGE_READ_AHEAD: usize = 128;
 
 impl Txn {
@@ -41,13 +42,13 @@ impl Txn {
         Ok(txn)
     }
 
-    /// Checks the following accesses against `session`.
+    /// Starts a job: authorizes the following accesses with `session`, and resets what the previous job has declared.
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
         (self.purpose, self.expiring) = (None, None);
     }
 
-    /// Lets scans read ahead for the commands that one job stands for.
+    /// Raises the read-ahead of scans for a job that contains this many commands, as a forwarded request does.
     pub(crate) fn expect_jobs(&mut self, jobs: usize) {
         self.read_ahead += jobs;
     }
@@ -70,7 +71,8 @@ impl Txn {
         self.cache.get(key)??.commit_ts.filter(|_| !self.writes.rows().contains_key(key))
     }
 
-    /// The validated rows that are stored under `keys`. Other nodes can write those without writing the keys.
+    /// The rows of the read set that have one of `keys` as a prefix. They need their own reservation, because other
+    /// nodes can write them without writing `keys`.
     pub(crate) fn reads_below(&self, keys: &BTreeSet<Bytes>) -> Vec<Interval> {
         let is_below = |row: &Bytes| keys.range::<Bytes, _>(..row).next_back().is_some_and(|key| row.starts_with(key));
         let rows = self.read_keys.iter().filter(|(row, is_writable)| **is_writable && is_below(row));
@@ -106,7 +108,8 @@ impl Txn {
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
         let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
-        // The disks have admitted each job, and a commit must not fail the most urgent one.
+        // Each job has passed its own check of the disk space. Commit with the most permissive purpose, so that none is
+        // refused now.
         let session = store.background.finishing();
         commit::commit(
             store,
@@ -126,7 +129,8 @@ impl Txn {
         Ok(())
     }
 
-    /// The rows that can conflict and may be reserved.
+    /// The ranges to reserve before a retry: those on which the transaction can conflict, as far as its users may write
+    /// them.
     pub(crate) fn footprint(self) -> Vec<Interval> {
         if self.is_large() {
             let ranges = self.read_ranges.iter().take(MAX_HULLS).map(|(range, _)| range.clone());

@@ -13,8 +13,8 @@ pub(super) type Rows = BTreeMap<Bytes, Option<Row>>;
 pub(super) struct Writes {
     rows: Rows,
     payload_bytes: usize,
-    /// For each open savepoint, the entries of `rows` before their first change. Rewriting a row adds nothing.
-    /// The savepoints that began without any rows need no entries, and are `None`.
+    /// An undo log for each open savepoint: what `rows` had for each key before its first change. It is `None` if
+    /// `rows` was empty at the savepoint, because a rollback then just clears it.
     undo: Vec<Option<BTreeMap<Bytes, Option<Option<Row>>>>>,
 }
 

@@ -1,7 +1,7 @@
-//! Serves a line through the leader of its row.
+//! Runs the waiters of a row on the node that leads it.
 //!
-//! The waiters stay on this node, and only single attempts travel. If they waited on the leader, those of a dead node
-//! would each take an element that no client gets.
+//! The waiters stay queued on this node, which forwards one attempt at a time. If they were queued on the leader and
+//! this node died, each would still pop an element that no client receives.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -19,7 +19,7 @@ use crate::{Result, Store};
 const FIRST_WAITERS: usize = 16;
 const MAX_WAITERS: usize = 256;
 
-/// Returns false if a batch of this node must still serve the line.
+/// Forwards attempts for the waiters of `row`. Returns false if a batch on this node must run them instead.
 pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
     let (mut place, mut count) = (WaiterId::default(), FIRST_WAITERS);
     loop {
@@ -28,7 +28,7 @@ pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
         if attempts.claimed.is_empty() {
             return true;
         }
-        // The waiters need their outcomes even if the line closes.
+        // A separate task delivers the outcomes even if the wait queue's task is dropped.
         let request = tokio::spawn(async move {
             let (outcomes, committed) =
                 attempts.store.exchange(&row, &attempts.outgoing(), &|| attempts.is_abandoned()).await;
@@ -46,7 +46,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Claims a waiter for each write of its row, so that a push and its pop still share a commit.
+    /// Claims one waiter for each forwarded write of its row, to send in the same request. A push and the pop that it
+    /// enables then share a commit.
     pub fn after<'a>(store: &Arc<Store>, writes: impl Iterator<Item = &'a Bytes>) -> Self {
         let (mut attempts, mut counts) = (Self { store: Arc::clone(store), claimed: Vec::new() }, BTreeMap::new());
         for row in writes.filter(|row| store.lines.lock().has_waiters(row)) {
@@ -73,7 +74,8 @@ impl Attempts {
         self.claimed.iter().any(|(_, _, attempt)| attempt.is_abandoned())
     }
 
-    /// Returns the place at which the line continues, unless a waiter must run on this node.
+    /// Answers the waiters that have a result, and requeues the others. Returns the queue position after which to
+    /// continue, or `None` if a waiter must run on this node.
     pub fn finish(self, outcomes: Vec<Outcome>, committed: &Result<Committed>) -> Option<WaiterId> {
         let last =
             self.claimed.iter().zip(&outcomes).next_back().filter(|_| !outcomes.iter().any(Outcome::is_returned));

@@ -1,4 +1,4 @@
-//! The waiters of each row, in order. Does no I/O.
+//! The wait queues: the blocked commands of each row, ordered by class and then by arrival. Does no I/O.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -11,13 +11,13 @@ use tokio::sync::Notify;
 
 use crate::Result;
 
-/// Each line costs a watch, which `watch.max_watchers` does not count.
+/// The most wait queues of one store. Each needs a watch, and `watch.max_watchers` does not limit those.
 const MAX_LINES: usize = 50_000;
 const MAX_ROWS_PER_WAITER: usize = 1024;
-/// This bit marks the class of a named group.
+/// The bit that is set in the class of a consumer group, so that its waiters sort after all others.
 pub(super) const GROUP_CLASSES: u64 = 1 << 63;
 
-/// Also a place in a line. The default is before every waiter.
+/// Identifies a waiter, and is its position in each wait queue. The default sorts before every waiter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WaiterId {
     class: Option<u64>,
@@ -25,25 +25,27 @@ pub(crate) struct WaiterId {
 }
 
 impl WaiterId {
-    /// The place before the waiters that have a class.
+    /// The position just before the waiters that have a class.
     pub const COMPETITORS: Self = Self { class: Some(0), arrival: 0 };
-    /// The place before the members of named groups.
+    /// The position just before the members of consumer groups.
     pub const MEMBERS: Self = Self { class: Some(GROUP_CLASSES), arrival: 0 };
 
-    /// The place behind all waiters that find nothing if this one does.
+    /// The position that skips the rest of this waiter's class. They compete for the same data, so if this one found
+    /// nothing, they would find nothing too.
     pub fn past_competitors(self) -> Self {
         if self.class.is_some() { Self { arrival: u64::MAX, ..self } } else { self }
     }
 }
 
-/// Notified when a line needs a batch with a new snapshot.
+/// Notified when a wait queue needs a batch with a new snapshot.
 pub(super) type Due = Arc<Notify>;
 
 struct Line {
     waiters: BTreeSet<WaiterId>,
-    /// The watch reports every change after this.
+    /// The time of the last known write, or else the start of the watch. A waiter that arrives with an older snapshot
+    /// may have missed a write, and is retried at once.
     changed: Timestamp,
-    /// The last deletion that it has reported.
+    /// Like `changed`, for deletions.
     deleted: Timestamp,
     due: Due,
     /// Whether a waiter has come since the last [`Lines::close_if_idle`].
@@ -55,7 +57,8 @@ struct Waiter<T> {
     after: Timestamp,
     /// `None` while a batch has claimed it.
     item: Option<T>,
-    /// The rows whose batches found it claimed, and may have had something for it.
+    /// The rows whose batches skipped this waiter because another batch had claimed it. Their queues are served again
+    /// when it is put back.
     skipped_by: BTreeSet<Bytes>,
 }
 
@@ -72,7 +75,8 @@ impl<T> Default for Lines<T> {
 }
 
 impl<T> Lines<T> {
-    /// Also returns the lines that are new, and need a watch from `after`.
+    /// Adds a waiter to the queue of each row. Returns its id, and the newly created queues, which need a watch from
+    /// `after`.
     pub(super) fn park(
         &mut self,
         rows: Vec<Bytes>,
@@ -134,12 +138,14 @@ impl<T> Lines<T> {
         self.lines.get(row).is_some_and(|line| line.waiters.last() > Some(&WaiterId::MEMBERS))
     }
 
-    /// Whether a member found nothing after its row was last written. Jobs often declare such a row and leave it alone.
+    /// Whether the waiter is in a consumer group and has already seen the write at `written`, so that it would find
+    /// nothing again. This is common, because commands such as `XACK` declare the row without writing it.
     pub(super) fn has_seen(&self, id: WaiterId, written: Timestamp) -> bool {
         id > WaiterId::MEMBERS && self.waiters.get(&id).is_some_and(|waiter| written <= waiter.after)
     }
 
-    /// Takes the first free waiter behind `place`. One that has seen a later snapshot must not run on this one.
+    /// Claims the first unclaimed waiter after `place`. Skips those that have already read a snapshot later than
+    /// `snapshot`, because they would go back in time.
     pub(super) fn claim(&mut self, row: &Bytes, place: WaiterId, snapshot: Timestamp) -> Option<(WaiterId, T)> {
         self.lines.get(row)?.waiters.range((Excluded(place), Unbounded)).find_map(|id| {
             let waiter = self.waiters.get_mut(id).filter(|waiter| waiter.after <= snapshot)?;
@@ -148,7 +154,8 @@ impl<T> Lines<T> {
         })
     }
 
-    /// Returns a claimed waiter to its places, or hands the item back if the waiter was removed meanwhile.
+    /// Releases a claimed waiter, which keeps its position in each queue. Returns the item if the waiter was removed
+    /// meanwhile.
     pub(super) fn put_back(&mut self, id: WaiterId, item: T) -> Option<T> {
         let Some(waiter) = self.waiters.get_mut(&id) else { return Some(item) };
         waiter.item = Some(item);
@@ -156,7 +163,7 @@ impl<T> Lines<T> {
         None
     }
 
-    /// Asks for a batch, because the last one did not serve the whole line.
+    /// Asks for a batch, because the last one did not serve the whole wait queue.
     pub(super) fn retry(&mut self, row: &Bytes) {
         self.changed(row, Timestamp::ZERO);
     }
@@ -179,7 +186,7 @@ impl<T> Lines<T> {
         }
     }
 
-    /// Removes an empty line that no waiter has joined since the last call.
+    /// Removes an empty wait queue that no waiter has joined since the last call.
     pub(super) fn close_if_idle(&mut self, row: &Bytes) -> bool {
         let is_idle = |line: &mut Line| !std::mem::take(&mut line.was_used) && line.waiters.is_empty();
         self.lines.get_mut(row).is_some_and(is_idle) && self.lines.remove(row).is_some()

@@ -2,16 +2,18 @@
 //!
 //! # Model
 //!
-//! A command that found nothing is parked in the `lines` of its rows. A batch that uses such a row runs the waiters in its
-//! own transaction (`woken`): before its first job, and after each job that writes the row. A push and the pop that it
-//! enables therefore share one commit. For the writes of other nodes, each line has one `watch`, which starts a batch.
-//! If the row's commands run on another node, attempts go there instead (`forwarded`).
+//! A command that found nothing becomes a *waiter*, and is parked in the wait queue of each of its rows (`queues`). A
+//! batch that uses such a row runs the waiters in its own transaction (`woken`): before its first job, and after each
+//! job that writes the row. A push and the pop that it enables therefore share one commit. For the writes of other
+//! nodes, each wait queue has one `watch`, which starts a batch. If the row's commands run on another node, attempts go
+//! there instead (`forwarded`).
 //!
 //! # Invariants
 //!
-//! - After every change that a waiter has not seen, a batch serves its line. A row that does not exist wakes only
-//!   the members of groups.
-//! - A waiter is in at most one transaction. Once that may commit, the waiter gets its outcome, even if it was stopped.
+//! - After every change that a waiter has not seen, a batch serves its wait queue. A row that does not exist wakes only
+//!   the members of consumer groups.
+//! - A waiter is in at most one transaction. Once the commit has begun, the waiter gets its outcome, even after its
+//!   timeout.
 //! - The waiters of one row and class succeed in order of arrival. There is no order among nodes.
 
 mod forwarded;
@@ -69,8 +71,8 @@ impl Store {
         self.park(session, rows, after, class.map(u64::from), command)
     }
 
-    /// Like [`Store::wait`], for a command that competes only with the other members of `group`. It also runs when a row
-    /// is deleted, because that ends the group.
+    /// Like [`Store::wait`], for a command that competes only with the other members of the consumer group `group`. It
+    /// also runs when a row is deleted, because that ends the group.
     ///
     /// # Errors
     /// As in [`Store::wait`].
@@ -170,7 +172,7 @@ pub(crate) trait Attempt: Send + Sync {
     fn run<'a>(&'a mut self, txn: &'a mut Txn) -> BoxFuture<'a, Result<bool>>;
     /// Delivers the output or an error. `None` says that the command has had no effect.
     fn answer(self: Box<Self>, outcome: Option<Result<Committed>>);
-    /// Whether its client has left. One that has only timed out still takes an output.
+    /// Whether the client has left. A waiter that has only timed out is not abandoned, and can still receive a result.
     fn is_abandoned(&self) -> bool;
     fn portable(&self) -> Option<&dyn Portable>;
     /// Keeps the output of a run on another node.

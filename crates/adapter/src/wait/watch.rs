@@ -1,4 +1,4 @@
-//! The task of one line. It starts a batch when the row changes.
+//! The task of one wait queue. It starts a batch when the row changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::lines::Due;
 use super::{closed, forwarded};
 use crate::{Job, Result, Store};
 
-/// A line stays open this long after a waiter came, because a worker soon waits again.
+/// The interval of the check for an unused wait queue. An empty queue keeps its watch for a while, because a worker
+/// usually blocks again soon.
 const LINGER: Duration = Duration::from_secs(3);
 const BACKOFF: Duration = Duration::from_millis(200);
 
@@ -43,7 +44,8 @@ async fn follow(store: &Store, row: &Bytes, after: Timestamp) {
     }
 }
 
-/// Without `after`, the watch starts now, and assumes that it has missed a change.
+/// Reports the row's changes to its wait queue. Without `after`, the watch starts now, and assumes that it has missed a
+/// change.
 async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<()> {
     let mut request = WatchRequest::key(row.clone());
     (request.keyspace, request.after) =

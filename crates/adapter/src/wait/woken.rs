@@ -12,17 +12,17 @@ use super::{Attempt, WaiterId};
 use crate::job::Committed;
 use crate::{Result, Store, Txn};
 
-/// The pause before a line is served again after a failure.
+/// The pause before a wait queue is served again after a failure.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Must end with [`Woken::finish`].
+/// The waiters that one transaction has run or has yet to run. The batch must call [`Woken::finish`].
 pub(crate) struct Woken {
     store: Arc<Store>,
-    /// The rows whose lines are yet to be served.
+    /// The rows whose wait queues are yet to be served.
     rows: VecDeque<Bytes>,
     /// The waiters whose effects are in the transaction.
     served: Vec<(WaiterId, Box<dyn Attempt>)>,
-    /// The rows whose lines were served.
+    /// The rows whose wait queues were served.
     visited: BTreeSet<Bytes>,
     /// Whether a waiter has had a temporary failure.
     has_failed: bool,
@@ -43,14 +43,15 @@ impl Woken {
         self.served.len()
     }
 
-    /// Notes rows that may have something for their waiters.
+    /// Records rows that may have new data, so that [`Woken::serve`] runs their waiters.
     pub fn note<'a>(&mut self, rows: impl Iterator<Item = &'a Bytes>) {
         let lines = self.store.lines.lock();
         self.rows.extend(rows.filter(|row| lines.has_waiters(row)).cloned());
     }
 
     /// Runs the waiters of the noted rows, and of the rows that those write. `jobs` have run before, and `is_full` gets
-    /// the number of jobs and waiters so far. Afterwards the transaction acts for any user.
+    /// the number of jobs and waiters so far. This changes the transaction's user, so call [`Txn::act_for`] before the
+    /// next job.
     pub async fn serve(&mut self, txn: &mut Txn, jobs: usize, is_full: &(impl Fn(&Txn, usize) -> bool + Sync)) {
         while let Some(row) = self.rows.pop_front() {
             let mut place = WaiterId::default();
@@ -74,7 +75,7 @@ impl Woken {
         }
     }
 
-    /// Returns the place at which the line continues.
+    /// Runs one waiter, and returns the queue position after which to continue.
     async fn run(&mut self, txn: &mut Txn, id: WaiterId, mut attempt: Box<dyn Attempt>, is_first: bool) -> WaiterId {
         let savepoint = txn.savepoint();
         let result = attempt.run(txn).await;
@@ -96,7 +97,7 @@ impl Woken {
         id
     }
 
-    /// Whether a served waiter has been stopped, so that the transaction must not commit.
+    /// Whether a served waiter has since timed out or left. The transaction must then not commit what that waiter took.
     pub fn is_withdrawn(&self) -> bool {
         self.served.iter().any(|(id, _)| !self.store.lines.lock().contains(*id))
     }
@@ -109,7 +110,8 @@ impl Woken {
                 None => self.store.put_back(id, attempt),
             }
         }
-        // What this transaction took is still there, and no further change may come to report it.
+        // After a failure, the data that the waiters wanted is still there, but no new write may come to wake them.
+        // Schedule a retry.
         if !self.visited.is_empty() && (self.has_failed || !matches!(outcome, Some(Ok(_)))) {
             tokio::spawn(async move {
                 tokio::time::sleep(BACKOFF).await;
