@@ -5,7 +5,7 @@
 # Runs in the root of the checkout.
 #   write_manual DIRECTORY
 write_manual() {
-    local target="$1" pages=(README.md CHANGELOG.md CONTRIBUTING.md docs) page link path
+    local target="$1" pages=(README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs) page link path
     cp -R "${pages[@]}" "$target"
     # A link with a colon is a URL.
     grep -rHoP --include='*.md' '\]\(\K[^):#]+(?=[)#])' "${pages[@]}" | while IFS=: read -r page link; do
