@@ -23,22 +23,23 @@ use crate::tree::Paths;
 use crate::turns::Turns;
 use crate::{Error, Result};
 
-/// DynamoDB's limit for a batch.
+/// The largest request body. It is DynamoDB's limit for a batch.
 pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
-/// Parsing a larger body would delay the other tasks of its thread.
+/// A larger body is hashed and parsed on a blocking thread, so that it does not delay other tasks.
 const INLINE_BYTES: usize = 64 << 10;
-/// A request that takes longer to arrive gives up its turn, so that a stalled client does not hold up the others.
+/// A body that takes longer than this to arrive gives up its permit, so that a stalled client does not block other
+/// large requests.
 const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
 const UNVERIFIED_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) enum Format {
-    /// With these bulky members.
+    /// JSON, with the paths of the API's [bulky](crate::Api::bulky) members.
     Json(Paths),
-    /// With further parameters in this URL.
+    /// A URL-encoded form. The request's URL may have further parameters.
     Form(Uri),
 }
 
-/// The parameters, and what they hold until the call ends.
+/// The parsed parameters, with the memory charge and the permit that they hold until the call ends.
 pub(crate) struct Body<'a> {
     pub members: Map<String, Value>,
     _charge: Received,
@@ -66,7 +67,7 @@ impl<'a> Upload<'a> {
         Ok(Self { text: read.map_err(unreadable)?, turn })
     }
 
-    /// Moves a stranger's body into the memory budget, once its signature is verified.
+    /// Moves a body out of [`Strangers`] and into the memory budget, once its signature is verified.
     pub async fn admit(body: Unverified<'_>, turns: &'a Turns, memory: &Memory) -> Result<Self> {
         let turn = turns.wait(body.kept_bytes(), memory).await?;
         let text = body.take().ok_or_else(|| overloaded("too many new connections sent large requests at once"))?;
@@ -89,7 +90,10 @@ impl<'a> Upload<'a> {
     }
 }
 
-/// Returns the SHA-256 too. It is complete even if the body was discarded, so a client's retry is not a stranger's.
+/// Reads the body of a connection that has not sent a valid signature yet, and also returns its SHA-256.
+///
+/// The digest covers the whole body even if that was evicted. The signature can then still be verified, so a retry on
+/// this connection is trusted and cannot be evicted again.
 pub(crate) async fn read_unverified<'a>(
     head: &Head,
     mut body: Inbound,
@@ -126,7 +130,8 @@ pub(crate) async fn decode<'a>(
 ) -> Result<Body<'a>> {
     let (text, charge) = match text {
         Some(packed) if head.is_gzip() => {
-            // The first pass keeps nothing. It finds the size, which the turn and the charge need.
+            // Decompress twice. The first pass discards its output and only finds the size, for which to take a permit
+            // and a charge.
             let (bytes, packed) = blocking(move || Ok((inflate(&packed.0, std::io::sink())?, packed))).await?;
             drop(turn.take());
             turn = turns.wait(bytes, memory).await?;
@@ -180,7 +185,7 @@ fn parse(
 }
 
 fn recharge(charge: Option<Received>, bytes: usize, memory: &Memory) -> Result<Received> {
-    // The request's transaction draws on the same pool.
+    // Leave a quarter of the memory pool for the request's transaction.
     let limit = memory.request_capacity() / 4 * 3;
     if bytes > limit {
         return Err(Error::validation(format!(
@@ -188,7 +193,7 @@ fn recharge(charge: Option<Received>, bytes: usize, memory: &Memory) -> Result<R
              values at once, or raise limits.inflight_bytes"
         )));
     }
-    // A request must not be refused because of its own charge.
+    // Release the old charge first, so that the request does not count twice.
     drop(charge);
     Ok(memory.receive(bytes)?)
 }

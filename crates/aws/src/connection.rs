@@ -34,10 +34,10 @@ struct Connection {
     has_signed: AtomicBool,
 }
 
-/// What the head of a request proves.
+/// The state of authentication after the headers have been read.
 enum Login<'a> {
     Complete(Session),
-    /// The signature needs the body.
+    /// The request is signed with an access key, and the signature can be verified only with the body.
     Signed(Dialect, Box<Pending<'a>>),
 }
 
@@ -112,7 +112,8 @@ impl Connection {
         self.call(api, operation, head, session, body).await
     }
 
-    /// A form names its operation, so earlier failures count as those of an unknown one.
+    /// Runs a request of SQS's query protocol. Its operation is named in the form, so metrics count a failure to read
+    /// that under the operation `unknown`.
     async fn run_query(&self, head: &Head, body: Inbound) -> Result<Response<Vec<u8>>> {
         let api = self.api(Dialect::Sqs)?;
         let read = self.read_form(head, body).await;
@@ -201,7 +202,7 @@ impl Connection {
             None => self.info.credentials(),
         };
         self.slot.authenticate(credentials).await.map_err(|error| match error.is_unauthenticated() {
-            // The general advice names headers and flags that AWS clients do not have.
+            // Replace Drover's usual message, which names headers and flags that AWS clients do not have.
             true => drover_kv::Error::unauthenticated(
                 "the Drover token or certificate is missing, unknown, expired or revoked; nothing was changed; set \
                  AWS_SESSION_TOKEN to the output of `drover token create`, or unset it and use a key from `drover \
@@ -211,7 +212,8 @@ impl Connection {
         })
     }
 
-    /// The call has run, so its response cannot wait for memory. The charge holds back later requests instead.
+    /// Charges a response to the memory budget without waiting, since it is already in memory. If that exceeds the
+    /// budget, later requests are held back.
     fn charge(&self, text: Vec<u8>) -> Outbound {
         let charge = self.slot.memory().charge_computed_response(text.capacity());
         Full::new(self.flow.charge(text.into(), Some(charge))).map_err(|never| match never {}).boxed_unsync()

@@ -1,4 +1,5 @@
-//! The rules for settings that a service stores only to report them.
+//! The rules for *echoed* settings: those that Drover stores and reports back but does not implement, so that tools
+//! such as Terraform see what they configured.
 
 use drover_adapter::Version;
 use serde_json::{Map, Value};
@@ -7,7 +8,10 @@ use crate::{Error, Result};
 
 const MAX_POLICY_BYTES: usize = 20 << 10;
 
-/// Which settings without effect a request may store. A *protection* is one for backups, encryption or a policy.
+/// Decides which echoed settings a request may store.
+///
+/// A *protection* is a setting for backups, encryption or an IAM policy. Echoing one could make a user believe that
+/// data is protected, so the operator must opt in.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Echo {
@@ -18,7 +22,7 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// The release that introduced their stored form.
+    /// The first cluster version that can store echoed settings.
     pub const SINCE: Version = Version::new(0, 5);
 
     /// Creates the rules for one request.

@@ -14,7 +14,7 @@ use crate::Dialect;
 /// The result of a request, or of a step in one.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A message may quote the client's input, so it is cut here.
+/// Messages are truncated to this length, because they may quote the client's input.
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 /// An error of either service.
@@ -95,7 +95,8 @@ impl Error {
         self
     }
 
-    /// Makes a denial name a `resource`, such as `table orders`, instead of a range of rows. Keeps any other error.
+    /// Rewords a permission error to name a `resource`, such as `table orders`, instead of a range of rows. Any other
+    /// error is returned unchanged.
     #[must_use]
     pub fn naming(self, resource: impl fmt::Display) -> Self {
         if !self.cluster().is_some_and(drover_kv::Error::is_permission_denied) {
@@ -120,7 +121,8 @@ impl Error {
         &self.0.message
     }
 
-    /// The further members of the response as JSON text, each with a comma after it. A tree would be far larger.
+    /// The members added by [`Error::with`], as JSON text with a comma after each. Parsed JSON would take far more
+    /// memory.
     pub fn members(&self) -> &[u8] {
         &self.0.members
     }
@@ -144,7 +146,7 @@ impl Error {
         })
     }
 
-    /// Whose fault it is.
+    /// Classifies the error as the client's or the server's, for metrics.
     pub(crate) fn result(&self) -> RequestResult {
         match (self.cluster(), self.0.status) {
             (Some(cause), _) if cause.message.contains("rows are damaged") => RequestResult::ServerError,
@@ -196,7 +198,8 @@ fn classify(error: &drover_kv::Error, dialect: Dialect) -> (u16, &'static str) {
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
         let message = match error.is_unknown() {
-            // The cause advises a retry with the same transaction id, which an AWS client cannot make.
+            // Replace Drover's message, which advises a retry with the same transaction id. An AWS client cannot do
+            // that.
             true => format!("the request may have taken effect ({}); repeat it only if it is idempotent", error.reason),
             false => error.message.clone(),
         };

@@ -67,7 +67,7 @@ pub fn signature(text: &[u8]) -> bool {
     true
 }
 
-/// Heads with well-formed signatures.
+/// Request heads with well-formed signatures.
 pub fn signatures() -> Vec<Vec<u8>> {
     let fields = format!("$Credential=K/20260101/r/s3/aws4_request$SignedHeaders=date;host$Signature={:064}", 0);
     let header = format!("/b/%2B+?a\ndate:Thu, 01 Jan 2026 00:00:00 GMT\nauthorization:AWS4-HMAC-SHA256{fields}");

@@ -1,4 +1,4 @@
-//! Reads the head of a request. Does no I/O.
+//! Interprets the request head: the method, the URL and the headers. Does no I/O.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use crate::{Dialect, Error, Result};
 
 const TARGET: &str = "x-amz-target";
 const DEFAULT_REGION: &str = "us-east-1";
-/// A reply may repeat the region and the host a thousand times.
+/// The region and the host are limited in length, because a reply may repeat them in a thousand ARNs or URLs.
 const MAX_REGION_BYTES: usize = 32;
 const MAX_HOST_BYTES: usize = 260;
 
@@ -35,7 +35,8 @@ impl Head {
             .filter(|_| !self.0.headers.contains_key(TRANSFER_ENCODING))
     }
 
-    /// Some clients name other encodings, such as `amz-1.0`, for a plain body.
+    /// Whether the body is gzipped. Any other `Content-Encoding` is ignored, because some clients send values such as
+    /// `amz-1.0` with a plain body.
     pub fn is_gzip(&self) -> bool {
         self.text(CONTENT_ENCODING).is_some_and(|encoding| encoding.eq_ignore_ascii_case("gzip"))
     }
@@ -71,9 +72,10 @@ impl Head {
         Err(Error::new("UnknownOperationException", refusal))
     }
 
-    /// A browser lends its place in the network to any page. It marks every `POST` with `Origin`, also that of a page
-    /// which has pointed its own name at this node (DNS rebinding), so the port needs no list of host names.
-    /// Its `GET` may lack that mark, but has `Accept-Language`, which a page cannot remove and no SDK sends.
+    /// Refuses requests from browsers, since any web page could otherwise reach the port through its visitor's network.
+    ///
+    /// A browser sends `Origin` with every `POST`, even after DNS rebinding, so the port needs no list of allowed
+    /// hosts. A `GET` may lack `Origin`, but has `Accept-Language`, which a page cannot remove and no SDK sends.
     pub fn refuse_browser(&self) -> Result<()> {
         let headers = &self.0.headers;
         let is_link =
@@ -107,7 +109,7 @@ impl Head {
     }
 }
 
-/// A presigned URL has the token as a parameter.
+/// The session token, from its header or from the query of a presigned URL.
 pub(crate) fn session_token(head: &Parts) -> Option<Cow<'_, [u8]>> {
     let token: Cow<[u8]> = match head.headers.get("x-amz-security-token") {
         Some(header) => header.as_bytes().into(),

@@ -17,7 +17,7 @@ pub(crate) struct Hosted {
     pub dialect: Dialect,
     pub bulky: Paths,
     pub service: PerAttachment<Attached>,
-    /// An operation gets its series on first use, since most are never used.
+    /// The metrics of each supported operation. They are created on first use, since most operations are never used.
     operations: HashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
 }
 
@@ -51,7 +51,7 @@ impl Hosted {
         }
     }
 
-    /// Runs the background tasks of each attachment. Never returns.
+    /// Runs the service's background tasks whenever its keyspace is attached to the port. Never returns.
     pub async fn run(&self) {
         self.service.maintain(|attached| attached.service.run()).await;
     }

@@ -1,22 +1,24 @@
 //! Measures and parses a request's JSON. Does no I/O.
 //!
-//! A tree can take a hundred times the memory of its text, so a first pass without allocations finds an upper bound.
-//! If that is high, the API's [bulky](crate::Api::bulky) members stay text.
+//! A parsed JSON tree can take a hundred times the memory of its text, so a first pass without allocations finds an
+//! upper bound. If that is high, the API's [bulky](crate::Api::bulky) members are left unparsed, as JSON text.
 
 use serde_json::{Map, Value};
 
 use crate::tree::{Builder, Mode, Paths};
 use crate::{Error, Result};
 
-/// Each of DynamoDB's 32 levels takes two here, and a request adds a few.
+/// The deepest JSON nesting. Each of DynamoDB's 32 levels of attributes takes two, and the request around them adds a
+/// few.
 pub(crate) const MAX_DEPTH: usize = 100;
-/// The first node of a B-tree.
+/// The estimated memory of an object: the first node of its B-tree.
 const OBJECT_BYTES: usize = 640;
-/// The first allocation of a list, or a further member's share of a half-empty node.
+/// The estimated memory of an element: a list's first allocation, or an object member's share of a half-empty B-tree
+/// node.
 const ELEMENT_BYTES: usize = 128;
-/// The allocator's rounding of a short string.
+/// The estimated memory that the allocator adds to a string.
 const STRING_BYTES: usize = 16;
-/// A larger tree has its bulky members as text.
+/// If the tree would be larger than this, its bulky members are left as text.
 const SMALL_TREE_BYTES: usize = 4 << 20;
 
 /// How a body will be parsed.
@@ -24,7 +26,8 @@ pub(crate) struct Plan<'a> {
     text: &'a [u8],
     bulky: Paths,
     mode: Mode,
-    /// The memory of the text and its tree together. It also covers the part of malformed text that is read.
+    /// An upper bound on the memory of the text and its tree together. It also holds for malformed text, which is
+    /// parsed up to the error.
     pub bytes: usize,
 }
 

@@ -2,9 +2,9 @@
 //!
 //! # Model
 //!
-//! A request is a `POST` of one JSON object, and its `X-Amz-Target` header names an [`Api`] and an operation. Each API has
-//! one served keyspace, and one [`Service`] for as long as that is attached. `query` translates SQS's forms and XML, so a
-//! service sees only JSON.
+//! A request is a `POST` of one JSON object, and its `X-Amz-Target` header names an [`Api`] and an operation. Each API
+//! stores its data in its own keyspace. One [`Service`] runs it for each *attachment*: the time for which that keyspace
+//! stays attached to the protocol. `query` translates SQS's forms and XML, so a service sees only JSON.
 //!
 //! ```text
 //! server ── connection ── head ── authenticate ── json ── Service::call ── response
@@ -13,9 +13,11 @@
 //!
 //! # Invariants
 //!
-//! - The AWS session token is a Drover token. Without one, a Drover access key must have its [`signature`].
-//! - The body is parsed only after authentication. Only a signed one is read before, within the bounds of `strangers`.
-//! - The body is charged before it is read, and its tree before it is built.
+//! - The AWS session token is a Drover token. A request that names a Drover access key instead needs a valid
+//!   [`signature`].
+//! - The body is parsed only after authentication. Only a signed body is read before that, within the bounds of
+//!   `strangers`.
+//! - The body is charged to the memory budget before it is read, and its JSON tree before it is built.
 //! - An error has a status or a type that SDKs retry only if the request had no effect.
 //! - No web page can use the port.
 //!

@@ -41,7 +41,7 @@ pub(crate) fn xml_failure(error: &Error) -> Response<Vec<u8>> {
     finish(Builder::new().status(status), XML, id, body)
 }
 
-/// Starts like DynamoDB's answer.
+/// The response to `GET /`. It starts with `healthy:`, as DynamoDB's does.
 pub(crate) fn greeting() -> Response<Vec<u8>> {
     finish(Builder::new(), "text/plain", request_id(), "healthy: Drover's port for DynamoDB and SQS is open\n".into())
 }
@@ -63,7 +63,8 @@ fn namespace(dialect: Dialect, name: &str) -> &'static str {
     }
 }
 
-/// Generated SDKs read the spelling in the error's model.
+/// The name of an error's message field. AWS's model capitalizes it for some errors, and generated SDKs read only that
+/// spelling.
 fn message_member(name: &str) -> &'static str {
     match name {
         "TransactionCanceledException" | "IdempotentParameterMismatchException" => "Message",

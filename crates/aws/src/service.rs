@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Params, Result};
 
-/// Selects a service's names on the wire.
+/// The AWS service whose header values and error names a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -33,15 +33,17 @@ impl Dialect {
 /// Describes a service.
 #[non_exhaustive]
 pub struct Api {
-    /// Its names on the wire.
+    /// Which AWS service it is.
     pub dialect: Dialect,
     /// The supported operations. The port refuses all others.
     pub operations: Vec<&'static str>,
     /// Creates the service for one attachment of its keyspace.
     pub open: fn(Arc<Store>) -> Arc<dyn Service>,
-    /// The members that may hold very many values, as the names that lead to them. `*` matches any name, and lists add
-    /// no step. In [`Call::body`], a string there is the member's JSON text, and the service must bound the memory that it
-    /// takes to read it. The port leaves the members as text if their tree would be large.
+    /// The paths of the *bulky* members: those that may hold very many values, such as a DynamoDB item. `*` matches any
+    /// name, and list indexes are omitted.
+    ///
+    /// If a request would take much memory when parsed, the port leaves these members unparsed. A string at such a path
+    /// in [`Call::body`] is always JSON text, and the service must bound the memory with which it parses that.
     pub bulky: &'static [&'static [&'static str]],
 }
 
@@ -52,7 +54,8 @@ impl Api {
     }
 }
 
-/// A service on one attachment of its keyspace, so nothing that it caches outlives a restore.
+/// Runs the operations of one API. The port creates a new one whenever the keyspace is attached again, so no cache
+/// outlives a restore.
 pub trait Service: Send + Sync + 'static {
     /// Runs a request. The future is dropped if the client disconnects.
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>>;
@@ -66,9 +69,9 @@ pub trait Service: Send + Sync + 'static {
 pub struct Call {
     /// One of [`Api::operations`].
     pub operation: &'static str,
-    /// The parameters. They stay charged until the call ends.
+    /// The parameters. They stay charged to the memory budget until the call ends.
     pub body: Map<String, Value>,
-    /// The caller, bound to the service's attachment.
+    /// The caller's session, which is confined to the service's keyspace.
     pub session: Session,
     /// The scheme and the host that the client used, such as `http://127.0.0.1:8000`.
     pub endpoint: String,

@@ -1,8 +1,10 @@
 //! Keeps the bodies of connections that have not sent a valid signature yet.
 //!
-//! A signature covers the body, and the id of an access key is public. Anyone who has seen a presigned URL can therefore
-//! send such a body, so it must hold nothing that another request waits for. It takes space only as it arrives, apart
-//! from the node's memory budget, and the oldest bodies are discarded when that space is full.
+//! A signature covers the body, so the body must be read before it is verified. Anyone who knows an access key's id,
+//! for example from a presigned URL, can send one, so it must not hold memory that other requests wait for.
+//!
+//! These bodies therefore share a fixed buffer outside the node's memory budget. They take space only as their bytes
+//! arrive, and the oldest are evicted when the buffer is full.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -37,7 +39,7 @@ impl Strangers {
     }
 }
 
-/// A body that newer ones may displace at any time.
+/// A handle to one buffered body, which may be evicted at any time.
 pub(crate) struct Unverified<'a> {
     strangers: &'a Strangers,
     id: u64,

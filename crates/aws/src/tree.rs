@@ -1,7 +1,8 @@
 //! Builds a JSON value exactly as the client wrote it.
 //!
-//! With its feature `raw_value`, serde_json parses the string under a certain private key as further JSON. That would
-//! change a client's data, and escape the limits on memory and depth.
+//! `serde_json::Value` cannot deserialize it. With the feature `raw_value`, that parses the string under the key
+//! `$serde_json::private::RawValue` as further JSON, which would change a client's data and bypass the limits on memory
+//! and depth.
 
 use std::fmt;
 
@@ -19,7 +20,7 @@ pub(crate) enum Mode {
     Whole,
     /// Leaves the bulky members as text.
     Shallow,
-    /// Builds nothing, and finds what `Shallow` saves.
+    /// Builds nothing, and computes how much memory `Shallow` would save.
     Measure,
 }
 

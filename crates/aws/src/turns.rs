@@ -1,7 +1,7 @@
-//! Makes large requests take turns before their bodies are read.
+//! Limits the total size of the large requests in flight. Each waits for a permit before its body is read.
 //!
-//! A request's transaction draws on the same memory as its body. Without turns, a few bodies would leave none for any
-//! transaction, and their retries would keep it so.
+//! A request's transaction draws on the same memory pool as its body. Without this limit, a few large bodies could fill
+//! the pool, so that all their transactions fail, and their retries would fill it again.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use drover_kv::{Error, Reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-/// Smaller requests have their own part of the budget.
+/// A request of up to this size needs no permit, because small requests have their own part of the memory budget.
 const LARGE_BYTES: usize = 256 << 10;
-/// Together, these stand for half of the memory for large messages.
+/// The semaphore's capacity. It represents half of the memory for large requests.
 const SHARES: usize = 1024;
 
 pub(crate) struct Turns {
@@ -25,7 +25,7 @@ impl Turns {
         Self { shares: Semaphore::new(SHARES), timeout }
     }
 
-    /// Waits for the turn of a body of `bytes`, which takes twice that once it is parsed.
+    /// Waits for a permit for a body of `bytes`. The permit covers twice that, to allow for the parsed form.
     pub async fn wait(&self, bytes: usize, memory: &Memory) -> Result<Option<SemaphorePermit<'_>>, Error> {
         if bytes <= LARGE_BYTES {
             return Ok(None);

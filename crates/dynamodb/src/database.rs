@@ -1,4 +1,5 @@
-//! One node's view of the tables: it authorizes requests, caches leases, and runs jobs under them.
+//! One node's access to the tables. It authorizes requests, caches each table's definition under a [`Lease`], and runs
+//! commands against those definitions.
 
 use std::collections::HashMap;
 use std::slice;
@@ -25,7 +26,7 @@ pub(crate) enum Access {
     ReadWrite,
 }
 
-/// Locked during a renewal, so that concurrent requests share one read.
+/// The cached lease of one table. It is locked during a renewal, so that concurrent requests share one read.
 type Slot = Arc<tokio::sync::Mutex<Option<Lease>>>;
 
 pub(crate) struct Database {
@@ -118,7 +119,8 @@ impl Database {
         if let Some(end) = table.end() {
             let now = || Box::pin(call.session.newest_timestamp(None));
             let (found, during) = tokio::try_join!(self.store.get(&call.session, row.clone()), now())?;
-            // If the table was deleted during this call, a row still has its last value. An absent one may have been swept.
+            // A row that was found is valid even if the table was deleted during the read. An absent one may have been
+            // removed by the sweeper after such a deletion, so confirm that the lease outlasted the read.
             let confirmed = if found.is_some() { during } else { now().await? };
             if confirmed <= end {
                 return Ok(found);

@@ -26,7 +26,8 @@ pub(crate) fn table_not_found(name: &str) -> Error {
     Error::new("ResourceNotFoundException", format!("Requested resource not found: Table: {name} not found"))
 }
 
-/// The operation was planned for an earlier definition. It had no effect, and runs again.
+/// The error for an operation that was planned against an outdated table definition. It had no effect, and the service
+/// plans it again.
 pub(crate) fn stale() -> Error {
     Error::new("ServiceUnavailable", "the table's definition is changing; nothing was changed; try again")
         .with_status(503)

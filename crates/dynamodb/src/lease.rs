@@ -1,7 +1,8 @@
-//! A node's right to use a table's definition without reading it.
+//! Schema leases, which let a node use a cached table definition instead of reading it in every transaction.
 //!
-//! Reading a definition that is not suspended grants a lease from that snapshot. A request without a valid lease still
-//! succeeds: its transaction reads and validates the definition.
+//! Reading a definition grants a lease for [`LEASE_MS`] from that snapshot, during which the schema cannot change. A
+//! schema change first *suspends* the granting of leases, and waits for the existing ones to end. A request without a
+//! valid lease still succeeds: its transaction reads and validates the definition.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use crate::rows;
 use crate::table::Table;
 
-/// All nodes must agree on this duration, so it is part of the stored format.
+/// The length of a lease. All nodes must agree on it, so treat it as part of the stored format.
 pub(crate) const LEASE_MS: u64 = 1000;
 /// A node reads the definition again at this age.
 const RENEW_MS: u64 = 500;
@@ -32,7 +33,7 @@ pub(crate) fn end_of(start: Timestamp) -> Timestamp {
 pub(crate) struct Lease {
     table: Arc<Table>,
     pub snapshot: Timestamp,
-    /// Taken before the snapshot.
+    /// The local time at which the read started, which is before its snapshot.
     requested: Instant,
 }
 
@@ -60,7 +61,8 @@ impl Lease {
         arrived < self.requested + Duration::from_millis(max_age_ms)
     }
 
-    /// Lets `txn`, which began after the lease, take effect only under this schema. Returns false if it has changed.
+    /// Ensures that `txn` commits only under this schema, by bounding its commit timestamp or else by validating the
+    /// definition. Returns false if the schema has already changed. `txn` must have begun after the lease.
     pub async fn protect(&self, txn: &mut Txn) -> Result<bool> {
         match self.end().filter(|end| txn.now().physical().saturating_add_ms(MARGIN_MS) < end.physical()) {
             Some(end) => txn.commit_by(end).map(|()| true),

@@ -7,8 +7,9 @@
 //!
 //! # Rows
 //!
-//! `T` is the memcomparable name of a table, `G` its generation of 8 bytes, and `H` the first 16 bytes of SHA-256. The
-//! 4 bytes after `G` select a *section*. `P` is 4 bytes of a salted MD5, which order the partitions, and then `H`.
+//! `T` is the memcomparable name of a table. `G` is its *generation*: 8 random bytes that separate it from earlier
+//! tables of that name. The 4 bytes after `G` select a *section*: the items, one index, or the client tokens. `H` is
+//! the first 16 bytes of SHA-256. `P` is 4 bytes of a salted MD5, which order the partitions, and then `H`.
 //!
 //! | Key | Value |
 //! |---|---|

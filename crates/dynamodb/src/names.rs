@@ -35,6 +35,6 @@ pub(crate) fn check_length(value: &dyn Display, length: usize, path: &str, range
         (_, max) if length > max => ("less", max),
         _ => return Ok(()),
     };
-    // The rule comes last, and must survive the cut of a long message.
+    // Shorten the value, so that truncating a long message does not remove the rule at its end.
     Err(constraint(format_args!("{value:.300}"), path, format_args!("have length {relation} than or equal to {bound}")))
 }

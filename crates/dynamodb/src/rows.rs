@@ -15,11 +15,11 @@ pub(crate) const MAX_SORT_KEY_BYTES: usize = 1024;
 pub(crate) const TASKS: &[u8] = b"\0\0t";
 
 const HASH_BYTES: usize = 16;
-/// The position and the hash, which identify a partition in its section.
+/// The length of the two hashes (MD5 and SHA-256) that identify a partition within its section.
 pub(crate) const PARTITION_BYTES: usize = size_of::<u32>() + HASH_BYTES;
 const ITEMS: u32 = 0;
 const TOKENS: u32 = u32::MAX;
-/// A generation and a section.
+/// The length of a generation and a section number.
 const SECTION_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 /// The row of a table's definition.
@@ -42,13 +42,14 @@ fn hash(bytes: &[u8]) -> [u8; HASH_BYTES] {
     *digest(&SHA256, bytes).as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
-/// Orders string and binary partition keys as DynamoDB does; the Dynalite project found the salt. MD5 has known
-/// collisions, so this does not identify a partition.
+/// A hash that orders string and binary partition keys as DynamoDB does; the Dynalite project found the salt. MD5 has
+/// known collisions, so this alone does not identify a partition.
 fn position(key: &[u8]) -> [u8; 4] {
     *Md5::new_with_prefix("Outliers").chain_update(key).finalize().first_chunk().expect("MD5 has 16 bytes")
 }
 
-/// The values of one part of a key, unless one is missing, empty or of another type, or they are too long.
+/// An item's values for a partition key or a sort key. `None` if one is missing, empty or of another type, or if they
+/// exceed `max_bytes`.
 fn key_values<'a>(attributes: &[KeyAttribute], item: &'a Item, max_bytes: usize) -> Option<Vec<&'a Value>> {
     let value = |attribute: &KeyAttribute| {
         item.get(&attribute.name).filter(|value| value.type_name() == attribute.type_name && value.size() > 0)
@@ -90,7 +91,8 @@ impl Table {
         Some(prefix)
     }
 
-    /// The row of an item in an index, or its own. `None` unless the item has valid key attributes for it.
+    /// The key of an item's row in `index`, or in the table itself. `None` unless the item has valid key attributes for
+    /// it.
     pub fn row(&self, index: Option<&Index>, item: &Item) -> Option<Bytes> {
         let KeySchema { partition, sort } = self.schema(index);
         let mut row = self.partition_prefix(index, key_values(partition, item, MAX_PARTITION_KEY_BYTES)?)?;
@@ -107,7 +109,8 @@ impl Table {
     }
 }
 
-/// Shows each section to the sweeper as a generation, so that it deletes dropped indexes as well as dropped tables.
+/// Tells the adapter's sweeper which rows are garbage. Each section is checked separately against the table's
+/// definition, so that the sweeper deletes dropped indexes as well as dropped tables.
 pub(crate) struct Sections;
 
 impl Layout for Sections {

@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::rows::Sections;
 use crate::{errors, items, schema, tables};
 
-/// How often an operation is planned again after a change of its tables.
+/// How many times an operation is retried because the schema of one of its tables has changed.
 const MAX_REPLANS: usize = 4;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(2);
 

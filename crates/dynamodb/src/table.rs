@@ -16,7 +16,8 @@ pub(crate) struct Table {
     pub generation: u64,
     /// Counts the changes of `indexes` and `ttl`, which leases protect.
     pub version: u64,
-    /// While set, the definition grants no lease. Each suspension has its own random number.
+    /// Set while a schema change waits for leases to end, during which no new ones are granted. The value is a random
+    /// id of this suspension.
     pub suspension: Option<u64>,
     pub key: KeySchema,
     pub indexes: Vec<Index>,
@@ -37,7 +38,7 @@ pub(crate) struct Table {
     pub restored_from: Option<u64>,
 }
 
-/// Only a global index can have several attributes in either part.
+/// A partition key and a sort key. Only a global index can have several attributes in either.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct KeySchema {
     pub partition: Vec<KeyAttribute>,
@@ -85,7 +86,8 @@ pub(crate) struct Pricing {
     pub warm: [Option<i64>; 2],
 }
 
-/// What `aws.echo_protections` reports. They protect nothing, and need cluster version 0.5.
+/// The backup, encryption and policy settings that `aws.echo_protections` accepts. They are reported back but have no
+/// effect, and need cluster version 0.5.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Protections {
     pub recovery_days: Option<i64>,

@@ -11,7 +11,7 @@ use crate::errors::{corrupt, invalid};
 use crate::rows::{MAX_PARTITION_KEY_BYTES, MAX_SORT_KEY_BYTES};
 use crate::table::{Index, KeyAttribute, Table};
 
-/// As in DynamoDB, a time more than five years ago is taken for a mistake.
+/// As in DynamoDB, an item whose TTL is more than five years in the past does not expire.
 const MAX_OVERDUE_MS: u64 = 1826 * 86_400_000;
 
 /// Decodes an item, or its projection in an index.
@@ -20,8 +20,8 @@ pub(crate) fn item_of(row: &Row) -> Result<Item> {
 }
 
 impl Table {
-    /// Refuses invalid index keys. An item from before an index may have one, so an update passes the `old` item, and may
-    /// keep that key if it changes none of its attributes.
+    /// Refuses an item with an invalid index key. An item that predates the index may already have one, so an update
+    /// passes the `old` item, and an index key that it leaves unchanged is not checked.
     pub fn check_index_keys(&self, old: Option<&Item>, new: &Item) -> drover_aws::Result<()> {
         let is_kept = |key: &KeyAttribute| old.is_some_and(|old| old.get(&key.name) == new.get(&key.name));
         let bytes = |part: &[KeyAttribute]| -> usize {

@@ -25,7 +25,7 @@ pub(crate) fn invalid_parameter(reason: &str) -> Error {
     invalid(format!("One or more parameter values were invalid: {reason}"))
 }
 
-/// As much of a client's text as a message repeats.
+/// Truncates a client's text for quoting in an error message.
 pub(crate) fn excerpt(text: &str) -> &str {
     &text[..text.floor_char_boundary(256)]
 }

@@ -67,7 +67,7 @@ impl Number {
         if self == Self::ZERO || other == Self::ZERO {
             return Ok(if self == Self::ZERO { other } else { self });
         }
-        // If 128 bits overflow, the exponents differ and the sum has over 38 digits, of which the last is not zero.
+        // An overflow of 128 bits means that the exponents differ and the exact sum has over 38 significant digits.
         let too_precise = || invalid(TOO_PRECISE);
         let exponent = self.exponent.min(other.exponent);
         let left = shift(self.coefficient, self.exponent - exponent).ok_or_else(too_precise)?;

@@ -16,7 +16,7 @@ const LOG_TARGET: &str = "drover_server::tls";
 /// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// The facts about a connection.
+/// A connection's remote address and TLS identity.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ConnectionInfo {
@@ -70,7 +70,8 @@ impl Acceptor {
         self.refusals.load(Ordering::Relaxed)
     }
 
-    /// Waits for the caller's first byte, and performs a handshake if it starts one. Needs a timeout.
+    /// Waits for the client's first byte, and performs a TLS handshake if that starts one. The caller must apply a
+    /// timeout.
     pub async fn accept(&self, tcp: TcpStream, protocol: Protocol) -> io::Result<(Stream, Arc<ConnectionInfo>)> {
         let remote = tcp.peer_addr().map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()))?;
         let mut info = ConnectionInfo { remote: Some(remote), enforces: self.enforces, ..ConnectionInfo::default() };
@@ -89,7 +90,8 @@ impl Acceptor {
                     return Err(io::Error::other(error));
                 }
             },
-            // The plaintext response to a handshake tells the caller the cause.
+            // A node without certificates answers a TLS handshake in plaintext, from which the client can tell what is
+            // wrong.
             _ => tcp.into(),
         };
         Ok((stream, Arc::new(info)))

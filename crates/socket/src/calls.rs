@@ -1,7 +1,7 @@
 //! Lets the concurrent calls of a connection finish before the connection writes.
 //!
-//! tokio runs a woken task next. Each response would therefore wake the connection and get a system call of its own,
-//! although other calls are ready to respond.
+//! tokio's LIFO slot runs a woken task next. Each response would therefore wake the connection and get a system call of
+//! its own, although other calls are ready to respond.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -25,7 +25,8 @@ impl Calls {
         Call { response, counted: Some(Arc::downgrade(&self.0)) }
     }
 
-    /// Runs `connection`. While several calls are in flight, each wake-up first moves it behind the ready tasks.
+    /// Runs `connection`. While several calls are in flight, it yields once after each wake-up, so that the ready calls
+    /// run first.
     pub(super) fn run_last<T>(self, mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> {
         let mut is_requeued = false;
         std::future::poll_fn(move |cx| {

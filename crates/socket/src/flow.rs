@@ -1,4 +1,4 @@
-//! The memory and the pace of one connection.
+//! Charges one connection's bodies to the memory budget, and detects a client that has stopped reading.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +15,13 @@ use crate::{Chunk, HttpSettings};
 
 /// A client is slow if it transfers less than this per `server.slow_client_timeout_ms`.
 pub const MIN_PROGRESS_BYTES: usize = 256 << 10;
-/// Streams per connection that may wait for request memory. The connection's flow control window is four times a
-/// stream's, so their unread data cannot block the requests that they wait for.
+/// How many streams of a connection may wait for request memory. Their unread data fills at most half of the
+/// connection's flow control window, which is at least four times a stream's. The requests that hold the memory can
+/// therefore still arrive and finish.
 const WAITING_STREAMS: usize = 2;
 
-/// What the bodies of one connection share. It may outlive the socket, since it does not hold the slot.
+/// The memory accounting that the request and response bodies of one connection share. It may outlive the socket, since
+/// it does not count towards the connection limit.
 pub struct Flow {
     pub(super) memory: Memory,
     pub(super) slow_client_timeout: Duration,
@@ -47,7 +49,7 @@ impl Flow {
         Chunk::new(&self.progress, bytes, charges)
     }
 
-    /// Wraps response bytes, and charges them without waiting unless they are `reserved`.
+    /// Wraps response bytes with the charge `reserved`, or else with a new one that is taken without waiting.
     pub fn charge(&self, bytes: Bytes, reserved: Option<Charge>) -> Chunk {
         let charge = reserved.unwrap_or_else(|| self.memory.charge_response(bytes.len()));
         self.chunk(bytes, vec![charge])
@@ -60,7 +62,7 @@ impl Flow {
         }
     }
 
-    /// Runs a connection until it ends, or until others need its slot or its memory.
+    /// Runs a connection until it ends, is evicted for a new connection, or stalls while the node needs its memory.
     pub async fn supervise(&self, slot: &Connection, serving: impl Future<Output = io::Result<()>>) {
         tokio::select! {
             biased;
@@ -83,7 +85,7 @@ impl Flow {
         self.stalls_while(|| holds_requests() || self.memory.are_responses_exhausted()).await;
     }
 
-    /// Completes when the client has stopped reading, and others need what it holds.
+    /// Completes when the client has stopped reading and `is_needed` reports that others wait for its memory.
     pub async fn stalls_while(&self, is_needed: impl Fn() -> bool) {
         loop {
             let due = self.progress.due();

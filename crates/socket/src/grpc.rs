@@ -16,8 +16,8 @@ use crate::{Chunk, Outbound};
 
 /// The header of a gRPC message: a compression flag and a length.
 pub const HEADER_BYTES: usize = 5;
-/// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
-/// leaves a sixteenth instead, since the call may have waited behind uploads before its headers arrived.
+/// The most that is subtracted from a gRPC timeout, for the response to reach the client. For a long timeout the limit
+/// is a sixteenth of it instead, since the call may have queued behind uploads before its headers arrived.
 const MAX_MARGIN: Duration = Duration::from_millis(250);
 
 /// The response to a request that must not run because of its method, content type or compression.
@@ -63,8 +63,8 @@ pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// Derives the timeouts of the service and of the port from a client's. The service times out first, since only it
-/// knows whether anything changed. The client's own timer comes last.
+/// Derives two shorter timeouts from the client's: one for the handler, and a later one as the port's backstop. The
+/// handler must time out first, since only it can say whether anything was written.
 pub fn stagger(timeout: Duration) -> (Duration, Duration) {
     let margin = (timeout / 5).min(MAX_MARGIN.max(timeout / 16));
     (timeout - margin, timeout - margin / 2)
@@ -79,7 +79,7 @@ pub fn unary(message: Chunk) -> Response<Outbound> {
 
 /// The messages of a stream, followed by its final status.
 pub fn streamed(messages: impl Stream<Item = Result<Chunk, Status>> + Send + 'static) -> Response<Outbound> {
-    // The body ends with the first trailers.
+    // hyper ends the body at the first trailers, so the appended OK status is not sent after an error.
     let frames = messages.chain(stream::iter([Err(Status::ok(""))])).map(|next| match next {
         Ok(chunk) => Ok(Frame::data(chunk)),
         Err(status) => {
@@ -96,7 +96,7 @@ fn response(body: Outbound) -> Response<Outbound> {
     response
 }
 
-/// Encodes a message after its header.
+/// Encodes a message, preceded by its gRPC message header.
 pub fn encode(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut out = Vec::with_capacity(HEADER_BYTES + length);

@@ -22,7 +22,7 @@ use crate::{AnyAuthority, Outbound};
 
 /// The bytes that open every HTTP/2 connection.
 pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Limits the head of an HTTP/1 request, which the memory budget does not see.
+/// Limits the request line and headers of an HTTP/1 request, which are not charged to the memory budget.
 const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 
 /// A socket, after any TLS handshake.
@@ -53,11 +53,12 @@ impl hyper::service::Service<Request<Incoming>> for Adapter {
 
 /// The `[server]` settings, as connections use them.
 pub struct HttpSettings {
-    /// Sends no pings, and accepts any number.
+    /// The HTTP/2 server's settings. It sends no pings, and accepts any number.
     pub http2: http2::Builder<TokioExecutor>,
     /// The time that a client has to start speaking HTTP.
     pub handshake_timeout: Duration,
-    /// Whether a response streams from data that is charged as a request, so that a slow reader holds both pools.
+    /// Whether responses are read ahead into the memory pool for requests, as S3's downloads are. A slow reader is then
+    /// disconnected if either pool is exhausted.
     pub reads_ahead: bool,
     pub(super) slow_client_timeout: Duration,
     pub(super) stream_window_bytes: usize,
@@ -74,7 +75,7 @@ impl HttpSettings {
             .initial_connection_window_size(window.max(stream_window.saturating_mul(4)))
             .max_concurrent_streams(clamp(server.http2_max_streams))
             .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-            // Data that was in flight when a request was refused counts as such an error.
+            // No limit, because `h2` also counts data that was still in flight when its request was refused.
             .max_local_error_reset_streams(None);
         Self {
             http2,

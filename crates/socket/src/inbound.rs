@@ -1,7 +1,8 @@
-//! Reads the messages of a request body, charging each before it is in memory.
+//! Reads the messages of a request body, and charges each to the memory budget before buffering it.
 //!
-//! Waiting saves no memory, because HTTP/2 buffers a whole window of an unread stream. A message that does not fit is
-//! therefore refused unread. Only an established stream may wait, and it is charged for its window meanwhile.
+//! A message that does not fit is refused unread. Making it wait would save no memory, because HTTP/2 buffers a whole
+//! flow control window of an unread stream. Only an established gRPC stream may wait, and it is charged for its window
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const TRUNCATED: ReadError = ReadError::Malformed("the stream ends inside it");
 pub enum ReadError {
     /// The framing is wrong.
     Malformed(&'static str),
-    /// The message has at least `bytes`.
+    /// The message exceeds the limit.
     Oversized {
         /// The declared size, or the size so far.
         bytes: usize,
@@ -49,7 +50,8 @@ pub struct Inbound {
     unread: Bytes,
     may_wait: bool,
     lingers: bool,
-    /// The bytes of the latest parts, and the time spent waiting for them.
+    /// The bytes that `next_part` has recently returned, and the time spent waiting for them. They show whether the
+    /// client is slow.
     pace: Option<(usize, Duration)>,
 }
 
@@ -59,8 +61,8 @@ impl Inbound {
         Self { flow, body: Some(body), unread: Bytes::new(), may_wait: false, lingers: false, pace: None }
     }
 
-    /// Discards the rest of the body after a drop. Otherwise HTTP/1 closes the connection, and a client that is still
-    /// sending never sees the response.
+    /// Keeps reading and discarding the rest of the body after this value is dropped. Otherwise HTTP/1 closes the
+    /// connection, and a client that is still sending never sees the response.
     pub fn linger(&mut self) {
         self.lingers = true;
     }
@@ -100,8 +102,8 @@ impl Inbound {
         Ok(Some((message, charge)))
     }
 
-    /// Skips white space, and reads a message that has no length. `end_in` sees each of its parts once, and returns how
-    /// much of the last part belongs to it.
+    /// Skips white space, and reads a message without a length prefix, such as a JSON object. `end_in` is called once
+    /// for each part that arrives, and returns the offset in it at which the message ends, if it does.
     ///
     /// # Errors
     /// The body is then unusable.
@@ -167,12 +169,12 @@ impl Inbound {
         }
     }
 
-    /// Reads the next bytes of a stream. The port must have charged its buffer, as a request or as backlog.
+    /// Reads the next bytes of a streamed body without charging them. The port must account for its own buffer.
     ///
     /// # Errors
     /// The body is then unusable.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, ReadError> {
-        // Only the time in this method counts against the client.
+        // Measure only the time spent waiting here, so that the server's own delays do not make the client look slow.
         let mut pace = self.pace.filter(|(bytes, _)| *bytes < MIN_PROGRESS_BYTES);
         loop {
             let ((bytes, waited), start) = (pace.take().unwrap_or_default(), Instant::now());
@@ -207,7 +209,7 @@ impl Inbound {
         }
         if bytes > message.capacity() {
             let capacity = (2 * message.capacity()).clamp(bytes, limit);
-            // A message must not be refused because of its own charge.
+            // Release the old charge first, so that the message does not count twice.
             *charge = None;
             *charge = Some(self.flow.memory.receive(capacity).map_err(ReadError::Overloaded)?);
             message.reserve_exact(capacity - message.len());

@@ -1,11 +1,10 @@
-//! What a node's ports share between a socket and their own protocol.
+//! The connection handling that all ports of a node share: accepting, TLS, HTTP, memory accounting and draining.
 //!
 //! # Model
 //!
 //! A protocol starts from a [`Bound`] port. It gets its sockets from a [`Listener`], and its TLS from an [`Acceptor`].
-//! One that runs over HTTP then calls
-//! [`serve_http`]. The connection's [`Flow`] charges its bodies, [`Inbound`] and [`Outbound`], and [`grpc`] has that
-//! protocol's framing and headers.
+//! One that runs over HTTP then calls [`serve_http`]. The connection's [`Flow`] *charges* its bodies, [`Inbound`] and
+//! [`Outbound`]: it counts them against the node's memory budget. [`grpc`] has that protocol's framing and headers.
 //!
 //! # Invariants
 //!

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::{Acceptor, accept};
 
-/// All that a node gives a protocol's crate. The node may not have joined a cluster yet.
+/// A bound socket, with everything else that a protocol needs to serve it. The node may not have joined a cluster yet.
 #[non_exhaustive]
 pub struct Bound {
     /// The listening socket.
@@ -86,12 +86,13 @@ impl Listener {
         tokio::spawn(self.stopping.clone().run_until_cancelled_owned(task));
     }
 
-    /// Stops accepting, and waits briefly for the calls in flight. Call it before the node refuses requests, because a
-    /// call consists of several.
+    /// Stops accepting, and waits briefly for the calls in flight. Call it before the node starts to refuse key-value
+    /// requests, because one protocol call may need several of those to finish.
     pub async fn drain(&self) {
         self.stopping.cancel();
         self.connections.close();
-        // A call may be waiting for a group without a majority, or for a client that does not read.
+        // Give up after the timeout: a call may be waiting for a group without a majority, or for a client that does
+        // not read.
         let _ = tokio::time::timeout(self.drain_timeout, self.connections.wait()).await;
     }
 }

@@ -26,7 +26,7 @@ impl Progress {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// What [`Progress::sent`] reaches within the timeout unless the client is slow.
+    /// The value that [`Progress::sent`] must reach within the timeout, or the client counts as slow.
     pub(super) fn due(&self) -> u64 {
         self.queued.load(Ordering::Relaxed).min(self.sent() + MIN_PROGRESS_BYTES as u64)
     }
@@ -45,7 +45,7 @@ impl Chunk {
         Self { bytes, progress: Some(Arc::clone(progress)), _charges: charges }
     }
 
-    /// A chunk for a peer, which has its own limits.
+    /// A chunk outside the memory budget. It is for traffic between nodes, which has its own limits.
     pub fn uncharged(bytes: Bytes) -> Self {
         Self { bytes, progress: None, _charges: Vec::new() }
     }

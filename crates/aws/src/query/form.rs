@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 use super::MAPS;
 use crate::{Error, Result};
 
-/// The largest batch has about 400.
+/// The limit on a form's parameters. The largest valid batch has about 400.
 const MAX_PARAMETERS: usize = 1024;
-/// The parts of a name between its periods.
+/// The limit on the *steps* of a name, which are its dot-separated parts. `Tag.1.Key` has three.
 const MAX_STEPS: usize = 8;
-/// A step can add a node to both trees.
+/// The estimated memory of one step, which can add both a [`Node`] and a JSON object.
 const STEP_BYTES: usize = 1536;
 const INTEGERS: [&str; 6] = [
     "DelaySeconds",
@@ -51,12 +51,13 @@ impl<'a> Form<'a> {
         if pairs.len() > MAX_PARAMETERS {
             return Err(malformed(&format!("it has more than {MAX_PARAMETERS} parameters")));
         }
-        // An escape may be a period.
+        // Count each `%` as a separator too, since it may encode a period.
         let steps = pairs.iter().flat_map(|(name, _)| name.splitn(MAX_STEPS, |byte| b".%".contains(byte))).count();
         Ok(Self { pairs, path, bytes: 2 * (path.len() + query.len() + body.len()) + (steps + 1) * STEP_BYTES })
     }
 
-    /// The member `Action` names the operation. The URL's path is the default of `QueueUrl`.
+    /// Converts the form to the parameters of the JSON protocol. The member `Action` names the operation. The URL's
+    /// path is the default of `QueueUrl`.
     pub fn parse(self) -> Result<Map<String, Value>> {
         let mut root = Node::default();
         for (name, value) in self.pairs {
@@ -90,7 +91,8 @@ fn pairs(text: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     pairs.map(|pair| memchr::memchr(b'=', pair).map_or((pair, &[][..]), |at| (&pair[..at], &pair[at + 1..])))
 }
 
-/// The libraries for forms replace invalid UTF-8, which would change a message.
+/// Percent-decodes a name or a value, and refuses invalid UTF-8. The usual form libraries substitute for it, which
+/// would silently change a message.
 fn decode(text: &[u8]) -> Result<String> {
     let mut bytes = Vec::with_capacity(text.len());
     for (index, word) in text.split(|byte| *byte == b'+').enumerate() {
@@ -119,7 +121,8 @@ impl Node {
         self.children.into_iter().map(|(name, child)| child.into_member(name)).collect()
     }
 
-    /// A collection may also have its JSON name, which SDKs send for an empty one.
+    /// Converts the node to a JSON member. A list or a map is recognized by the name of its elements, or by its JSON
+    /// name, which SDKs send for an empty one.
     fn into_member(self, name: String) -> Result<(String, Value)> {
         if let Some(&[list, _]) = LISTS.iter().find(|names| names.contains(&&*name)) {
             Ok((list.into(), self.into_elements().map(Self::into_value).collect::<Result<_>>()?))
@@ -137,7 +140,7 @@ impl Node {
         }
     }
 
-    /// In order of their numbers. A single element needs none.
+    /// The elements of a list or a map, in the order of their numbers. A single element may omit its number.
     fn into_elements(mut self) -> impl Iterator<Item = Self> {
         let mut numbered: Vec<_> = self.children.extract_if(.., |step, _| step.parse::<u32>().is_ok()).collect();
         numbered.sort_by_key(|(step, _)| step.parse::<u32>().ok());

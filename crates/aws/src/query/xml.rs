@@ -6,7 +6,7 @@ use super::MAPS;
 
 const NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
 
-/// The response of an operation, or of `Error`, with these elements.
+/// Writes `<{operation}Response>` with these two child elements. For a failure, `operation` is `Error`.
 pub(crate) fn response(operation: &str, elements: [(&str, Value); 2]) -> Vec<u8> {
     let out = format!(r#"<?xml version="1.0"?><{operation}Response xmlns="{NAMESPACE}">"#);
     let mut writer = Writer { operation, out };
@@ -60,10 +60,11 @@ impl Writer<'_> {
                 '&' => self.out.push_str("&amp;"),
                 '<' => self.out.push_str("&lt;"),
                 '>' => self.out.push_str("&gt;"),
-                // A parser turns a literal one into a line feed.
+                // An XML parser would turn a literal carriage return into a line feed.
                 '\r' => self.out.push_str("&#xD;"),
                 '\t' | '\n' | ' '..='\u{fffd}' | '\u{10000}'.. => self.out.push(character),
-                // XML cannot express the others. No message has one, but a tag or an error may.
+                // XML cannot represent any other character. SQS forbids them in messages, but a tag or an error may
+                // have one.
                 _ => self.out.push(char::REPLACEMENT_CHARACTER),
             }
         }

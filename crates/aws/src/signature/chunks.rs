@@ -1,4 +1,5 @@
-//! Verifies the signatures in an `aws-chunked` body. Each covers the one before it, back to that of the head.
+//! Verifies the signatures in an `aws-chunked` body. They form a chain that starts at the seed signature in the
+//! request's headers.
 
 use drover_guards::Guard;
 use ring::digest::{Context, SHA256};

@@ -3,13 +3,13 @@
 /// A failed authentication. The request had no effect.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SignatureError {
-    /// The caller's fault, with the text for the user.
+    /// The request's credentials or signature are invalid. Has the message for the user.
     Refused(Refusal, String),
-    /// The node cannot decide, or has too many clients.
+    /// The node cannot check the credentials now, or has too many clients.
     Cluster(drover_kv::Error),
 }
 
-/// The caller's fault, by its name in S3.
+/// What is wrong with a request's authentication. The variants are S3's error codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -19,7 +19,7 @@ pub enum Refusal {
     AuthorizationHeaderMalformed,
     /// The parameters of a presigned URL cannot be read.
     AuthorizationQueryParametersError,
-    /// The key is unknown, revoked or expired, or belongs to another cluster key.
+    /// The access key is unknown, revoked or expired, or was issued under another cluster key.
     InvalidAccessKeyId,
     /// `x-amz-content-sha256` is invalid, or the request has two signatures.
     InvalidArgument,
@@ -27,7 +27,7 @@ pub enum Refusal {
     InvalidRequest,
     /// The request has a session token.
     InvalidToken,
-    /// The signature has another version.
+    /// The request uses a signature version other than 4.
     NotImplemented,
     /// The client's clock is wrong.
     RequestTimeTooSkewed,
@@ -56,7 +56,7 @@ impl Refusal {
         SignatureError::Refused(self, format!("{why}; nothing was changed"))
     }
 
-    /// This refusal if `error` rejects the credentials.
+    /// Converts `error` to this refusal if it rejects the credentials, and otherwise to a cluster error.
     pub(super) fn of(self, error: drover_kv::Error) -> SignatureError {
         match error.is_unauthenticated() {
             true => SignatureError::Refused(self, error.message),

@@ -7,8 +7,8 @@
 //!         (pure)           the access key       (pure)
 //! ```
 //!
-//! An S3 request declares its [`Payload`] in its head, so [`authenticate`] needs no body. The signature of a DynamoDB or
-//! SQS request covers the body itself, so it stays `Pending` until that is read.
+//! An S3 request declares its [`Payload`] in a header, so [`authenticate`] needs no body. The signature of a DynamoDB
+//! or SQS request covers the body itself, so it stays `Pending` until that is read.
 //!
 //! # Invariants
 //!
@@ -41,14 +41,15 @@ use crate::head::session_token;
 
 const S3: &str = "s3";
 
-/// An S3 request whose head is authentic.
+/// An S3 request whose URL and headers have been authenticated.
 #[non_exhaustive]
 pub struct Authenticated {
     /// The caller's session.
     pub session: Session,
-    /// What the head says of the body. The port must check that.
+    /// What `x-amz-content-sha256` declares about the body. The port must check the body against it.
     pub payload: Payload,
-    /// Set if the body has signed chunks and the caller used an access key. Otherwise their signatures mean nothing.
+    /// The verifier for a body with signed chunks. `None` unless the caller used an access key, since there is no
+    /// secret to verify them with.
     pub chunks: Option<ChunkVerifier>,
 }
 
@@ -81,12 +82,13 @@ pub async fn authenticate(
     Ok(Authenticated { session, payload, chunks })
 }
 
-/// Whether the request claims a Drover access key. Clients with a token or a certificate sign with a dummy.
+/// Whether the request names a Drover access key. Clients that authenticate with a token or a certificate still sign,
+/// but with a dummy key.
 pub(crate) fn names_access_key(head: &Parts) -> bool {
     signed::claimed_id(head).is_some_and(|id| id.starts_with(drover_front::access_key::PREFIX))
 }
 
-/// A timely request that names an existing access key. It has proven nothing yet.
+/// A request whose time is valid and whose access key exists, but whose signature is not verified yet.
 pub(crate) struct Pending<'a> {
     signed: Signed<'a>,
     claim: Claim<'a>,
@@ -105,7 +107,7 @@ impl<'a> Pending<'a> {
         Ok(Self { signed, claim: claim.map_err(|error| Refusal::InvalidAccessKeyId.of(error))? })
     }
 
-    /// Verifies the signature, given the last line of the canonical request.
+    /// Verifies the signature. `payload` is the hashed payload, the last line of the canonical request.
     pub async fn finish(self, payload: &str) -> Result<(Session, ChunkVerifier), SignatureError> {
         let proven = self.claim.prove(|secret| self.signed.verify(secret, payload)).await;
         proven.map_err(|error| Refusal::InvalidAccessKeyId.of(error))?.ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! What the head of an S3 request declares of its body.
+//! The `x-amz-content-sha256` header, which says how the body of an S3 request is signed.
 
 use std::borrow::Cow;
 

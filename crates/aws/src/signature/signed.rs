@@ -14,7 +14,7 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const MAX_SKEW: Duration = Duration::from_secs(15 * 60);
 const MAX_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
-/// A head with a well-formed signature.
+/// A request head with a signature that is well formed, but not verified yet.
 pub(crate) struct Signed<'a> {
     head: &'a Parts,
     service: &'static str,
@@ -110,7 +110,7 @@ fn is_presigned(head: &Parts) -> Result<bool, SignatureError> {
 }
 
 fn check_coverage(head: &Parts, signed: &str) -> Result<(), SignatureError> {
-    // The payload has its own line in the canonical request.
+    // `x-amz-content-sha256` need not be a signed header, because its value is the last line of the canonical request.
     let names = head.headers.keys().map(HeaderName::as_str).filter(|name| *name != payload::HEADER);
     let mut needed = names.filter(|name| name.starts_with("x-amz-")).chain(["host"]);
     match needed.find(|name| !signed.split(';').any(|signed| signed == *name)) {

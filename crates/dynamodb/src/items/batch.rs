@@ -96,7 +96,8 @@ fn parse_write(write: &Json) -> Result<Action> {
     }
 }
 
-/// Returns how many of the changes took effect. They share one transaction unless their index rows make it too large.
+/// Applies the changes in order, and returns how many took effect. They share one transaction unless their index rows
+/// make it too large.
 async fn write_in_chunks(
     db: &Database,
     call: &Call,
@@ -111,7 +112,8 @@ async fn write_in_chunks(
             Err(error) => match error.cluster() {
                 Some(cause) if cause.is_unknown() => return Err(error),
                 Some(cause) if cause.reason == Reason::BatchTooLarge && chunk.len() > 1 => chunk_len = chunk.len() / 2,
-                // A definite error would claim that nothing was changed. The client meets it when it sends the rest.
+                // An error would tell the client that nothing was written. Return the rest as `UnprocessedItems`
+                // instead; the client gets the error when it resends them.
                 _ if written > 0 => break,
                 _ => return Err(error),
             },

@@ -1,4 +1,5 @@
-//! The items and expression values of a large request, which the port leaves as JSON text.
+//! Handles the *bulky* members of a request, such as items and expression values. In a large request the port leaves
+//! them as JSON text, because parsing all of them at once could take a hundred times the memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +30,7 @@ pub(crate) const BULKY: &[&[&str]] = &[
     &["RequestItems", "*", "*", VALUES],
 ];
 
-/// The item or the values, if `name` is one of them and is text.
+/// The JSON text of `Item` or `ExpressionAttributeValues`, if `name` is one of them and was left unparsed.
 pub(super) fn text_of<'a>(params: Params<'a>, name: &str) -> Option<&'a str> {
     params.members().get(name)?.as_str().filter(|_| [ITEM, VALUES].contains(&name))
 }
@@ -43,7 +44,8 @@ pub(super) fn text_bytes(params: Params<'_>) -> usize {
     BULKY.iter().filter(|path| path.len() == 1).filter_map(|path| params.get(path[0])?.as_str()).map(str::len).sum()
 }
 
-/// An entry of a batch or a transaction, as the client sent it.
+/// Serializes an entry of a batch or a transaction as the client sent it, with its unparsed members as JSON instead of
+/// strings.
 pub(super) fn restored(entry: &Json) -> Text {
     let Some(actions) = entry.as_object() else { return text(entry) };
     let restore = |action: &Json| {
@@ -69,7 +71,7 @@ pub(super) fn canonical(entry: &Json) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// Appends what it reads, without a tree.
+/// Copies JSON to a buffer in canonical form, without building a tree.
 struct Canonical<'a>(&'a mut Vec<u8>);
 
 impl Canonical<'_> {
@@ -77,7 +79,7 @@ impl Canonical<'_> {
         serde_json::to_writer(self.0, &scalar).map_err(E::custom)
     }
 
-    /// Replaces the comma after the last element.
+    /// Appends a closing bracket, in place of any trailing comma.
     fn close(self, bracket: u8) {
         self.0.pop_if(|last| *last == b',');
         self.0.push(bracket);

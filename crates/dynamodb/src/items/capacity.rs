@@ -26,7 +26,7 @@ enum Detail {
     Indexes,
 }
 
-/// The units of one request. Does no work unless the client has asked for them.
+/// Adds up the capacity units of one request. Does no work unless the client has asked for them.
 #[derive(Clone)]
 pub(super) struct Meter {
     detail: Detail,
@@ -38,7 +38,7 @@ pub(super) struct Meter {
 struct Usage {
     table: String,
     items: f64,
-    /// By the response's member for the kind of index, and the index's name.
+    /// The units of each index, keyed by its kind (such as `GlobalSecondaryIndexes`) and its name.
     indexes: BTreeMap<(&'static str, String), f64>,
 }
 

@@ -15,7 +15,7 @@ use crate::lease::Lease;
 use crate::write::item_of;
 
 pub(super) const CONDITION_FAILED: &str = "The conditional request failed";
-/// Other tasks get a turn after an item of this size, whose expressions can take milliseconds.
+/// The task yields after an item of at least this size, because evaluating its expressions can take milliseconds.
 pub(super) const YIELD_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -35,7 +35,7 @@ pub(super) enum ReturnValues {
     UpdatedNew,
 }
 
-/// What the client asked for, before the table is known.
+/// A parsed put, update, delete or condition check, before its table is looked up.
 pub(super) struct Action {
     pub kind: Kind,
     pub returns: ReturnValues,
@@ -43,7 +43,7 @@ pub(super) struct Action {
     is_conditional: bool,
 }
 
-/// An action that fits its table.
+/// An action that has been validated against its table, with the key of its row.
 pub(super) struct Change {
     pub table: Lease,
     pub row: Bytes,
@@ -60,7 +60,7 @@ pub(super) struct Applied {
 
 /// Why the stored item does not allow a change.
 pub(super) enum Failure {
-    /// Has the item if it exists and the client asked for it.
+    /// The condition is false. Has the item if it exists and the client asked for it.
     Condition(Option<Text>),
     Invalid(Error),
 }
@@ -77,7 +77,7 @@ impl From<Failure> for Error {
 }
 
 impl Action {
-    /// Reads only the item or the key.
+    /// Parses an action of `BatchWriteItem`, which has only an item or a key.
     pub fn unconditional(kind: Kind, params: Params<'_>) -> Result<Self> {
         Ok(Self { kind, returns: ReturnValues::None, parts: Kept::unconditional(kind, params)?, is_conditional: false })
     }
@@ -88,7 +88,8 @@ impl Action {
         Ok(Self { kind, returns: ReturnValues::None, parts: Kept::new(kind, params)?, is_conditional })
     }
 
-    /// Whether a condition or an update fails reveals the stored item, as return values do.
+    /// The grants that the action needs. A condition or an update needs a read grant too, because whether it fails
+    /// reveals something about the stored item.
     pub fn access(&self) -> Access {
         match self.kind {
             Kind::Check => Access::Read,
@@ -179,7 +180,8 @@ impl Change {
             None => (*kind == Kind::Update).then(|| before.clone()),
         };
         if let Some(updated) = &updated {
-            // An update that creates the item also creates the index keys that are part of its primary key.
+            // Compare a new item with an empty one instead of its key, so that index keys within the primary key are
+            // checked too.
             self.table.check_index_keys(Some(old.unwrap_or(&Item::new())), updated)?;
         }
         let unless_empty = |item: Item| (!item.is_empty()).then(|| text(&item));

@@ -3,10 +3,13 @@
 //! A cursor names a row, so it stays valid on any node, across splits, and after its item is deleted. The row of an index
 //! ends with a hash of the primary key, which orders equal index keys.
 //!
-//! A page that meets only deleted or expired rows has no item to name, and a row's hash cannot be turned back into a key.
-//! Its cursor is the single attribute [`POSITION`]: the bound of the unread rows, without the table's prefix. It is a string of
-//! hex digits, because applications pass cursors through plain JSON, which has no bytes. If a key attribute has that name, the
-//! string is inside a list, which no key can be. Below [`TEXT_SINCE`] it is a list of the bytes, as older nodes expect.
+//! A page that meets only deleted or expired rows has no last item, and a row's hash cannot be turned back into a key.
+//! Its cursor is then the single attribute [`POSITION`], which has the row key at which to continue, without the
+//! table's prefix.
+//!
+//! That position is a string of hex digits, because applications pass cursors through plain JSON, which has no binary
+//! type. If the table has a key attribute of the same name, the string is wrapped in a list to tell them apart. Below
+//! cluster version [`TEXT_SINCE`] it is a list with one binary value, as older nodes expect.
 
 use bytes::Bytes;
 use drover_adapter::Version;
@@ -20,7 +23,7 @@ use crate::table::{Index, Table};
 
 pub(super) const TEXT_SINCE: Version = Version::new(0, 5);
 const POSITION: &str = "drover:position";
-/// Exceeds two hashes and the longest encoded sort key.
+/// The longest position that is accepted. It exceeds any real one: two hashes and the longest encoded sort key.
 const MAX_POSITION_BYTES: usize = 3 * MAX_SORT_KEY_BYTES;
 
 /// An order in which to read a table or an index.

@@ -82,7 +82,8 @@ impl<'a> Expressions<'a> {
         self.params.string(name)?.map(|text| parser(&mut self.placeholders, text).map_err(of_types)).transpose()
     }
 
-    /// `name` is bulky, so a string there is its JSON text.
+    /// Translates the legacy parameter `name` from its JSON text. If its value is a string, the port has left it
+    /// unparsed.
     fn translate<T>(&self, name: &str, translate: impl Fn(&str) -> Parsed<T>) -> Result<Option<T>> {
         let text = self.params.get(name).map(|json| json.as_str().map_or_else(|| json.to_string().into(), Cow::from));
         text.map(|text| translate(&text).map_err(of_types)).transpose()

@@ -32,7 +32,7 @@ impl Lookup {
         Ok(Self { row: row_of_key(&table, &key)?, table, projection, rate })
     }
 
-    /// Returns the projection of the item, and its whole size.
+    /// Returns the projected item as JSON, and the size of the whole item.
     pub fn render(&self, row: Option<Row>) -> drover_adapter::Result<(Option<Text>, usize)> {
         let Some(item) = row.as_ref().map(item_of).transpose()? else { return Ok((None, 0)) };
         Ok((Some(projected(&item, self.projection.as_deref())), item_size(&item)))
@@ -66,7 +66,8 @@ impl Command<Found> for Lookups {
                 let (item, bytes) = lookup.render(txn.get(&lookup.row).await?)?;
                 txn.release(savepoint);
                 (item_bytes, json_bytes) = (item_bytes + bytes, json_bytes + bytes_of(item.as_ref()));
-                // The JSON of one item can exceed the limit, and a client would ask for it for ever.
+                // Always return the first item. Its JSON alone can exceed the limit, and the client would then retry it
+                // forever.
                 if !items.is_empty() && (item_bytes > self.max_item_bytes || json_bytes > self.max_json_bytes) {
                     break;
                 }

@@ -14,10 +14,12 @@
 //!
 //! # Invariants
 //!
-//! - A failure that depends on stored data is the command's output, not its error. The data may be an uncommitted write
-//!   of the same batch, so the client must not learn of it before the commit.
-//! - A decoded item can be a hundred times the size of its row. Stored items are therefore decoded one at a time, and only
-//!   their JSON text is kept and charged. The same goes for the items and values of a large request: see `bulky.rs`.
+//! - A failure that depends on stored data, such as a false condition, is returned as the command's output instead of
+//!   its error. The adapter batches commands into one transaction and withholds outputs until that commits, so the
+//!   client never learns of another command's uncommitted write.
+//! - A decoded item can be a hundred times the size of its row. Stored items are therefore decoded one at a time, and
+//!   only their JSON text is kept and charged to the memory budget. The same goes for the items and values of a large
+//!   request: see `bulky.rs`.
 
 mod batch;
 mod bulky;

@@ -19,11 +19,12 @@ use crate::lease::Lease;
 use crate::table::Index;
 use crate::write::item_of;
 
-/// The item that reaches this size is the last.
+/// A page ends with the item that brings it to this size.
 const MAX_BYTES: usize = 1 << 20;
-/// Limits the bytes times the operands of the filter, so a filter with over 128 operands gets smaller pages.
+/// Bounds the CPU time of a page, measured as its bytes times the filter's operands. A filter with over 128 operands
+/// thus gets smaller pages.
 const MAX_WORK: usize = 128 * MAX_BYTES;
-/// The rows that are evaluated together, and whose items one request fetches.
+/// How many rows are evaluated together. If their items must be fetched from the table, that takes one request.
 const CHUNK_ROWS: usize = 32;
 /// The memory of an item besides its text.
 const ITEM_OVERHEAD_BYTES: usize = 48;
@@ -36,7 +37,7 @@ pub(super) struct PageRead {
     pub reverse: bool,
     pub limit: usize,
     pub selection: Selection,
-    /// Whether the index lacks attributes that the selection needs.
+    /// Whether each item must be fetched from the table, because the index lacks attributes that the selection needs.
     pub fetches: bool,
     /// The page ends after this long, so that a run of deleted rows cannot make every attempt time out.
     pub max_time: Duration,
@@ -78,9 +79,10 @@ impl Command<Reply> for PageRead {
 }
 
 impl PageRead {
-    /// Returns the cursor. As in DynamoDB, a full page has one even if no item follows.
+    /// Fills the page, and returns its `LastEvaluatedKey`. As in DynamoDB, a full page has one even if no item follows.
     ///
-    /// The reads need no validation: a job that declares no writes has its transaction to itself.
+    /// The reads are not added to the read set. A job that declares no writes is never batched with others, so its
+    /// transaction is a plain snapshot read.
     async fn fill(&self, txn: &mut Txn, page: &mut Page, meter: &mut Meter) -> Result<Option<Item>> {
         let order = Order { table: &self.table, index: self.index.as_ref(), reverse: self.reverse };
         let Some(mut unread) = self.range.clone() else { return Ok(None) };

@@ -17,10 +17,11 @@ pub(super) struct Parts {
     pub returns_on_failure: bool,
 }
 
-/// How an action keeps its parts while it waits.
+/// The [`Parts`] of an action. Those of a large request are decoded only while they are used, to save memory.
 pub(super) enum Kept {
     Decoded(Parts),
-    /// The parameters, if some are text. They are decoded for each use, and so are checked only by the first.
+    /// The raw parameters, some of which are unparsed JSON text. Each use decodes them, so the first use is what
+    /// reports invalid input.
     Encoded(Kind, Map<String, Json>),
 }
 
@@ -44,7 +45,8 @@ impl Kept {
         if let Self::Decoded(parts) = self { Some(parts) } else { None }
     }
 
-    /// `read` cannot wait, so each thread has at most one large item decoded.
+    /// Calls `read` with the decoded parts. It is synchronous, so each thread has at most one large item decoded at a
+    /// time.
     pub fn with<T>(&self, read: impl FnOnce(&Parts) -> T) -> Result<T> {
         match self {
             Self::Decoded(parts) => Ok(read(parts)),

@@ -35,7 +35,8 @@ pub(crate) async fn scan(db: &Database, call: &Call) -> Result<Reply> {
 }
 
 async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
-    // A filter keeps its values decoded, and the port has charged only their text.
+    // Charge for the decoded expression values, which a filter keeps for the whole read. The port has charged only for
+    // their text.
     let (memory, text_bytes) = (call.session.memory(), bulky::text_bytes(call.params()));
     let decoded_bytes = (text_bytes > 0).then(|| (DECODED_FACTOR * text_bytes).min(memory.request_capacity() / 2));
     let _charge = decoded_bytes.map(|bytes| memory.receive(bytes)).transpose()?;
@@ -45,7 +46,7 @@ async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search
     Ok(db.run(call, &[table], Vec::new(), Vec::new(), read).await?.output)
 }
 
-/// A request before its table is known.
+/// A parsed `Query` or `Scan`, before its table is looked up.
 pub(super) struct Search {
     scope: Scope,
     selection: Selection,
@@ -122,7 +123,7 @@ fn readable_index<'a>(params: Params<'_>, table: &'a Table) -> Result<Option<&'a
     let message = match table.index(check_name(name, "indexName")?) {
         None => format!("The table does not have the specified index: {name}"),
         Some(index) if index.is_backfilling => format!("Cannot read from backfilling global secondary index: {name}"),
-        // The read would be consistent, but a program that sends the flag would not run on DynamoDB.
+        // Drover's indexes are consistent, but DynamoDB refuses this flag. Do the same, so that programs stay portable.
         Some(index) if index.is_global && params.boolean("ConsistentRead")? == Some(true) => {
             "Consistent reads are not supported on global secondary indexes".into()
         }
@@ -160,7 +161,7 @@ fn partition_rows(table: &Table, index: Option<&Index>, condition: &KeyCondition
     Ok(Interval::new(start, End::Key(end.into())).ok())
 }
 
-/// Divides the hashes that follow `prefix` evenly.
+/// The rows of one segment of a parallel scan: an equal share of the partition hashes under `prefix`.
 fn segment_rows(prefix: Vec<u8>, segment: u32, total: u32) -> Interval {
     let start_of =
         |segment: u32| [&prefix[..], &(u64::MAX / u64::from(total) * u64::from(segment)).to_be_bytes()].concat();

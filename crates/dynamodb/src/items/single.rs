@@ -37,7 +37,8 @@ async fn write(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
     let change = action.resolve(db, call, call.params().required_string("TableName")?).await?;
     let is_blind = kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty();
     if is_blind && let Kept::Decoded(Parts { item, .. }) = change.action.parts {
-        // Some libraries always ask for the capacity, and the old item's size is not worth a read.
+        // Compute the capacity from the new item alone. Some libraries always ask for it, and the old item's size is
+        // not worth a read.
         meter.write(&change.table, None, Some(&item), 1.0);
         db.put(call, &change.table, change.row, item).await?;
         return Ok(Response::default().with_optional("ConsumedCapacity", meter.single()).finish());

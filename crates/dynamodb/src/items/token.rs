@@ -1,4 +1,4 @@
-//! The client token of a transaction.
+//! The `ClientRequestToken` that makes `TransactWriteItems` idempotent.
 //!
 //! The transaction reads the token's row and writes it, so at most one attempt commits, on whichever node. The row's value
 //! is a format byte and the SHA-256 of `TransactItems`, as compact JSON with sorted members.
@@ -19,7 +19,7 @@ pub(super) struct Token {
     value: Bytes,
 }
 
-/// What has committed with a token.
+/// Which request, if any, has already committed with a token.
 pub(super) enum Earlier {
     Nothing,
     SameRequest,
@@ -27,7 +27,7 @@ pub(super) enum Earlier {
 }
 
 impl Token {
-    /// There must be an action.
+    /// Computes the digest of `actions`, which must not be empty.
     pub async fn new(row: Bytes, actions: &[Json]) -> drover_aws::Result<Self> {
         let mut digest = Context::new(&SHA256);
         for (index, action) in actions.iter().enumerate() {

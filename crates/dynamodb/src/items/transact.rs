@@ -79,7 +79,7 @@ pub(super) fn parse_actions(params: Params<'_>) -> Result<Vec<(&str, Action)>> {
         params.get(required).ok_or_else(|| Error::missing(required))?;
         params.refuse(&["Expected"])?;
         let action = Action::parse(kind, params)?;
-        // The others count when they are applied.
+        // An item that is still unparsed is counted later, when it is applied.
         bytes += action.parts.decoded().map_or(0, |parts| item_size(&parts.item));
         if bytes > MAX_BYTES {
             return Err(too_large());
@@ -102,7 +102,8 @@ impl Transaction {
         if let Some(token) = token {
             check_length(&token, token.chars().count(), "clientRequestToken", 1..=MAX_TOKEN_CHARS)?;
         }
-        // The user may write this table. A transaction that only checks has no effect to repeat.
+        // Store the token in the first table that is written, where the user has a write grant. A transaction with only
+        // condition checks needs no token.
         let written = changes.iter().find(|change| change.action.kind != Kind::Check);
         let token = match token.zip(written) {
             Some((token, change)) => Some(Token::new(change.table.token_row(user, token), entries).await?),
@@ -128,7 +129,7 @@ impl Transaction {
         Ok(Ok(Response::default().with_optional("ConsumedCapacity", meter.list(Some("WriteCapacityUnits"))).finish()))
     }
 
-    /// DynamoDB charges a repeated transaction as reads.
+    /// The reply to a transaction that has already committed with this token. DynamoDB reports its capacity as reads.
     fn repeat(&self) -> Reply {
         let mut meter = self.meter.clone();
         for Change { table, item_bytes, .. } in &self.changes {

@@ -24,7 +24,8 @@ const STEP_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub(super) struct Step {
     pub name: String,
-    /// The stamp of this node's previous step. `None` takes the task over.
+    /// The task's stamp after this node's previous step. The step stops if another node has changed it. `None` takes
+    /// the task over regardless.
     pub after: Option<Stamp>,
     pub max_items: usize,
 }
@@ -78,7 +79,8 @@ impl Command<Progress> for Step {
     }
 }
 
-/// Makes the new indexes readable, unless the schema has changed since it was `filled`.
+/// The change that ends a backfill and makes the new indexes readable. It does nothing if the schema is no longer that
+/// of `filled`.
 pub(super) fn completion(filled: Table) -> Change {
     let name = filled.name.clone();
     let edit = move |table: &mut Table| {

@@ -16,7 +16,7 @@ use crate::lease::{self, LEASE_MS, read_table};
 use crate::table::Table;
 use crate::{errors, rows};
 
-/// A change waits again whenever a concurrent one ends the suspension.
+/// Limits the waits of one change. It must wait again whenever a concurrent change ends the suspension.
 const MAX_ATTEMPTS: usize = 10;
 /// Slightly longer than a lease, because cluster time may lag.
 const WAIT: Duration = Duration::from_millis(LEASE_MS + 20);
@@ -27,7 +27,7 @@ type Edit = dyn Fn(&mut Table) -> Result<Effect> + Send + Sync;
 pub(super) struct Change {
     pub name: String,
     pub edit: Arc<Edit>,
-    /// A suspension, and a timestamp from after its commit.
+    /// The id of the suspension that this change is waiting out, and a timestamp after all leases were granted.
     pub waited: Option<(u64, Timestamp)>,
 }
 
@@ -55,7 +55,7 @@ impl Change {
     }
 
     async fn attempt(&self, txn: &mut Txn) -> drover_adapter::Result<Attempt> {
-        // A definition is small, and changing it is how a table or an index is deleted.
+        // Allow this write on a nearly full disk: a definition is small, and deleting a table or an index frees space.
         txn.admit_as(Purpose::Finishes);
         let Some(current) = read_table(txn, &self.name).await? else {
             return Ok(Attempt::Refused(errors::table_not_found(&self.name)));
@@ -71,7 +71,7 @@ impl Change {
             _ if !self.waited.is_some_and(has_waited) => return suspend(txn, current).await,
             Effect::Schema => {
                 table.version += 1;
-                // A short backfill can then complete without another wait.
+                // Stay suspended if a backfill follows, so that a short one can complete without another wait.
                 table.suspension = table.suspension.filter(|_| table.needs_backfill());
                 txn.delete(rows::task(&self.name))?;
                 store(txn, &table).await?;
@@ -101,7 +101,7 @@ async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::Result<Atte
     Ok(Attempt::Suspended(id))
 }
 
-/// Writes a definition, and makes sure that it has a task exactly if it needs one.
+/// Writes a definition, and creates or deletes its task row according to whether work remains.
 async fn store(txn: &mut Txn, table: &Table) -> drover_adapter::Result<()> {
     txn.put(rows::head(&table.name), table.encode(), None)?;
     match (table.suspension.is_some() || table.needs_backfill(), Task::read(txn, &table.name).await?) {

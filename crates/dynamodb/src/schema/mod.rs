@@ -35,10 +35,10 @@ use crate::table::Table;
 /// How long a request works on the backfill that it has caused.
 const FIRST_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What becomes of a table after an edit.
+/// The kind of change that an edit has made, which decides whether it must wait for leases to end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Only settings that operations on items ignore have changed.
+    /// Only settings that item operations ignore, such as tags, have changed. No wait is needed.
     Settings,
     Schema,
     Deletion,
@@ -64,7 +64,8 @@ pub(crate) async fn alter(
     Ok(table)
 }
 
-/// Completes a backfill of one step within the suspension that began it.
+/// Tries to finish the backfill in one step, while leases are still suspended. A small table thus gets an active index
+/// without a second wait.
 async fn fill_small_table(db: &Database, call: &Call, begun: Change) -> Option<Table> {
     let Progress::Complete(filled) = Step::first(&begun.name).commit(db).await.ok()? else { return None };
     let mut change = Change { waited: begun.waited, ..backfill::completion(*filled) };

@@ -22,7 +22,8 @@ use crate::database::Database;
 use crate::rows::TASKS;
 use crate::table::Table;
 
-/// A task that has not changed between two polls is abandoned. This is the shortest time between them.
+/// The shortest time between two polls of the task rows. A task that has not changed between two polls counts as
+/// abandoned.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The tables that a node works on concurrently.
 const MAX_TABLES: usize = 4;
@@ -108,12 +109,13 @@ async fn finish(db: &Database, name: &str) -> Result<()> {
         match step.commit(db).await {
             Ok(Progress::More(stamp)) => {
                 (step.after, step.max_items) = (Some(stamp), STEP_ITEMS.min(step.max_items * 2));
-                // This leaves the groups to the clients half of the time, without looking abandoned.
+                // Pause for as long as the step took, to leave capacity for clients, but not so long that the task
+                // looks abandoned.
                 sleep(started.elapsed().min(POLL_INTERVAL / 4)).await;
             }
             Ok(Progress::Complete(table)) => return backfill::completion(*table).drive(db, &session).await.map(drop),
             Ok(Progress::Stopped) => return Ok(()),
-            // Fewer items have fewer conflicts, and fit lower limits.
+            // Retry with fewer items, which conflict less and fit smaller transaction limits.
             Err(error) if step.max_items > 1 && matches!(error.reason, Reason::Timeout | Reason::BatchTooLarge) => {
                 step.max_items = step.max_items.div_ceil(8);
             }

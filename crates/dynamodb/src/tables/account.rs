@@ -3,7 +3,7 @@
 use drover_aws::{Call, Reply};
 use serde_json::json;
 
-/// Keeps a client with endpoint discovery at the address that it has used.
+/// Returns the address that the client has used, so that endpoint discovery does not send it elsewhere.
 pub(crate) fn describe_endpoints(call: &Call) -> Reply {
     // Clients assume HTTPS for an address without a scheme.
     let address = call.endpoint.strip_prefix("https://").unwrap_or(&call.endpoint);

@@ -1,4 +1,5 @@
-//! `CreateTable`. It need not wait, because no lease outlives the deletion of an earlier table.
+//! `CreateTable`. Unlike other schema changes it does not wait for leases, because none outlives the deletion of an
+//! earlier table.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ pub(crate) async fn describe_table(db: &Database, call: &Call) -> Result<Reply> 
     Ok(json!({"Table": description(&table, &sizes, call)}).into())
 }
 
-/// `sizes` are those of [`measure`], or none for a table without items.
+/// Builds a `TableDescription`. `sizes` come from [`measure`], and an empty slice reports zeros.
 pub(super) fn description(table: &Table, sizes: &[Size], call: &Call) -> Value {
     let mut description = without_protections(table, sizes, &call.region);
     if call.echoes_protections {

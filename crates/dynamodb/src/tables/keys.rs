@@ -11,9 +11,9 @@ use crate::table::{Index, KeyAttribute, KeySchema, Pricing, Table};
 
 const MAX_GLOBAL_INDEXES: usize = 20;
 const MAX_LOCAL_INDEXES: usize = 5;
-/// In each part of a global index's key.
+/// The limit on the attributes of a global index's partition key, and on those of its sort key.
 const MAX_GLOBAL_KEY_ATTRIBUTES: usize = 4;
-/// In all indexes of a table together.
+/// The limit on `NonKeyAttributes`, in all indexes of a table together.
 const MAX_INCLUDED_ATTRIBUTES: usize = 100;
 
 /// The type of each attribute in `AttributeDefinitions`.
@@ -121,7 +121,7 @@ fn included(projection: Params<'_>, path: &str) -> Result<Option<Vec<String>>> {
     match (kind, names.is_empty()) {
         ("ALL", true) => Ok(None),
         ("KEYS_ONLY", true) | ("INCLUDE", false) => {
-            // One name too many is enough for the table's limit to refuse them.
+            // Copy at most one name more than the limit, which is enough for `check_fit` to refuse the index.
             let names = names.into_iter().take(MAX_INCLUDED_ATTRIBUTES + 1);
             names.map(|name| Ok(attribute_name(name, &path)?.to_owned())).collect::<Result<_>>().map(Some)
         }

@@ -1,4 +1,4 @@
-//! `ListTables`. It reads the first row under each name, and skips the others.
+//! `ListTables`. It reads each table's first row, which is its definition, and seeks past the table's other rows.
 
 use drover_adapter::{Job, Txn};
 use drover_aws::{Call, Reply, Result};

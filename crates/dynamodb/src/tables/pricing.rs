@@ -12,7 +12,8 @@ const WARM: (&str, [&str; 2]) = ("WarmThroughput", ["ReadUnitsPerSecond", "Write
 pub(super) const PARAMETERS: [&str; 3] = [CLASS, ON_DEMAND.0, WARM.0];
 
 impl Pricing {
-    /// Release 0.4 accepted any value, so one that cannot be stored is ignored instead of refused.
+    /// Stores the request's settings. An invalid value is ignored instead of refused, because release 0.4 accepted any
+    /// value.
     pub(super) fn update(&mut self, params: Params<'_>, echo: Echo) {
         if !echo.is_storable {
             return;

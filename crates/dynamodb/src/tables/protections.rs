@@ -74,7 +74,7 @@ pub(crate) async fn update_continuous_backups(db: &Database, call: &Call) -> Res
     Ok(backups(call, &alter(db, call, name, switch).await.map_err(|error| backups_error(call, error))?))
 }
 
-/// Names no restorable times, since there are none.
+/// Builds a `ContinuousBackupsDescription`. It has no restorable times, since no backups are taken.
 fn backups(call: &Call, table: &Table) -> Reply {
     let recovery = match table.protections.recovery_days.filter(|_| call.echoes_protections) {
         Some(days) => json!({"PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": days}),
@@ -95,7 +95,8 @@ fn backups_error(call: &Call, error: Error) -> Error {
     }
 }
 
-/// Without the setting, an operation fails with the type by which programs recognize a server that lacks it.
+/// The error for a refused protection. Without `aws.echo_protections` it is `UnknownOperationException`, by which
+/// programs recognize a server that lacks the operation.
 fn refusal(call: &Call, error: &Error, advice: &str) -> Error {
     let name = if call.echoes_protections { error.name(Dialect::DynamoDb) } else { "UnknownOperationException" };
     Error::new(name, format!("{}{advice}", error.message()))
@@ -140,7 +141,7 @@ async fn replace_policy(db: &Database, call: &Call, name: &str, policy: Option<S
     Ok(previous.lock().take())
 }
 
-/// A digest, because putting the same policy again must keep its revision.
+/// A policy's `RevisionId`. It is a digest, because putting the same policy again must keep its revision.
 fn revision(policy: &str) -> String {
     u128::from_be_bytes(Md5::digest(policy).into()).to_string()
 }

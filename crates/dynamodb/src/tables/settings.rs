@@ -39,7 +39,8 @@ pub(super) fn apply(table: &mut Table, params: Params<'_>, is_provisioned: bool,
             ));
         }
     };
-    // These limits end with on-demand billing, and clients send no request to remove them.
+    // Clear `OnDemandThroughput` on a switch to provisioned billing. Clients expect that, and do not remove it
+    // themselves.
     if was_on_demand && is_provisioned {
         table.pricing.on_demand = [None; 2];
         table.indexes.iter_mut().for_each(|index| index.pricing.on_demand = [None; 2]);

@@ -1,9 +1,10 @@
 //! Measures a table and its indexes with a bounded number of reads. No row holds a size, because every write would
 //! conflict on it.
 //!
-//! A sample of each section gives the mean size of its rows, and a few pages without values count them. Partitions lie in
-//! the order of a hash, so the hash at which the count ends says which part of the table it has covered. An index often has
-//! too few partitions for that, so a large one gets the share of the table's sample that has its keys.
+//! For the items and for each index, a sample gives the mean size of a row, and a few pages without values count the
+//! rows. Partitions are ordered by a hash, so the hash at which the count stops shows what fraction of the table it has
+//! covered. An index often has too few partitions for that. A large one is estimated from the fraction of sampled items
+//! that have its key attributes.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::rows::{self, PARTITION_BYTES};
 use crate::table::{Index, Table};
 
 const SAMPLE: ScanLimits = ScanLimits { rows: 500, bytes: 256 << 10 };
-/// How many pages are read, including the sample, and the rows of one that is only counted.
+/// The number of pages to read, including the sample, and the row limit of each page that is only counted.
 const ITEM_PAGES: (usize, u64) = (6, 50_000);
 const INDEX_PAGES: (usize, u64) = (2, 10_000);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,10 +44,11 @@ pub(super) async fn measure(db: &Database, call: &Call, table: &Table, snapshot:
     let reader = call.session.reader(keyspace, Some(TIMEOUT)).at(snapshot);
     let mut tallies = vec![Tally::new(table, None)];
     tallies.extend(table.indexes.iter().map(|index| Tally::new(table, Some(index))));
-    // The sections take turns, so that the count of a large one cannot use up the time of the others.
+    // Read one page of every section per round, so that a large one cannot use up the time of the others.
     while tallies.iter().any(Tally::wants_more) {
         let reads = tallies.iter_mut().filter(|tally| tally.wants_more()).map(|tally| tally.read(reader));
-        // Clients need the definition to use any item, so it must not depend on every group of the table.
+        // Settle for a rough estimate after an error. Clients call `DescribeTable` before they use any item, so it must
+        // work even if one of the table's Raft groups is down.
         if let Some(error) = join_all(reads).await.into_iter().find_map(Result::err) {
             tracing::debug!(table = table.name, %error, "estimating a table's size from an incomplete read");
             break;
@@ -62,7 +64,7 @@ fn sizes(items: &Tally, indexes: &[Tally]) -> Vec<Size> {
     [total].into_iter().chain(indexes).collect()
 }
 
-/// Zero if the denominator is.
+/// `value * numerator / denominator`, or zero if the denominator is zero.
 fn scale(value: u64, numerator: u64, denominator: u64) -> u64 {
     let scaled = (u128::from(value) * u128::from(numerator)).checked_div(denominator.into()).unwrap_or(0);
     scaled.min(i64::MAX as u128) as u64
@@ -111,7 +113,8 @@ impl<'a> Tally<'a> {
         let limits = if count_only { ScanLimits { rows: self.page_rows, bytes: 0 } } else { SAMPLE };
         let page = reader.page(&mut ScanPageRequest { count_only, limits, ..reader.scan(unread) }).await?;
         page.entries.iter().try_for_each(|entry| self.add_sample(entry))?;
-        // A sample is too short to extrapolate from, so the count covers its rows again.
+        // Do not advance past a partial sample. It is too short to extrapolate from, so the next page counts its rows
+        // again.
         if page.entries.is_empty() || page.end.is_none() {
             self.advance(page.count, page.end);
         }
@@ -128,7 +131,8 @@ impl<'a> Tally<'a> {
         Ok(())
     }
 
-    /// Adds a page. If it lay within one partition, skips the rest of that, since one hash says nothing about the others.
+    /// Adds a counted page. If it lay within one partition, skips the rest of that partition, because extrapolation
+    /// needs progress through the hashes.
     fn advance(&mut self, count: u64, end: Option<Bytes>) {
         self.counted += count;
         self.unread = self.unread.take().zip(end).and_then(|(unread, end)| {
@@ -144,7 +148,7 @@ impl<'a> Tally<'a> {
 
     fn extrapolate(&self) -> u64 {
         let Some(unread) = &self.unread else { return self.counted };
-        // A page can end at any key, such as a range's boundary.
+        // Pad the hash with zeros: a page can end at a shorter key, such as a range's boundary.
         let position = std::array::from_fn(|n| unread.start().get(self.prefix_bytes + n).copied().unwrap_or(0));
         scale(self.counted, 1 << u32::BITS, u32::from_be_bytes(position).into())
     }

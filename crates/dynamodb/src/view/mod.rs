@@ -1,4 +1,5 @@
-//! Tables as objects, and their items as entries.
+//! Lists, reads and reverts tables for `drover objects`, `drover revert` and the console. A table is an object, and its
+//! items are the entries.
 
 mod revert;
 
@@ -18,7 +19,7 @@ use crate::table::{KeyAttribute, Table};
 use crate::write::item_of;
 use crate::{names, rows};
 
-/// Each name takes two requests.
+/// The most tables in one page of a listing. It is low because each takes two requests.
 const PAGE_NAMES: usize = 128;
 
 /// The view of a DynamoDB keyspace.
@@ -132,7 +133,7 @@ async fn items(txn: &mut Txn, table: &Table, cursor: Option<Bytes>, limit: usize
     let (rows, rest) = txn.page(range, false, limit).await?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for (key, row) in rows {
-        // JSON can be much larger than the rows.
+        // Limit the page by the size of its JSON, which can be much larger than the rows.
         if bytes >= PAGE_BYTES {
             return Ok((entries, Some(key)));
         }
@@ -155,7 +156,8 @@ fn key_of(table: &Table, row: &Row) -> Result<Bytes> {
     Ok(serde_json::to_vec(&item).expect("all maps have string keys").into())
 }
 
-/// The row of a key in JSON. A bare string or integer takes its type from the table. Other numbers could be rounded.
+/// The row key for an item's key in JSON. A plain string or integer takes its type from the key schema. Other numbers
+/// need DynamoDB's typed form, because parsing them as floats could round them.
 fn item_row(table: &Table, key: &[u8]) -> Result<Bytes> {
     let parse = || {
         let mut given: Map<String, Value> = serde_json::from_slice(key).ok()?;
@@ -170,7 +172,7 @@ fn item_row(table: &Table, key: &[u8]) -> Result<Bytes> {
         let item = item_from_json(&typed.collect::<Option<Value>>()?).ok()?;
         table.row(None, &item).filter(|_| given.is_empty())
     };
-    // The longest key fits even if every byte is escaped.
+    // Bound the input before parsing it. The longest valid key fits even if every byte is escaped.
     (key.len() <= 32 << 10).then(parse).flatten().ok_or_else(|| {
         let form: Value = table.key.attributes().map(|key| (&key.name, json!({&key.type_name: "..."}))).collect();
         invalid(format!("the item's key does not fit table {}; write it like {form}", table.name))

@@ -1,7 +1,8 @@
 //! Reverts a table item by item. A step compares one page of two snapshots, and writes it in one transaction.
 //!
-//! That transaction validates the definition, so it needs no lease. Of the items it validates only those that it writes.
-//! A client's write makes an item newer, so each item causes at most one conflict.
+//! That transaction validates the table's definition, so it needs no lease. Of the items it validates only those that
+//! it writes. Each item causes at most one conflict: once a client has written it, it is newer than the revert's
+//! cutoff, and the retry skips it.
 
 use bytes::Bytes;
 use drover_adapter::survey::{self, Pairs, Position};
@@ -20,7 +21,8 @@ use crate::write::item_of;
 const CHUNK_ITEMS: usize = 16;
 
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
-    // The snapshot that the old one is compared with. A copy has none, and only looks at the old one again.
+    // Choose the snapshot to compare the old one with. A copy under a new name compares nothing, so the old snapshot
+    // stands in.
     let mut later = if revert.rename.is_some() { revert.old.clone() } else { revert.target.clone() };
     if revert.rename.is_none() && !revert.is_in_place() {
         later.at = Box::pin(later.session.timestamp(None)).await?;
@@ -59,7 +61,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 struct Batch {
     revert: Revert,
     old: Table,
-    /// Only known in place.
+    /// The table's definition at the cutoff. Known only if the source and the target are the same keyspace and name.
     at_cutoff: Option<Table>,
     /// The table to write.
     name: String,
@@ -81,7 +83,8 @@ impl Command<Page<RevertedObject>> for Batch {
 }
 
 impl Batch {
-    /// Finds or creates the table that takes the items, if there may be one.
+    /// Finds or creates the table to write the items to. Returns `None` for the table, with a report of why, if the
+    /// revert must skip it.
     async fn open(&self, txn: &mut Txn) -> Result<(Option<Table>, Option<RevertedObject>)> {
         let Self { revert, old, at_cutoff, name, .. } = self;
         let refuse = |outcome, note| Ok((None, Some(report(old, outcome, note))));
@@ -116,7 +119,8 @@ impl Batch {
         Ok((Some(table), note.map(|note| report(old, RevertOutcome::Lost, &note))))
     }
 
-    /// A copy under another name is of one time, so a revert to another time must not continue it.
+    /// The value for [`Table::restored_from`]. For a copy under a new name it includes the snapshot's time, so that a
+    /// revert to another time does not resume this copy.
     fn origin(&self) -> u64 {
         self.old.generation ^ self.revert.rename.as_ref().map_or(0, |_| self.revert.old.at.raw())
     }
@@ -136,7 +140,7 @@ impl Batch {
         table
     }
 
-    /// Returns the first item that did not fit.
+    /// Reverts the items. If the transaction fills up, returns the key suffix of the first one that is left.
     async fn write_items(
         &self,
         txn: &mut Txn,
@@ -191,7 +195,7 @@ fn row_in(table: &Table, suffix: &[u8]) -> Bytes {
     [&table.prefix(None)[..], suffix].concat().into()
 }
 
-/// Equal items have equal bytes.
+/// The encoded item. The encoding is canonical, so comparing bytes compares items.
 fn value(row: &Option<Row>) -> Option<&Bytes> {
     row.as_ref().map(|row| &row.value)
 }

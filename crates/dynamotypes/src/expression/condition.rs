@@ -134,6 +134,6 @@ impl Operator {
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
-    // The search would preprocess all of `part`, however small the item is.
+    // Check the lengths first, because the search would preprocess all of `part` even for a small item.
     part.len() <= bytes.len() && memchr::memmem::find(bytes, part).is_some()
 }

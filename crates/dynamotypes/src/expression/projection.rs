@@ -20,7 +20,7 @@ impl Projection {
 
     /// The selected part of `item`. Missing paths are left out, and elements of a list keep their order.
     pub fn apply(&self, item: &Item) -> Item {
-        // `AttributesToGet` has no limit, so the item must bound the work.
+        // Iterate over the item instead of the paths, because `AttributesToGet` may name any number of attributes.
         let paths = item.keys().flat_map(|name| {
             let first = self.paths.partition_point(|path| *path.attribute < **name);
             self.paths[first..].iter().take_while(move |path| *path.attribute == **name)
@@ -63,7 +63,7 @@ pub(super) fn assemble(leaves: Vec<(&Path, &Value)>) -> Item {
     attributes.map(|leaves| (leaves[0].0.attribute.to_string(), subtree(leaves, 0))).collect()
 }
 
-/// The paths of `leaves` agree in their first `depth` steps.
+/// Builds the value that contains `leaves`, whose paths agree in their first `depth` steps.
 fn subtree(leaves: &[(&Path, &Value)], depth: usize) -> Value {
     let (path, value) = leaves[0];
     if path.steps.len() == depth {

@@ -51,7 +51,7 @@ impl Update {
     pub fn apply(&self, old: &Item) -> Result<Item> {
         let changes = self.changes(old)?;
         let mut new = old.clone();
-        // This check comes first, so that no path leads into an element that the update appends.
+        // Check all paths before changing anything, so that none can lead into an element that this update appends.
         for (path, _) in &changes {
             slot(path, &mut new)?;
         }

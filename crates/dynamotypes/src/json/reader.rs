@@ -1,4 +1,5 @@
-//! Reads values from a tree or straight from text. A tree of many small values is twenty times as large as the values.
+//! Reads attribute values from parsed JSON or directly from its text. The latter saves memory: a JSON tree of many
+//! small values is twenty times as large as the values.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -34,15 +35,16 @@ pub(super) enum Shape {
     Ss,
     Ns,
     Bs,
-    /// As a field's name, any other.
+    /// An object that names a type, such as `{"N": "1"}`. Unknown field names also deserialize to this variant.
     #[serde(other)]
     Typed,
 }
 
 struct State {
-    /// Containers and their elements use this up, so memory stays in proportion to the limit on the size.
+    /// What is left of the size limit. Containers and their elements count against it while they are read, so oversized
+    /// input fails before it takes much memory.
     spare_bytes: Cell<usize>,
-    /// Why the reader stopped. A deserializer's own errors cannot carry it.
+    /// Why the reader stopped. It is kept here because serde's error type cannot carry it.
     error: Cell<Option<Error>>,
 }
 

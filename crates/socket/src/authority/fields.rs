@@ -1,14 +1,16 @@
 //! Overwrites the value of `:authority` in an HPACK block (RFC 7541), without decoding any string.
 //!
-//! The new value decodes to no more characters than any part of a URI with that encoded length. The server's dynamic
-//! table therefore evicts no entry before the client's does, and since indexes count from the newest entry, each still
-//! names the same field. A value whose *name* is such an index is left alone.
+//! The replacement has the same encoded length, and decodes to no more characters than the original. That keeps HPACK's
+//! dynamic tables compatible: the server evicts no entry before the client does, and since indexes count from the
+//! newest entry, each still names the same field. A value is not rewritten if its *name* is an index into the dynamic
+//! table.
 
 const NAME: &[u8] = b":authority";
 const HUFFMAN_NAME: &[u8] = b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f";
 /// The index of the name in the static table.
 const NAME_INDEX: u8 = 1;
-/// Go sends an empty authority as this byte, and as its last pseudo-header, so an ordinary field can take its place.
+/// The indexed field `:authority` with an empty value. One byte leaves no space for a value, so it is replaced with an
+/// empty `via` header. That is valid because Go, which sends it, puts it last among the pseudo-headers.
 const EMPTY_AUTHORITY: u8 = 0x80 | NAME_INDEX;
 const EMPTY_VIA: u8 = 0x80 | 60;
 /// The length of the Huffman code of `~`. No character of a URI has a longer one.
@@ -16,7 +18,7 @@ const TILDE_BITS: usize = 13;
 /// `h2` refuses an integer with more bits after its prefix.
 const INTEGER_BITS: u32 = 28;
 
-/// What the next byte of a block belongs to.
+/// The parser's state: what the next byte of the header block belongs to.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Fields {
     #[default]

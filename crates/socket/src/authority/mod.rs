@@ -45,7 +45,7 @@ impl<S> AnyAuthority<S> {
     }
 }
 
-/// A position in the client's bytes.
+/// The frame parser's position in the bytes from the client.
 #[derive(Default)]
 struct Frames {
     /// The first `header_bytes` of the next frame's header.

@@ -30,7 +30,7 @@ const OPERATORS: [&str; 13] = [
     "BEGINS_WITH",
 ];
 
-/// SDKs send `value` and `exists` only in `Expected`.
+/// A `Condition` or an `ExpectedAttributeValue` of the legacy API. Only the latter has `value` and `exists`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Comparison<'a> {

@@ -11,7 +11,7 @@ use crate::error::{Error, Result, excerpt, invalid_parameter};
 use crate::expression::path::Path;
 use crate::{Value, json};
 
-/// What each name and each value counts besides its size.
+/// The overhead that each name and each value adds towards the size limit.
 const MEMBER_BYTES: usize = 8;
 
 pub(super) struct Input {
@@ -73,7 +73,7 @@ fn for_each<'a>(text: &'a str, is_list: bool, each: Each<'a, '_>) -> Result<()> 
 struct Members<'a, 'f> {
     each: Each<'a, 'f>,
     is_list: bool,
-    /// A deserializer's own errors cannot carry it.
+    /// The error from `each`. It is kept here because serde's error type cannot carry it.
     error: Option<Error>,
 }
 

@@ -1,4 +1,5 @@
-//! Translates the parameters that predate expressions to the trees of expressions.
+//! Translates DynamoDB's legacy parameters, such as `Expected` and `AttributeUpdates`, to the syntax trees that
+//! expressions use.
 //!
 //! A name is always a top-level attribute, even if it has dots or is a reserved word. Parameters with values arrive as
 //! JSON text, because they can be as large as an item. Each function fails if its parameter is invalid or too large.
@@ -50,7 +51,7 @@ pub fn condition(text: &str, join: Join) -> Result<Option<Condition>> {
 
 /// Translates `KeyConditions`.
 pub fn key_condition(text: &str) -> Result<KeyCondition> {
-    /// Of a global index.
+    /// The most that a global index can have: four in the partition key, and four in the sort key.
     const MAX_KEY_ATTRIBUTES: usize = 8;
     let nodes = Vec::from_iter(Input::attributes(text, Comparison::translate)?.into_values());
     if nodes.len() > MAX_KEY_ATTRIBUTES {

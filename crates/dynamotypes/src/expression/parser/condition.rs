@@ -111,7 +111,7 @@ impl Parser<'_> {
             let reason = "The IN operator is provided with too many operands";
             return Err(invalid(format!("{reason}; number of operands: {}", listed.len())));
         }
-        // Otherwise every two bytes of text could cost a comparison of large values.
+        // Drop duplicate choices. Otherwise every two bytes of the expression could cost a comparison of large values.
         let mut choices = Vec::new();
         for choice in listed {
             if !choices.iter().any(|earlier| choice.repeats(earlier)) {
@@ -129,7 +129,7 @@ fn join(mut nodes: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Node {
     if nodes.len() == 1 { nodes.remove(0) } else { operator(nodes) }
 }
 
-/// Tells `(a) = b` from `(a = b)`.
+/// Whether `token` is a comparison operator. After parentheses, that tells `(a) = b` from `(a = b)`.
 fn follows_operand(token: &str) -> bool {
     token.starts_with(['=', '<', '>']) || token.eq_ignore_ascii_case("BETWEEN") || token.eq_ignore_ascii_case("IN")
 }
