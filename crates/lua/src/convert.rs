@@ -52,7 +52,8 @@ impl IntoLua for Nested {
     }
 }
 
-/// Copies values out of the heap. It counts their size, because a table can contain one value many times.
+/// Copies values out of the Lua heap. It limits their total size, because a small table can reference one large value
+/// many times.
 pub struct Exporter<'a> {
     state: &'a State,
     bytes: usize,

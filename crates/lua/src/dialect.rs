@@ -1,6 +1,6 @@
 //! Rewrites the text of a script where Luau would read it differently from Lua 5.1. Its lines keep their numbers.
 
-/// Keeps `select` within reach if the script uses that name for something else.
+/// Saves `select` under another name for the inserted code, in case the script shadows it.
 const BIND_SELECT: &str = "local __select = select;";
 const FILLED_ARG: &str = " local arg = {n = __select('#', ...), ...};";
 const NIL_ARG: &str = " local arg;";

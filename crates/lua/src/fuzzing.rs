@@ -51,7 +51,8 @@ pub fn sources() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Checks that a decoded value encodes to something that decodes. Only a key that is nested too deeply is lost.
+/// Checks that a decoded value can be encoded and decoded again. The one allowed failure is a table key that is nested
+/// so deeply that it encodes as nil.
 fn round_trip(functions: &str, input: &[u8]) -> bool {
     let script = format!(
         "local decode, encode = {functions}

@@ -16,7 +16,7 @@
 //!
 //! # Invariants
 //!
-//! - A run leaves nothing for the next one. Every table that a global reaches is read-only.
+//! - No state carries over from one run to the next. Every table that a global reaches is read-only.
 //! - A script cannot catch an [`Abort`]. Once one is recorded, every function call and every loop fails.
 //! - Only bytecode that this crate has compiled is loaded.
 

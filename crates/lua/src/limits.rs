@@ -24,13 +24,13 @@ pub(crate) struct Limits {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Abort {
-    /// The thread's CPU time, without that of the commands.
+    /// It exceeded the limit on CPU time, which excludes the time of its Redis commands.
     #[error("the script used more than {0:?} of CPU time")]
     Time(Duration),
-    /// The heap, or one value outside it.
+    /// It exceeded the limit on the heap, or on one value that is built outside it.
     #[error("the script needs too much memory")]
     Memory,
-    /// The stack.
+    /// It overflowed the stack.
     #[error("the script nests calls or values too deeply")]
     Depth,
     /// A match that is too deep, or has a step that could run for too long.
@@ -68,7 +68,8 @@ impl Abort {
 pub(crate) struct Meter {
     limits: Limits,
     cpu_deadline: Cell<Duration>,
-    /// The limit cannot be reached before this. Reading the CPU clock takes a system call.
+    /// The earliest time at which the CPU limit could be reached. The CPU clock is not read before then, because that
+    /// takes a system call.
     next_check: Cell<Instant>,
     abort: RefCell<Option<Abort>>,
 }

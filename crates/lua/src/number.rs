@@ -25,7 +25,7 @@ fn trim_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
-/// A cast on x86-64, which gives the lowest integer for any number that is out of range.
+/// Converts as a C cast does on x86-64, which gives the lowest integer for any number that is out of range.
 pub fn truncate(number: f64) -> i64 {
     if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }

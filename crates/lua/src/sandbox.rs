@@ -21,7 +21,8 @@ use crate::{Abort, bit, json, msgpack, random, sha1_hex, source, structs};
 const DEFAULT_HEAP_BYTES: usize = 64 << 20;
 /// A machine that keeps more than this between runs is replaced, together with its compiled scripts.
 const RETAINED_BYTES: usize = 8 << 20;
-/// More than the number of the prelude's frames between an error and the script's own code.
+/// How many stack frames are searched for the script's line after an error. It must exceed the depth of the prelude's
+/// own calls.
 const PRELUDE_FRAMES: usize = 8;
 
 /// Runs a script's command, which is never empty. The flag says whether the script chose RESP3. `None` aborts the script.
@@ -77,10 +78,10 @@ fn classify(error: mlua::Error) -> Abort {
 struct Machine {
     lua: Lua,
     state: Rc<State>,
-    /// The two results of the prelude.
+    /// What `prelude.lua` returns: the globals of scripts, and the function that runs one.
     globals: Table,
     run: Function,
-    /// By source text.
+    /// The compiled scripts, by source text.
     functions: HashMap<Vec<u8>, Function>,
     source_bytes: usize,
 }

@@ -5,7 +5,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::dialect;
 
-/// The compiler cannot be interrupted, and allocates outside the heap. This bounds both.
+/// The longest script. It bounds the compiler's time and memory, which the sandbox's limits do not cover.
 const MAX_BYTES: usize = 256 << 10;
 
 /// The name of a script, and the result of `redis.sha1hex`.
@@ -66,8 +66,8 @@ fn split_shebang(source: &[u8]) -> Result<(Writes, &[u8]), String> {
 
 /// Returns bytecode, or a message without an error code.
 pub(crate) fn compile(source: &[u8]) -> Result<Vec<u8>, String> {
-    // The optimizer would bypass the prelude's functions, and can fold a short text into gigabytes of constants. A
-    // comment before the first statement could turn it on.
+    // Keep the optimizer off: it would bypass the prelude's functions, and can fold a short text into gigabytes of
+    // constants. The leading `do end` stops a script from turning it on with a comment before its first statement.
     let text = [b"do end ", &dialect::to_luau(split_shebang(source)?.1)[..]].concat();
     Compiler::new().set_optimization_level(0).compile(text).map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } => {

@@ -15,14 +15,16 @@ use drover_keys::Interval;
 use crate::rows::{self, Kind, Map, Span, damaged};
 use crate::{Context, Db, Error, Reply, Result, dispatch, glob};
 
-/// One sample's search for a pattern ends after this many pages, or once it has read the types of a page's worth of keys.
+/// The most pages that one sample scans for a pattern. It stops earlier once it has `PAGE_ROWS` matches.
 const SEARCH_PAGES: usize = 32;
 const PAGE_ROWS: usize = 1024;
 const MAX_NAME_BYTES: usize = 256;
-/// If a group's lag is unknown, this many entries are read to find it, and a stream of at most this many is counted.
+/// Limits on computing a group's lag when `XINFO` does not know it. If the group has read fewer than `READ_ENTRIES`,
+/// those are counted. Otherwise the unread ones are, in a stream of at most `COUNTED_ENTRIES`.
 const READ_ENTRIES: usize = 256;
 const COUNTED_ENTRIES: u64 = 1_000_000;
-/// An id from before streams existed, in 2017, is a client's counter and not a time.
+/// The lowest entry id that is taken for a time. Streams did not exist before 2017, so a lower id is a client's own
+/// counter.
 const EARLIEST_ID_MS: u64 = 1_500_000_000_000;
 
 /// A depth, and the age of the oldest entry in milliseconds.
@@ -43,7 +45,7 @@ struct Sampler<'a> {
     /// Each pattern, and what remains of its search.
     searches: Vec<(&'a str, Option<Interval>)>,
     limit: usize,
-    /// One name beyond the limit shows that there are more.
+    /// The queues found so far. It keeps one more than `limit`, to detect that the report is incomplete.
     names: BTreeSet<String>,
 }
 
@@ -75,7 +77,7 @@ impl Sampler<'_> {
     }
 }
 
-/// Continues a search, or starts the next one.
+/// Scans some more keys for queues that match `pattern`. Starts from the beginning if the last search has finished.
 async fn search(db: &mut Db<'_>, pattern: &[u8], rest: &mut Option<Interval>) -> Result<Vec<String>> {
     let mut range = rest.take().or_else(|| match glob::literal_prefix(pattern) {
         name if name == pattern => Some(Interval::point(rows::head_key(&name))),
@@ -105,7 +107,8 @@ async fn measure(db: &mut Db<'_>, name: &[u8]) -> Result<Option<Backlog>> {
     Ok(Some((count(&call(db, &[command, name]).await?).ok_or_else(damaged)?, None)))
 }
 
-/// The entries that the slowest group has not acknowledged. Without groups, the stream does not know what was read.
+/// Measures the entries that the slowest consumer group has not acknowledged. Without groups nothing records what was
+/// read, so all entries count.
 async fn measure_stream(db: &mut Db<'_>, name: &[u8]) -> Result<Backlog> {
     let stream = Map::open(db, name, Kind::Stream).await?;
     let Reply::Array(groups) = call(db, &[b"XINFO", b"GROUPS", name]).await? else { return Err(damaged()) };

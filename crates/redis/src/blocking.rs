@@ -1,7 +1,8 @@
 //! Commands that wait for data.
 //!
-//! A command first runs like any other. If it finds nothing, it [waits](Store::wait) for the heads of its keys, from the
-//! snapshot of that run. A timeout, `CLIENT UNBLOCK` or a disconnection ends the wait unless a commit is in flight.
+//! A command first runs like any other. If it finds nothing, it [waits](Store::wait) for the metadata rows of its keys,
+//! from the snapshot of that run. A timeout, `CLIENT UNBLOCK` or a disconnection ends the wait unless a commit is in
+//! flight.
 
 use std::future::pending;
 use std::pin::pin;
@@ -25,7 +26,7 @@ use crate::forward::{self, Unit, Waiter};
 use crate::rows::{Head, Kind, head_key, head_keys};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, table};
 
-/// What a client that has left gets. A null would report a timeout.
+/// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
@@ -49,7 +50,7 @@ async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
     Ok(wait(client, store, snapshot, again, stop).await?.unwrap_or(reply))
 }
 
-/// Also returns the database if it exists, and the snapshot.
+/// Runs the command once, without waiting. Returns the database if it exists, the result, and the snapshot's timestamp.
 async fn try_once(client: &Client, first: &First) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
     let session = client.session()?;
     let Some(store) = client.node.databases.existing(client.db).await? else {
@@ -87,7 +88,8 @@ async fn wait(
             None => store.wait(session, rows.clone(), after, class, again.clone()),
         };
         let done = match waiting?.until(&mut stop).await {
-            // A waiter shares an ordinary transaction. Only a job can have the large one.
+            // A waiter runs in an ordinary transaction. Submit the command as a job, which can use the large
+            // transaction.
             Err(error) if error.reason == Reason::BatchTooLarge => {
                 let (reads, writes) = table::resolve(&again.first.command)?.rows(&again.first.command);
                 store.run_one(session, Job::new(reads, writes, again.clone())).await?
@@ -113,7 +115,8 @@ async fn created(client: &Client) -> Arc<Store> {
     }
 }
 
-/// Counts the client as blocked until it must stop waiting, and returns its reply.
+/// Marks the client as blocked until a timeout, `CLIENT UNBLOCK` or a disconnection, and returns the reply for that
+/// event.
 async fn stopped(client: &Client, deadline: Option<Instant>) -> Reply {
     let mut blocked = client.blocked();
     let timeout = async {
@@ -129,7 +132,7 @@ async fn stopped(client: &Client, deadline: Option<Instant>) -> Reply {
     }
 }
 
-/// The reply of a first run, and what the command would rather wait for.
+/// The reply of a command's first run and, if it found nothing, what it should wait for instead of sending that reply.
 type Attempt = (Reply, Option<Blocked>);
 
 #[derive(Clone)]
@@ -143,7 +146,8 @@ struct First {
 impl Command<Attempt> for First {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Attempt>> {
         Box::pin(async move {
-            // Withdrawing the job instead would lose the reply of a commit in flight when the node stops.
+            // Check for a disconnection here, instead of dropping the job's future. A stopping node also cancels
+            // `left`, and must still deliver the reply of a commit in flight.
             if self.left.is_cancelled() {
                 return Ok((NO_REPLY, None));
             }
@@ -155,7 +159,7 @@ impl Command<Attempt> for First {
         })
     }
 
-    /// `XREAD` writes nothing, and so stays here.
+    /// Only commands that write are forwarded, which excludes `XREAD`.
     fn portable(&self) -> Option<&dyn Portable> {
         table::resolve(&self.command).is_ok_and(|spec| spec.is_write()).then_some(self)
     }
@@ -186,7 +190,7 @@ struct Again {
     retry: Retry,
 }
 
-/// Each later run of a command. Unlike the first, it ignores keys of other types, unless it reads for a group.
+/// Runs a blocked command again. Unlike the first run, it ignores keys of the wrong type, except in `XREADGROUP`.
 #[derive(Clone)]
 pub(crate) struct Retry {
     command: Vec<Bytes>,
@@ -229,7 +233,7 @@ impl Retry {
             return Ok(db.blocked.take().is_none().then_some(reply));
         }
         let Some(ready) = heads.iter().position(has_kind) else { return Ok(None) };
-        // The pop stops at its first key that exists.
+        // Move the ready key to the front. The pop uses the first key that exists, which might have another type.
         let mut command = self.command.clone();
         command.swap(self.keys_at, self.keys_at + ready);
         dispatch::call(db, &command).await.map(Some)

@@ -52,7 +52,8 @@ pub(crate) enum ReplyMode {
 }
 
 impl ReplyMode {
-    /// Moves past a reply, and returns whether to send it. Confirmations of subscriptions are always sent.
+    /// Advances the mode by one reply, and returns whether to send that reply. Confirmations of subscriptions are
+    /// always sent.
     pub fn passes(&mut self, reply: &Reply) -> bool {
         let next = match *self {
             Self::SkipTwo => Self::SkipOne,
@@ -105,7 +106,7 @@ impl Client {
     pub async fn authenticate(&self, token: Option<&[u8]>) -> Result<Option<Session>> {
         let credentials = match token {
             Some(token) => self.info.credentials().with_token(token),
-            // This is the usual start of a connection, and must not count as a denial.
+            // Most connections have no credentials until `AUTH`. Do not record that as a denial.
             None if self.info.enforces && self.info.subject.is_none() => return Ok(None),
             None => self.info.credentials(),
         };
@@ -145,7 +146,7 @@ impl Drop for Client {
     }
 }
 
-/// A client's wait in a blocking command.
+/// Marks a client as blocked in the registry until it is dropped.
 pub(crate) struct Blocked {
     entry: Arc<Entry>,
     unblocked: oneshot::Receiver<Option<Reply>>,

@@ -1,4 +1,5 @@
-//! Notices that the node has lost its cluster. Waiting clients and load balancers could not tell otherwise.
+//! Detects that the node is cut off from its cluster. Blocked clients, subscribers and load balancers would otherwise
+//! not notice.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -8,7 +9,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::{Error, Node, Result};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// These outlast an election. Unlike a time limit, a pause of the process does not reach them.
+/// The node counts as cut off after this many failed probes in a row, which take longer than an election. Counting
+/// probes instead of time keeps a pause of the process from triggering it.
 const MAX_FAILURES: u32 = 5;
 const CUT_OFF: Error = Error::fixed("TRYAGAIN this node cannot reach its cluster; use another node");
 
@@ -29,7 +31,8 @@ impl Contact {
             let failures = if is_reached { 0 } else { self.0.load(Ordering::Relaxed).saturating_add(1) };
             self.0.store(failures, Ordering::Relaxed);
             if failures >= MAX_FAILURES {
-                // A client of Sentinel mode asks for the master only when it connects.
+                // In Sentinel mode, close every connection once, because clients ask for the master only when they
+                // connect.
                 let closes_all = failures == MAX_FAILURES && node.sentinel.is_used();
                 for entry in
                     node.clients.open().iter().filter(|entry| closes_all || entry.is_blocked() || entry.is_subscriber())

@@ -1,9 +1,10 @@
 //! The options and cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
 //!
-//! Clients expect a cursor to be a number, so the position is a row, from which any node can continue:
+//! Clients expect a cursor to be a number, so the scan position is stored in a row under a random number. Any node can
+//! continue from it:
 //!
 //! ```text
-//! 00 00 'c' | cursor (8, BE)  ->  memcomparable(user) | memcomparable(head key, or nothing for SCAN) | position
+//! 00 00 'c' | cursor (8, BE)  ->  memcomparable(user) | memcomparable(metadata row key, or nothing for SCAN) | position
 //! ```
 
 use std::ops::{ControlFlow, Range};
@@ -15,7 +16,7 @@ use drover_keys::memcomparable;
 use crate::rows::{Kind, Map, Span, common_bytes, head_key};
 use crate::{Args, Db, Error, Reply, Result, glob};
 
-/// JavaScript and Lua can convert these to a number and back.
+/// The range of cursor numbers. JavaScript and Lua can parse and print these without losing digits.
 const IDS: Range<u64> = 1 << 32..1 << 46;
 const TTL_MS: u64 = 3_600_000;
 /// Each page but the last costs a write, so `COUNT` is raised to this.
@@ -23,7 +24,7 @@ const MIN_COUNT: usize = 128;
 const MAX_COUNT: usize = 4096;
 const PAGE_BYTES: usize = 1 << 20;
 const MAX_PATTERN_BYTES: usize = 4096;
-/// A match that may take more steps lets other tasks run.
+/// The task yields before a match that may take more steps than this.
 const LONG_MATCH_STEPS: usize = 1 << 16;
 
 /// A glob pattern of limited length.
@@ -81,7 +82,7 @@ impl<'a> Options<'a> {
 /// The cursor that a client sent.
 pub(crate) struct Cursor {
     id: u64,
-    /// The user and the scanned key, as the row starts with them.
+    /// The encoded user and scanned key. The cursor is valid only if its row's value starts with them.
     owner: Vec<u8>,
 }
 
@@ -146,7 +147,7 @@ pub(crate) async fn scan_map(
         let (mut page, mut page_bytes) = (Vec::<(Bytes, Bytes)>::new(), 0);
         let mut visit = |element: Bytes, value: &Bytes| {
             if page.len() == count || page_bytes >= PAGE_BYTES {
-                // The shortest position that is after the page, since an element can fill a row.
+                // Store only enough of the next element to sort after this page, since the whole one may not fit a row.
                 let shared = page.last().map_or(0, |(last, _)| common_bytes(last, &element[prefix.len()..]));
                 next = Some(element.slice(..=prefix.len() + shared));
                 return ControlFlow::Break(());
@@ -162,7 +163,8 @@ pub(crate) async fn scan_map(
             }
         }
     }
-    // Only the last page validates the key. The others write a cursor, and would conflict with every change to it.
+    // Only the last page adds the key to the read set. The others write a cursor, so their commit would conflict with
+    // every change to the key.
     if next.is_none() {
         db.head(name).await?;
     }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::{Node, Result, backlog, forward, rows};
 
 pub(crate) const COUNT: u8 = drover_protocols::REDIS.databases;
-/// Stands for a keyspace that does not exist yet, which only the grants on all keyspaces cover.
+/// A placeholder id for checking grants on a database that does not exist yet. Only a grant on all keyspaces covers it.
 pub(crate) const NEW_KEYSPACE: KeyspaceId = KeyspaceId(u32::MAX);
 
 pub(crate) struct Databases {

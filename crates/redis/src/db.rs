@@ -1,4 +1,4 @@
-//! All that a data command can reach.
+//! The environment of a data command: its transaction, and a few facts about its connection.
 
 use std::sync::Arc;
 use std::time::Duration;

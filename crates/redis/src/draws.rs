@@ -1,7 +1,8 @@
 //! Random choices for `SPOP` and `RANDOMKEY`, at a cost that does not grow with the number of candidates.
 //!
-//! A fair choice must scan all candidates. Each scan therefore draws one in [`SPARE_RATIO`] for the next commands, which
-//! check that those still exist. A scan that runs out of time is resumed by the next one, so none are passed over.
+//! A fair choice must scan all candidates. Each scan therefore also caches one in [`SPARE_RATIO`] of them as *spare
+//! draws*. Later commands use those, after checking that they still exist. A scan that runs out of time is resumed by
+//! the next one, so none are passed over.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use crate::Db;
 
 const SPARE_RATIO: usize = 128;
 const SCAN_TIME: Duration = Duration::from_secs(1);
-/// A new candidate has no chance until the spare draws are used up, or this old.
+/// How long spare draws are kept. A newly added candidate cannot be chosen until they are used up or expire.
 const MAX_AGE: Duration = Duration::from_secs(10);
 /// The memory of a node's spare draws, and of one draw besides its bytes.
 const CACHE_BYTES: usize = 16 << 20;
@@ -24,7 +25,7 @@ const ITEM_BYTES: usize = 64;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Source {
     Keys(KeyspaceId),
-    /// By the set's generation.
+    /// The members of the set with this generation.
     Members([u8; 8]),
 }
 
@@ -84,7 +85,7 @@ pub(crate) struct Sampler {
     started: Instant,
     seen: usize,
     items: Vec<Bytes>,
-    /// One of all candidates, in case no other is drawn.
+    /// A reservoir sample of one candidate, which is used if no other is drawn.
     reservoir: Option<Bytes>,
 }
 
@@ -100,7 +101,7 @@ impl Sampler {
         self.seen > 0 && self.started.elapsed() > SCAN_TIME
     }
 
-    /// Returns the memory that it has taken.
+    /// Considers one candidate, and returns the bytes of memory used to keep it.
     pub fn offer(&mut self, candidate: &[u8]) -> usize {
         self.seen += 1;
         if rand::random_bool(self.chance) {

@@ -46,7 +46,7 @@ impl Error {
         Self::new(format_args!("wrong number of arguments for '{command}' command"))
     }
 
-    /// A limit or other refusal that Redis does not have.
+    /// A refusal that Redis does not have, such as a limit. It is [fatal](Error::is_fatal).
     pub fn fatal(message: impl Into<String>) -> Self {
         Self::Cluster(drover_kv::Error::definite(Reason::FailedPrecondition, message))
     }
@@ -62,7 +62,7 @@ impl Error {
         matches!(self, Self::Cluster(error) if error.is_unknown())
     }
 
-    /// Whose fault it is.
+    /// Classifies the error as the client's or the server's fault, for the metrics.
     pub fn result(&self) -> RequestResult {
         match self {
             Self::Redis(line) if line.starts_with("TRYAGAIN") => RequestResult::ServerError,

@@ -43,7 +43,7 @@ fn step(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// The end of the pattern also closes a class, and a range may descend.
+/// Like [`step`], inside `[...]`. As in Redis, the closing bracket may be missing, and `c-a` means `a-c`.
 fn step_class(mut class: &[u8], byte: u8, wants_member: bool) -> Option<&[u8]> {
     let mut is_member = false;
     loop {

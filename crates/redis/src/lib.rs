@@ -9,12 +9,12 @@
 //! ```
 //!
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
-//! other nodes about their connections, and `sentinel` names one of them to clients.
+//! other nodes about their connections, and `sentinel` tells clients which node is the master.
 //!
 //! # Invariants
 //!
 //! - A data command has no effect outside its [`Db`], because it runs again after a conflict.
-//! - Every change to a key rewrites its head, so validating the head validates the whole collection.
+//! - Every change to a key rewrites its metadata row, so validating the metadata row validates the whole collection.
 //! - An error reply means that the command changed nothing. As in Redis, a script that raises an error keeps its earlier
 //!   writes. An unknown outcome closes the connection.
 

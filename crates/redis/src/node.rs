@@ -21,12 +21,12 @@ use crate::sentinel::{self, Sentinel};
 use crate::server::Census;
 use crate::statistics::Statistics;
 
-/// What the port reports of its surroundings.
+/// What the port needs from the node that hosts it.
 pub trait Host: Send + Sync {
     /// How many clients the port admits.
     fn max_clients(&self) -> usize;
 
-    /// How many replicas besides the leader have any acknowledged write.
+    /// How many followers are certain to have each acknowledged write, for `WAIT`.
     fn acknowledging_followers(&self) -> usize;
 
     /// The other nodes of the cluster, whether or not they run. By default there are none.
@@ -60,7 +60,7 @@ pub trait Host: Send + Sync {
 pub(crate) struct Node {
     pub databases: Databases,
     pub scripts: Scripts,
-    /// Those that other nodes have sent with their commands.
+    /// The scripts that other nodes have sent with forwarded commands.
     pub forwarded_scripts: Scripts,
     pub contact: Contact,
     pub draws: SpareDraws,

@@ -1,4 +1,4 @@
-//! The questions that the Redis ports of a cluster ask each other.
+//! The RPCs between the Redis ports of a cluster's nodes.
 //!
 //! Questions and answers are protobuf messages, so a later release can add fields. The node that asks has authorized its
 //! client, and the one that answers checks nothing.
@@ -19,7 +19,8 @@ pub(crate) enum Question {
     /// The changes of the subscriptions after a position. The answer is a `pubsub::ledger::Page`.
     #[prost(uint64, tag = "1")]
     Subscriptions(u64),
-    /// The connections with these ids, or all without any. The answer is a [`Listing`](crate::registry::Listing).
+    /// The connections with these ids, or all if the list is empty. The answer is a
+    /// [`Listing`](crate::registry::Listing).
     #[prost(message, tag = "2")]
     Clients(Ids),
     /// The answer is the number of connections that were closed.

@@ -19,9 +19,10 @@ use crate::client::DEFAULT_USER;
 use crate::port::SLOW_CLIENT;
 use crate::{Error, Reply};
 
-/// Each node has its own range of ids. It starts at a random one, so that an id from before a restart names no stranger.
+/// The size of each node's range of client ids. A node starts at a random id in its range, so that an id from before a
+/// restart is unlikely to name another client.
 const IDS_PER_NODE: u64 = 1_000_000_000_000;
-/// Keeps ids exact in JavaScript.
+/// The number of such ranges. All ids stay below 2^53, so that JavaScript represents them exactly.
 const ID_RANGES: u64 = (1 << 53) / IDS_PER_NODE;
 const UNBLOCKED: Error = Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
@@ -62,7 +63,7 @@ pub(crate) struct Status {
     pub unblock: Option<oneshot::Sender<Option<Reply>>>,
 }
 
-/// Connections, as any node sees them.
+/// A list of connections, in the form that nodes send each other.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Listing {
     #[prost(message, repeated, tag = "1")]
@@ -135,7 +136,7 @@ impl Registry {
         self.entries.lock().values().filter(|entry| !entry.killed.is_cancelled()).cloned().collect()
     }
 
-    /// Describes the open connections that have one of `ids`, or all without any.
+    /// Describes the open connections that have one of `ids`, or all if `ids` is empty.
     pub fn list(&self, ids: &[i64]) -> Listing {
         let entries = if ids.is_empty() { self.open() } else { self.find(ids) };
         Listing { clients: entries.iter().map(|entry| entry.describe()).collect() }

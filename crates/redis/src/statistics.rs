@@ -10,7 +10,7 @@ use drover_metrics::{MethodMetrics, Metrics, OpenCall};
 use crate::{PROTOCOL, Reply, table};
 
 const UNKNOWN: &str = "unknown";
-/// The codes that are labels. A script can make up others, which count as `ERR`.
+/// The error codes that are used as metric labels. A script can make up others, which count as `ERR`.
 const CODES: [&str; 8] = ["EXECABORT", "NOAUTH", "NOPERM", "NOSCRIPT", "OOM", "TRYAGAIN", "WRONGPASS", "WRONGTYPE"];
 
 pub(crate) struct Statistics {

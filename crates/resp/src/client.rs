@@ -55,7 +55,7 @@ impl Client {
         write(&mut self.writer, &bytes).await
     }
 
-    /// Returns the next reply or message. Loses nothing if it is cancelled.
+    /// Returns the next reply or message. It is cancel-safe.
     pub async fn receive(&mut self) -> io::Result<Reply> {
         self.reader.next().await
     }
@@ -70,7 +70,7 @@ impl Client {
             encode_command(command, &mut bytes);
             count += 1;
         }
-        // A server may stop reading until its replies are read.
+        // Read while writing, because a server may stop reading until its replies are read.
         Ok(tokio::try_join!(write(&mut self.writer, &bytes), self.reader.take(count))?.1)
     }
 }

@@ -11,7 +11,7 @@ const STRING_BYTES: usize = 512 << 20;
 const MAX_DEPTH: usize = 512;
 const INVALID: &str = "invalid reply; check that the address is a Redis port, and whether it needs TLS";
 
-/// The aggregates that have begun, outermost first.
+/// An incremental decoder. It holds the incomplete arrays, sets and maps, outermost first.
 #[derive(Default)]
 pub(crate) struct Decoder(Vec<Aggregate>);
 
@@ -27,7 +27,8 @@ enum Element {
 }
 
 impl Decoder {
-    /// Advances `input` to the end of the next reply. Returns `None` if more bytes must follow what is left of it.
+    /// Decodes the next reply, and advances `input` past the bytes that it used. Returns `None` if the reply is
+    /// incomplete; call again with the rest of `input` and more bytes.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Reply>, ProtocolError> {
         loop {
             let element = match self.0.pop_if(|open| open.items.len() == open.length) {

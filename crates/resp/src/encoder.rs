@@ -18,7 +18,8 @@ pub enum Protocol {
     Resp3 = 3,
 }
 
-/// Encodes replies piece by piece, because one that repeats a value can be far longer than its memory.
+/// Encodes replies incrementally. A reply that shares one value many times can be far larger on the wire than in
+/// memory.
 #[derive(Debug, Default)]
 pub struct Encoder {
     /// What remains to be written, in order.
@@ -126,7 +127,7 @@ fn bulk(body: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Replaces line breaks, with which text that quotes an argument could forge a further reply.
+/// Writes a one-line reply. Line breaks become spaces, or an argument quoted in an error could inject a further reply.
 fn line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(kind);
     out.extend(text.iter().map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));

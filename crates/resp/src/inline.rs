@@ -18,7 +18,8 @@ pub(crate) fn split(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     Ok(words)
 }
 
-/// A web page can make a browser send a request to a local port, and its body would be read as commands.
+/// Whether a line looks like HTTP, which is refused. A web page can make a browser send a request to a local port, and
+/// its body would be read as commands.
 fn is_http(line: &[u8]) -> bool {
     let mut words = line.split(|byte| *byte == b' ');
     let [first, target, version] = [(); 3].map(|()| words.next().unwrap_or_default());

@@ -46,7 +46,8 @@ impl Limit {
     }
 }
 
-/// The part of a command that has arrived. Each argument gets its own allocation, so keeping one keeps nothing else.
+/// An incremental parser, which holds the part of a command that has arrived. Each argument gets its own allocation, so
+/// keeping one does not pin a larger buffer.
 #[derive(Debug, Default)]
 pub struct Parser {
     arguments: Vec<Bytes>,
@@ -69,11 +70,11 @@ impl Parser {
         self.bytes + self.partial.len()
     }
 
-    /// Advances `input` to the end of the next command, which is never empty. Returns `None` if more bytes must follow
-    /// what is left of `input`: the start of a line, below 64 KiB.
+    /// Parses the next command, which is never empty, and advances `input` past the bytes that it used. Returns `None`
+    /// if the command is incomplete; call again with the rest of `input`, which is below 64 KiB, and more bytes.
     ///
     /// # Errors
-    /// The connection must then close.
+    /// If the input is malformed or exceeds `limit`. The connection must then close.
     pub fn parse(&mut self, input: &mut &[u8], limit: Limit) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         while self.missing == 0 {
             if input.first() == Some(&b'*') {

@@ -85,7 +85,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// `None` for an object, which includes the empty table.
+    /// The table's length if it encodes as a JSON array. `None` for an object, which includes the empty table.
     fn array_len(&self, table: &Table) -> Result<Option<usize>> {
         let (mut len, mut items) = (0, 0usize);
         for pair in table.pairs::<Value, Value>() {

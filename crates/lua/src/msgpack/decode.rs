@@ -1,4 +1,4 @@
-//! Reads MessagePack straight into the heap. A declared length allocates nothing.
+//! Decodes MessagePack directly into Lua values. Nothing is allocated in advance for a length that the input declares.
 
 use mlua::{Error, Lua, Result, Value};
 

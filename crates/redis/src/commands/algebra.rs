@@ -67,7 +67,7 @@ impl Operand {
                 _ => Members::Plain(Map::open(db, name, Kind::Set).await?),
             };
             let operand = Self { weight: 1.0, members, next: Some(Bound::Unbounded) };
-            // An open map holds the elements of its head, which are fewer than a chunk.
+            // Charge for the elements that a small map keeps inline, which are always fewer than a chunk.
             db.txn.hold(size_of::<Self>() + CHUNK_MEMBERS.min(operand.len() as usize) * size_of::<[Bytes; 2]>())?;
             operands.push(operand);
         }

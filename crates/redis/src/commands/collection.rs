@@ -21,7 +21,7 @@ pub(super) enum End {
 }
 
 impl End {
-    /// Reads an end by the names that a type has for them.
+    /// Parses an end, given the command's words for the two, such as `left` and `right`.
     pub fn parse(args: &mut Args<'_>, [front, back]: [&str; 2]) -> Result<Self> {
         match args.word() {
             Some(word) if word == front => Ok(Self::Front),

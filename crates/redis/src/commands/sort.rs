@@ -85,7 +85,7 @@ async fn run(db: &mut Db<'_>, name: &[u8], options: &Options<'_>) -> Result<Repl
     Ok(list.save(db).await?.into())
 }
 
-/// The window of a collection in its own order.
+/// Reads the elements that `LIMIT` selects, without sorting them.
 async fn read(db: &mut Db<'_>, name: &[u8], options: &Options<'_>) -> Result<Vec<Bytes>> {
     let from = if options.is_descending { End::Back } else { End::Front };
     match db.head(name).await?.map(|head| head.kind()) {
@@ -145,7 +145,7 @@ async fn look_up(db: &mut Db<'_>, pattern: &[u8], elements: &[Bytes]) -> Result<
         let memory = db.txn.savepoint();
         db.txn.hold(chunk.iter().map(|element| pattern.len() + element.len()).sum())?;
         let names: Vec<Bytes> = chunk.iter().map(|element| [before, element, after].concat().into()).collect();
-        // The transaction's own check would let a writer read.
+        // Require the read grant. The transaction's own check would also accept a write grant.
         let heads: Vec<_> = names.iter().map(|name| Interval::point(head_key(name))).collect();
         db.txn.check(&heads, &[]).await.map_err(denied("read", "a key of the pattern", pattern))?;
         let found = match field {

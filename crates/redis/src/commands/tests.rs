@@ -11,7 +11,8 @@ use rand::{Rng, SeedableRng};
 use crate::testing::{golden, run, words};
 use crate::{Context, Db, Reply, dispatch};
 
-/// Each `~` is first nothing, then too long for a head, and then too long for the key of a row.
+/// Runs a script three times. Each `~` expands to nothing, then to a string too long to store inline, then to one too
+/// long for a row's key.
 async fn small_and_large(script: &str) {
     for bytes in [0, 2100, 5000] {
         golden(&script.replace('~', &"~".repeat(bytes))).await;

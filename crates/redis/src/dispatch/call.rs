@@ -20,7 +20,8 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
         let result = function(db, Args(&command[1..])).await;
         match &result {
             Ok(reply) => {
-                // A script's commands are counted one by one.
+                // Record the write for admission on a full disk. A script is skipped, because each of its commands
+                // passes through here.
                 if spec.is_write() && !spec.has(Flag::Script) && db.txn.has_written_since(&savepoint) {
                     let written_bytes = db.txn.bytes_written_since(&savepoint);
                     super::space::record(db.context, spec.name, command, reply.memory_bytes(), written_bytes);
@@ -34,8 +35,8 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
     })
 }
 
-/// Checks the grants on the keys that a command names. The transaction's own checks are not enough, because they let a
-/// writer read. A script's keys are checked when its commands use them.
+/// Checks the grants on the keys that a command names. The transaction's own checks are not enough, because they accept
+/// a write grant for a read. A script's keys are checked when its commands use them.
 async fn authorize(db: &Db<'_>, spec: &Spec, command: &[Bytes]) -> Result<()> {
     let has_all_rights = db.context.session.as_ref().is_some_and(|session| !session.caller().is_revocable());
     if has_all_rights || spec.has(Flag::Script) {

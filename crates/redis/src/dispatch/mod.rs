@@ -52,7 +52,8 @@ pub(crate) async fn step(
     results.into_iter().map(reply).collect()
 }
 
-/// An error in a reply comes from the command or its script, whatever its code.
+/// Classifies a result for the metrics. An error reply counts as the client's fault whatever its code, because the
+/// command or its script produced it.
 fn result_of(result: &Result<Reply>) -> RequestResult {
     match result {
         Err(error) => error.result(),
@@ -90,7 +91,8 @@ async fn admit(client: &Client, command: &[Bytes]) -> Result<&'static Spec> {
     describe(spec, command);
     if !spec.has(Flag::NoAuth) {
         let caller = client.session()?.caller();
-        // The check can fail for a moment. The next commands would then run outside their transaction or database.
+        // These commands skip the check, which can fail transiently. If one of them failed, the pipelined commands
+        // after it would run outside their transaction, or in the wrong database.
         if !matches!(spec.name, "multi" | "watch" | "discard" | "select") {
             caller.require(Operation::AUTHENTICATED).await?;
         }

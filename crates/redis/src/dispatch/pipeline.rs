@@ -14,13 +14,13 @@ use crate::rows::{decode_string, encode_string, head_key, is_long};
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Reply, Result, script};
 
-/// A batch would return any further commands.
+/// The most commands that are submitted together. One batch runs no more than this.
 const MAX_COMMANDS: usize = 1024;
 
 struct Single {
     spec: &'static Spec,
     command: Vec<Bytes>,
-    /// What the client gave instead of the source.
+    /// The SHA-1 that the client sent with `EVALSHA`, which `command` has replaced with the source.
     script_name: Option<Bytes>,
 }
 
@@ -111,10 +111,10 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
         (_, [name, ..]) if is_long(name) => Ok(None),
         ("get", [name]) => {
             match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
-                // A transaction finds such a key absent.
+                // Fall back to a transaction, which treats an oversized key as absent.
                 Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
                 Ok(Some(row)) if row.is_postponed() => Ok(None),
-                // Pages need a transaction too.
+                // A paged string also falls back to a transaction.
                 row => row?.map_or(Ok(Some(Reply::Null)), |row| Ok(decode_string(row.value)?.map(Reply::Bulk))),
             }
         }
@@ -126,7 +126,7 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
                 () = abandonment.happened() => Err(drover_kv::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
             };
             match written {
-                // A consumer may still be admitted.
+                // Fall back to a transaction, where `space` may admit the write as that of a queue's consumer.
                 Err(error) if error.reason == Reason::DiskFull && !error.is_unknown() => Ok(None),
                 result => Ok(result.map(|()| Some(Reply::OK)).map_err(denied("write", "the key", name))?),
             }

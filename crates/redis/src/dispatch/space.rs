@@ -1,4 +1,5 @@
-//! Tells consumers from producers on a full disk.
+//! Decides which writes a full disk admits. The producers of job queues are refused, while workers can still drain
+//! them. In this module, a *job* is an entry of such a queue.
 //!
 //! # Model
 //!
@@ -6,14 +7,18 @@
 //!
 //! | The unit | is admitted as |
 //! |---|---|
-//! | pops, or moves many jobs | [`Purpose::Takes`], which stops first, so that the jobs in flight can still finish |
+//! | pops, or moves many jobs | [`Purpose::Takes`], which is refused early, so that the jobs in flight can still finish |
 //! | only removes, sets expiries, or stores a cursor | [`Purpose::Frees`] |
 //! | removes and adds, as a job's completion does | [`Purpose::Finishes`] |
-//! | only adds | [`Purpose::Finishes`] if its connection can pay, and otherwise [`Purpose::Adds`] |
+//! | only adds | [`Purpose::Finishes`] if it has credit, as described below, and otherwise [`Purpose::Adds`] |
 //!
-//! A worker also writes in separate commands, on any connection of its pool and through any node. So each connection
-//! may *update*, as heartbeats and results do, within an allowance that a removal renews. It may *store*, as producers
-//! do, only as much as it has removed, or what names a job that was [taken](super::taken).
+//! A worker also writes in separate commands, on any connection of its pool and through any node. Removals therefore
+//! earn *credit*, which pays for later additions of two kinds.
+//!
+//! - *Updates*, such as heartbeats and results, are admitted within an allowance per connection, which each removal
+//!   renews.
+//! - *Stores*, such as pushes, are admitted up to the size that the connection has removed, or if they contain the id
+//!   of a job that was recently [taken](super::taken).
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -26,21 +31,22 @@ use super::taken::Taken;
 use crate::forward::Changes;
 use crate::{Context, Reply};
 
-/// A connection's allowance for updates, and the most credit that earlier removals leave.
+/// The bytes of updates that a connection may write between removals. It also caps the credit that removals accumulate.
 const ALLOWANCE_BYTES: usize = 1 << 20;
-/// A unit that removes and adds more than this moves many jobs. It loses none if it is refused.
+/// A unit that removes something and adds more than this is taken to move jobs in bulk. Refusing it loses no job.
 const BULK_BYTES: usize = 4 << 20;
 /// What a command costs besides its arguments.
 const COMMAND_BYTES: usize = 128;
-/// What a removal earns besides its own size, because a job grows when it is put back.
+/// The credit that a removal earns beyond its own size, because a job grows when it is requeued.
 const SLACK_BYTES: usize = 512;
-/// How many of a unit's additions are searched for a job.
+/// How many of a unit's adding commands are searched for signs of an existing job.
 const SEARCHED_COMMANDS: usize = 8;
 
-/// What a node's connections have earned together.
+/// The credit that all connections of a node share.
 #[derive(Default)]
 struct Shared {
-    /// From all removals. It pays for connections that only record results.
+    /// The bytes earned by all removals. They pay for updates on connections that only record results, and so earn
+    /// none.
     credit: AtomicUsize,
     taken: Mutex<Taken>,
 }
@@ -110,7 +116,7 @@ struct Tally {
 impl Tally {
     fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize, written_bytes: usize) {
         let bytes = COMMAND_BYTES + command.iter().map(Bytes::len).sum::<usize>();
-        // These rewrite pages or the whole string, however short they are.
+        // These commands rewrite whole pages or strings, so count the bytes written as well as the arguments.
         let bytes = bytes + if matches!(name, "setbit" | "bitfield" | "pfadd") { written_bytes } else { 0 };
         match effect(name, command) {
             Effect::Expires => {}
@@ -170,7 +176,7 @@ impl Balance {
             self.updated += tally.added_bytes;
             true
         } else if tally.added.iter().all(|(name, ..)| *name == "xadd") {
-            // A stream's consumers earn credit without freeing anything, so that must not pay for its producer.
+            // `XACK` earns credit without freeing the entry, so shared credit must not pay for `XADD`.
             names_a_job()
         } else {
             shared.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, minus).is_ok() || names_a_job()
@@ -178,7 +184,7 @@ impl Balance {
     }
 }
 
-/// A connection runs one unit at a time.
+/// A connection's credit, and the changes of the unit that it is running.
 #[derive(Default)]
 struct Account {
     tally: Tally,
@@ -202,7 +208,7 @@ pub(super) fn record(
     with_account(context, |account| account.tally.add(name, command, reply_bytes, written_bytes));
 }
 
-/// Ends a unit of another node's connection.
+/// Takes the changes of a forwarded unit on its executor, to send them to the origin.
 pub(crate) fn take_changes(context: &Context) -> Changes {
     let mut tally = Tally::default();
     with_account(context, |account| tally = std::mem::take(&mut account.tally));
@@ -210,7 +216,8 @@ pub(crate) fn take_changes(context: &Context) -> Changes {
     Changes { pops, unschedules, removed_bytes: removed_bytes as u64, added_bytes: added_bytes as u64 }
 }
 
-/// The admission of one unit. It earns or pays once, however often it runs.
+/// Decides the [`Purpose`] of one unit. The unit earns or spends credit only once, even if it runs again after a
+/// conflict.
 #[derive(Default)]
 pub(crate) struct Admission {
     is_settled: AtomicBool,
@@ -224,11 +231,12 @@ impl Admission {
     /// Tells `txn` how to admit what the unit has written since [`Admission::begin`].
     pub fn end(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) {
         with_account(context, |Account { tally, balance }| {
-            // Also while there is space, because the disk may fill before the job ends.
+            // Remember popped jobs even while there is space, because the disk may fill before the worker finishes.
             if let Some(reply) = reply.filter(|_| tally.pops) {
                 SHARED.taken.lock().remember(reply);
             }
-            // A quota has no last level that stops all writes, and each new connection would bring a new allowance.
+            // Withdraw the allowance once the quota is overrun. Unlike a disk, a quota never stops all writes, so new
+            // connections could otherwise grow the keyspace without bound.
             if tally.added_bytes > 0 && txn.is_quota_overrun() {
                 balance.updated = ALLOWANCE_BYTES;
             }
@@ -238,7 +246,8 @@ impl Admission {
         });
     }
 
-    /// Accounts for a unit that another node has run, which it does only while there is space.
+    /// Updates the credit for a unit that ran on another node. Nothing is spent, because an executor commits only while
+    /// there is space.
     pub fn end_forwarded(&self, context: &Context, changes: &Changes, reply: &Reply) {
         let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
         let tally = Tally {
@@ -266,7 +275,8 @@ impl Admission {
             Purpose::Finishes
         } else if has_space() {
             (balance.updated, balance.is_producer) = (0, false);
-            // A disk that fills before the job ends must not refuse it without a chance to pay.
+            // Not `Adds`: if the disk fills before the adapter checks it, the unit would be refused without having
+            // tried its credit.
             Purpose::Finishes
         } else if balance.pay(tally, shared) {
             self.is_settled.store(true, Ordering::Relaxed);

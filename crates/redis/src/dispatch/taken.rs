@@ -1,21 +1,23 @@
-//! Remembers the jobs that were recently taken through this node, by the ids in their text.
+//! Remembers the ids in the queue jobs that were recently popped through this node, for admission on a full disk.
 //!
-//! A worker retries a job, promotes it or enqueues its successor with the commands of a producer, and may drop the job
-//! if that fails. Whatever the library, such a write repeats the job's id, which a new job does not.
+//! A worker retries a job, promotes it or enqueues its successor with the same commands as a producer, and may lose the
+//! job if they are refused. In any library, such a write contains the popped job's id, which tells it from a new job.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::Reply;
 
-/// Libraries put their fields before or after a job's arguments.
+/// How much of each end of a job is searched for ids. Libraries put their own fields before or after the arguments.
 const EDGE_BYTES: usize = 1024;
 const MIN_ID_BYTES: usize = 16;
-/// An id that was taken more often belongs to something that many jobs share, such as a tenant.
+/// An id that is popped more often than this earns no credit. It must name something that many jobs share, such as a
+/// tenant.
 const MAX_TAKES: usize = 64;
-/// A job grows when it is put back, as by a stack trace.
+/// Extra bytes that a requeued job may have, such as a stack trace.
 const SLACK_BYTES: usize = 16 << 10;
-/// A take pays for few writes, because a new job may also name an object that the last one did.
+/// The writes that one pop pays for. They are few, because unrelated new jobs may contain the same id, such as a
+/// user's.
 const WRITES_PER_TAKE: u8 = 2;
 const GENERATION_IDS: usize = 100_000;
 
@@ -23,12 +25,13 @@ const GENERATION_IDS: usize = 100_000;
 #[derive(Default)]
 struct Credit {
     writes: u8,
-    /// The size of each write.
+    /// The largest size of each write.
     bytes: usize,
     takes: usize,
 }
 
-/// When the young generation is full, the old one is dropped.
+/// The credit of recently popped jobs, by the hash of their ids. When the young generation is full, the old one is
+/// dropped.
 #[derive(Default)]
 pub(super) struct Taken {
     young: HashMap<u64, Credit>,

@@ -15,12 +15,13 @@ use crate::forward::{self, Unit};
 use crate::table::Flag;
 use crate::{Client, Context, Db, Error, Reply, Result};
 
-/// One command, or the commands of an `EXEC`.
+/// A unit of work, which runs as one job: a command, a script, or the commands of an `EXEC`.
 pub(crate) trait Work: Send + Sync + 'static {
-    /// The heads that it expects only to read, and those that it may write.
+    /// The metadata rows that it expects only to read, and those that it may write.
     fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>);
 
-    /// It may run several times. An error that is not fatal must leave no writes behind.
+    /// Runs the commands, possibly once more after each conflict. If it returns an error that is not fatal, it must
+    /// have rolled back its writes.
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>>;
 
     /// Whether any of its commands has the flag.
@@ -35,8 +36,11 @@ pub(crate) trait Work: Send + Sync + 'static {
     fn unit(&self, is_whole: bool) -> Unit;
 }
 
-/// A command can wait for minutes behind a large transaction. If its client has given up, a pop would lose its element.
-/// A shorter wait is not enough, because some clients close their side as soon as they have sent.
+/// Detects that a client has given up on a command, which can wait for minutes behind a large transaction. Running a
+/// pop then would lose its element.
+///
+/// A closed connection counts only after the default deadline, because some clients close their sending side at once
+/// and still read the reply.
 pub(super) struct Abandonment {
     left: CancellationToken,
     after: Instant,
@@ -73,7 +77,8 @@ impl<W: Work> Command<Reply> for InContext<W> {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
         let Self { work, context, admission, abandonment } = self;
         Box::pin(async move {
-            // A client that resends after each timeout would never see a large command finish.
+            // A large command runs even if it is abandoned. Otherwise it would never finish for a client that times out
+            // and resends it.
             if abandonment.has_happened() && !txn.is_large() {
                 return Err(Abandonment::error());
             }

@@ -1,11 +1,12 @@
-//! A command on its way to its executor, and its output on the way back. RESP would lose some types of reply.
+//! The encoding of forwarded commands and their outputs. It is protobuf, because a round trip through RESP would not
+//! preserve every type of reply.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::Reply;
 
-/// Protobuf allows 100 nested messages.
+/// The deepest reply that can be forwarded. It stays well within the protobuf decoder's limit of 100 nested messages.
 const MAX_DEPTH: usize = 32;
 
 #[derive(Clone, PartialEq, Message)]
@@ -75,14 +76,15 @@ pub(super) struct Output {
     pub reply: Value,
     #[prost(message, required, tag = "2")]
     pub changes: Changes,
-    /// The keys that a blocking pop would rather wait for.
+    /// The keys to wait for, if a blocking pop found nothing.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub blocked_on: Vec<Bytes>,
     #[prost(uint64, optional, tag = "4")]
     pub timeout_us: Option<u64>,
 }
 
-/// What the origin must know of a unit to admit its connection's later ones on a full disk.
+/// What a forwarded unit added and removed. The origin needs it to keep the connection's credit for a full disk
+/// (`dispatch::space`).
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Changes {
     #[prost(bool, tag = "1")]

@@ -29,7 +29,7 @@ pub(crate) fn encode(context: &Context, unit: Unit) -> Bytes {
     Input { resp3: context.resp3, unit: Some(unit) }.encode_to_vec().into()
 }
 
-/// Returns the reply, and what a blocking pop would rather wait for.
+/// Decodes an executor's output. Returns the reply, and what to wait for if a blocking pop found nothing.
 pub(crate) fn read_output(context: &Context, admission: &Admission, output: Bytes) -> Option<(Reply, Option<Blocked>)> {
     let Output { reply, changes, blocked_on: names, timeout_us } = Output::decode(output).ok()?;
     let (reply, timeout) = (reply.into_reply()?, timeout_us.map(Duration::from_micros));

@@ -13,7 +13,8 @@ pub(crate) struct Transaction {
     watches: Watches,
     /// Only the data commands.
     commands: Vec<Queued>,
-    /// Whether its watches were void from the start, which only this node knows.
+    /// Whether `EXEC` must fail because of [`Watches::are_void`]. Another node could not tell, so it is then not
+    /// forwarded.
     is_doomed: bool,
 }
 
@@ -30,7 +31,8 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
         Reply::Array(replies) => replies.into_iter(),
         refusal => return Ok(refusal),
     };
-    // A connection command cannot run twice, so it runs after the commit. Those that can be queued change no data.
+    // Connection commands run after the commit, because a conflict would run them twice. Those that can be queued
+    // change no data.
     let (mut replies, mut connection_bytes) = (Vec::with_capacity(queue.len()), 0);
     for (spec, command) in &queue {
         replies.push(match spec.function {

@@ -109,7 +109,8 @@ pub(crate) fn enqueue(client: &mut Client, spec: &'static Spec, command: &[Bytes
     Ok(Reply::simple("QUEUED"))
 }
 
-/// The error of an `EXEC` that had no effect. A client must not take it for one that lets it send only `EXEC` again.
+/// Wraps the error of an `EXEC` that had no effect in `EXECABORT`. After a code such as `TRYAGAIN`, a client might
+/// resend only `EXEC`, although the queued commands are gone.
 fn discarded(cause: Error) -> Error {
     if cause.result() == RequestResult::ServerError {
         trace::blame_server();

@@ -16,11 +16,12 @@ use crate::{Args, Client, Error, Reply, Result};
 
 #[derive(Default)]
 pub(super) struct Watches {
-    /// Each head, and the time at which it was first watched.
+    /// Each metadata row, and the time at which it was first watched.
     heads: BTreeMap<Bytes, Timestamp>,
     /// A bit for each database that has a watched key.
     databases: u16,
-    /// The first store in which a key was watched. Timestamps prove nothing once it is detached.
+    /// The store in which the first key was watched. If it is detached, a restore may have replaced its rows, and all
+    /// keys count as changed.
     store: Option<Arc<Store>>,
     /// Whether a `WATCH` failed. `EXEC` must then fail too, because a pipelining client has not seen the error.
     is_broken: bool,

@@ -1,4 +1,4 @@
-//! The memory of a connection's input.
+//! Charges a connection's buffered input to the node's `backlog` memory pool.
 //!
 //! A command does not declare its size, so its charge grows as it arrives. Incomplete commands could thus fill the pool
 //! and wait for each other. One connection at a time may therefore overdraw the pool, to complete one command.
@@ -39,7 +39,7 @@ impl Account {
         self.is_charged() && self.memory.backlog().waiting() > 0
     }
 
-    /// Covers `bytes` in all, if that needs no wait.
+    /// Raises the charge to cover `bytes` in total, without waiting. Returns whether it could.
     pub fn try_cover(&mut self, bytes: usize) -> bool {
         self.lacking(bytes).is_none_or(|step| self.add(step, self.memory.backlog().try_charge(step)))
     }
@@ -47,7 +47,8 @@ impl Account {
     /// Waits until the pool covers `bytes`. Fails if too many wait already.
     pub async fn cover(&mut self, bytes: usize) -> bool {
         let Some(step) = self.lacking(bytes) else { return true };
-        // A waiter is woken only by the lane for its step, but most of the pool is in the lane for larger messages.
+        // Poll as well as wait. The pool has separate lanes for small and large charges, and only the lane for `step`
+        // wakes this waiter, although most of the memory is in the lane for larger ones.
         let charge = {
             let mut waiting = pin!(self.memory.backlog().charge(step));
             loop {
@@ -74,10 +75,10 @@ impl Account {
         true
     }
 
-    /// Returns all but the `bytes` that remain in memory.
+    /// Reduces the charge to the `bytes` that remain in memory.
     pub fn shrink(&mut self, bytes: usize) {
         if self.is_charged() {
-            // Released last, so that no waiter takes the part that remains.
+            // Take the new charge before releasing the old, so that no waiter gets memory that is still in use.
             let _previous = (std::mem::take(&mut self.charges), self.overdrawn.take());
             self.covered = FREE_BYTES;
             self.force(bytes);

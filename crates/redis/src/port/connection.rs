@@ -18,9 +18,9 @@ use crate::registry::Entry;
 use crate::statistics::Call;
 use crate::{Client, Reply, Result, dispatch};
 
-/// The commands for which an idle connection keeps space.
+/// The capacity to which the command queues shrink when they are empty.
 const KEPT_COMMANDS: usize = 16;
-/// How long a pipeline may keep its thread, since commands that need no storage never wait.
+/// How long a pipeline runs before its task yields. Commands that need no storage would otherwise never yield.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
 pub(super) struct Connection<'a> {
@@ -30,7 +30,7 @@ pub(super) struct Connection<'a> {
     commands: VecDeque<Vec<Bytes>>,
     /// One for each of `commands`.
     calls: VecDeque<Call>,
-    /// These are the client's, which a running command borrows.
+    /// Clones of the client's fields, for use while a running command borrows `client`.
     entry: Arc<Entry>,
     left: CancellationToken,
 }
@@ -43,7 +43,7 @@ impl<'a> Connection<'a> {
 
     pub async fn run(mut self) -> Result<Infallible, End> {
         loop {
-            // Dropping a command is safe here: without a session, it reaches no data.
+            // The timeout may cancel a running command. That is safe, because an unauthenticated one reaches no data.
             let authenticating = timeout(self.limits.handshake_timeout, self.serve(Limit::Unauthenticated));
             authenticating.await.map_err(|_| End::Cut("handshake_timeout"))??;
             self.serve(Limit::Bytes(self.limits.command_bytes)).await?;
@@ -62,13 +62,13 @@ impl<'a> Connection<'a> {
                 message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
             }
             self.run_commands().await?;
-            // Messages share a write, and a stream of commands cannot starve them.
+            // Add the pending pub/sub messages to the same write, so that a stream of commands cannot starve them.
             while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
                 let Some(message) = self.client.subscriptions.next().now_or_never() else { break };
                 self.deliver(message)?;
             }
             self.socket.flush(&self.entry, &self.left).await?;
-            // Only now, because a reply may share the memory of its command.
+            // Release the input's charge only after the flush, because a reply may share the memory of its command.
             self.socket.input.release();
         }
         Ok(())

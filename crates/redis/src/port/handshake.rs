@@ -1,4 +1,4 @@
-//! Makes a client of an accepted socket, or tells it why not.
+//! Sets up an accepted socket: TLS, admission and certificate authentication. A refused client gets an error reply.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,7 +62,8 @@ fn count(slot: &Slot, end: &End) {
 async fn open(server: &Server, tcp: TcpStream) -> Result<(Stream, Opened), End> {
     let mut first = [0];
     if !server.enforces {
-        // A pool may open a connection long before its first command. A full port replaces such a connection.
+        // Wait for the first byte without a timeout, because a client's pool may connect long before its first command.
+        // A port at its connection limit evicts such connections.
         tcp.peek(&mut first).await?;
     }
     let local = tcp.local_addr()?;

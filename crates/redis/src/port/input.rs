@@ -1,4 +1,4 @@
-//! Reads a connection's commands. Every function here loses nothing if it is cancelled.
+//! Reads a connection's commands. Every function here is cancel-safe.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,9 +17,9 @@ use super::{End, Limits, SLOW_CLIENT};
 use crate::Error;
 
 const READ_BYTES: usize = 16 << 10;
-/// The input that is parsed between charges. It holds the longest line.
+/// The most input that is parsed before memory is charged again. The longest inline command must fit.
 const PARSE_BYTES: usize = 64 << 10;
-/// A batch takes no further command once it has this much memory.
+/// [`Input::receive`] adds no further command once those that it has parsed take this much memory.
 const BATCH_BYTES: usize = 512 << 10;
 const TOO_SLOW: Error = Error::fixed(
     "TRYAGAIN the command arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
@@ -29,15 +29,16 @@ const TOO_SLOW: Error = Error::fixed(
 pub(super) struct Input {
     buffer: Buffer,
     parser: Parser,
-    /// Reported after the commands that precede it have run.
+    /// A protocol error, which is reported after the commands before it have run.
     malformed: Option<ProtocolError>,
     /// The memory of the commands that were handed out.
     batch_bytes: usize,
-    /// The limit of the latest batch.
+    /// The size limit of the latest call to [`Input::receive`].
     limit: Limit,
     /// Whether reading ahead has stopped for lack of space.
     is_full: bool,
-    /// One deadline covers all waits of a command, so that stalled commands end before those that wait behind them.
+    /// The deadline for all of one command's waits for memory. It is not renewed, so a stalled command times out before
+    /// those that are queued behind it.
     memory_deadline: Option<Instant>,
     account: Account,
     pace: Pace,
@@ -53,7 +54,7 @@ struct Buffer {
 }
 
 impl Buffer {
-    /// A failure counts as the end of the stream, because the commands before it still run.
+    /// Reads more input. An error counts as the end of the stream, so that the commands already received still run.
     async fn read(&mut self) -> usize {
         self.bytes.reserve(READ_BYTES);
         let bytes = self.reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES)).await.unwrap_or(0);
@@ -97,7 +98,7 @@ impl Input {
                 self.wait_for_bytes().await?;
             }
         }
-        // The command after `AUTH` has another limit.
+        // An unauthenticated client's commands are parsed one at a time, because `AUTH` changes the size limit.
         while limit != Limit::Unauthenticated
             && self.malformed.is_none()
             && self.account.try_cover(self.memory_bytes())
@@ -160,7 +161,8 @@ impl Input {
         }
     }
 
-    /// Cancels `left` at the end of the stream. Returns then, or when further reading needs a charge.
+    /// Reads a little ahead to detect a disconnection, and then cancels `left`. Also returns when reading further would
+    /// need a memory charge.
     pub async fn watch(&mut self, left: &CancellationToken) {
         while !self.buffer.has_ended && !self.account.is_charged() && self.buffer.bytes.len() < READ_BYTES / 4 {
             self.buffer.read().await;

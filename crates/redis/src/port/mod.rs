@@ -2,9 +2,9 @@
 //!
 //! # Model
 //!
-//! Each connection is one task. `handshake` makes a client of a socket. `connection` then takes the commands that have
-//! arrived, dispatches them and writes the replies. `socket` joins the two directions, `input` and `output`, and keeps
-//! both moving while a command runs. A small command costs one read and one write, and no timer.
+//! Each connection is one task. `handshake` sets it up. `connection` then takes the commands that have arrived,
+//! dispatches them and writes the replies. `socket` joins the two directions, `input` and `output`, and keeps both
+//! moving while a command runs. A small command costs one read and one write, and no timer.
 //!
 //! # Invariants
 //!
@@ -52,7 +52,7 @@ pub struct Server {
     metrics: Arc<Metrics>,
     enforces: bool,
     limits: Limits,
-    /// See `account`.
+    /// The one permit to exceed the memory pool for input; see `account`.
     overdraft: Arc<Semaphore>,
     node: SetOnce<Arc<Node>>,
     listener: Listener,
@@ -98,7 +98,8 @@ impl Server {
         stop: &CancellationToken,
     ) -> Arc<Self> {
         let limits = Limits {
-            // A command that is somewhat too large gets an ordinary error, which names the limit.
+            // Twice the limit on writes, so that a slightly oversized command gets an error that names that limit
+            // instead of a closed connection.
             command_bytes: 2 * config.request_limits().batch_bytes + OVERHEAD_BYTES,
             handshake_timeout: config.server.handshake_timeout,
             slow_client_timeout: config.server.slow_client_timeout,

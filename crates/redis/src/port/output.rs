@@ -62,7 +62,7 @@ impl Output {
         !self.charges.is_empty() && (self.memory.are_responses_exhausted() || self.memory.are_requests_exhausted())
     }
 
-    /// Writes all replies, or returns false if the client is slow. Loses nothing if it is cancelled.
+    /// Writes all replies, or returns false if the client is slow. It is cancel-safe.
     pub async fn flush(&mut self) -> io::Result<bool> {
         if self.queued_bytes == 0 {
             return Ok(true);
@@ -86,7 +86,7 @@ impl Output {
         Ok(true)
     }
 
-    /// Writes all replies, and ends the stream. Needs a timeout.
+    /// Writes all replies, and ends the stream. The caller must apply a timeout.
     pub async fn close(mut self) -> io::Result<()> {
         while !self.flush().await? {}
         self.writer.shutdown().await

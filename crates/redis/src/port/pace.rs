@@ -1,4 +1,4 @@
-//! Tells a slow client from a large transfer.
+//! Detects slow clients by their rate of progress, so that a large but steady transfer does not time out.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 pub(super) struct Pace {
     timeout: Duration,
     bytes: usize,
-    /// Set at the first wait.
+    /// The deadline for the next `MIN_PROGRESS_BYTES`. It is set when a transfer first has to wait.
     due: Option<Instant>,
 }
 
@@ -23,7 +23,7 @@ impl Pace {
         *self = Self::new(self.timeout);
     }
 
-    /// Discounts a wait that the node caused.
+    /// Extends the deadline by a wait that was the node's fault.
     pub fn excuse(&mut self, wait: Duration) {
         self.due = self.due.map(|due| due + wait);
     }

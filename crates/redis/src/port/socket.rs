@@ -21,7 +21,7 @@ use crate::registry::Entry;
 const STALL: Duration = Duration::from_millis(50);
 /// How long a closing connection may take to read its last replies, and then to stop sending.
 const LINGER: Duration = Duration::from_secs(1);
-/// The silence after which a client has stopped sending.
+/// A closing connection stops discarding input after this long without any.
 const SILENCE: Duration = Duration::from_millis(100);
 
 pub(super) struct Socket {
@@ -67,7 +67,7 @@ impl Socket {
         loop {
             sleep(STALL).await;
             if entry.is_blocked() {
-                // The end of the stream comes only after all that the client has sent.
+                // Buffer the blocked client's input, because a disconnection shows only after all of it has been read.
                 let Err(_) = timeout(self.slow_client_timeout, self.input.read_ahead(left)).await;
                 if self.input.must_give_way() {
                     return Err(End::Cut(SLOW_CLIENT));

@@ -1,4 +1,4 @@
-//! The commands that can be part of a transaction. Their counts cover the cluster.
+//! `PUBLISH`, `SPUBLISH` and `PUBSUB`, which can run in a transaction. They count the subscribers of all nodes.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const HELP: [&str; 6] = [
 ];
 
 pub(crate) async fn publish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    // Such a message would send other users, with their tokens, to any address.
+    // A forged failover message could redirect other users' Sentinel clients, with their tokens, to any address.
     if args[0] == SWITCH_CHANNEL {
         return Err(Error::fatal("only nodes publish on +switch-master; nothing was changed; use SENTINEL FAILOVER"));
     }

@@ -8,10 +8,11 @@ use drover_keys::KeyspaceId;
 use super::topic::{Mode, Topic};
 use crate::glob;
 
-/// A topic, and the database of its subscribers, whose grants decide who may see them.
+/// A topic, and the database in which it was subscribed. A user needs a grant in that database to see the
+/// subscriptions.
 pub(super) type Key = (Topic, KeyspaceId);
 
-/// Has no zeros.
+/// The number of subscriptions for each key. Keys without any are removed.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Counts(BTreeMap<Key, u32>);
 

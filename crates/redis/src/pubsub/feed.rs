@@ -45,7 +45,7 @@ impl Feed {
         }
     }
 
-    /// A feed that ends may have lost messages, so it disconnects all subscribers.
+    /// Delivers messages until the feed fails. It then disconnects all subscribers, because they may have missed some.
     pub async fn run(self: Arc<Self>, node: Arc<Node>) {
         let error = tokio::select! {
             error = self.follow(&node) => error,
@@ -54,7 +54,8 @@ impl Feed {
                 "a database was detached or dropped; nothing was changed; subscribe again",
             ),
         };
-        // In this order, a subscriber that registers too late to be disconnected gets a new feed.
+        // Mark the feed as failed first, so that a subscriber that registers too late to be disconnected gets a new
+        // feed.
         self.resolved.send_modify(|resolved| *resolved = Err(error.clone()));
         node.pubsub.registry.read().inboxes().for_each(|inbox| inbox.fail(&error.message));
     }
@@ -70,7 +71,8 @@ impl Feed {
         }
     }
 
-    /// `last` is the latest event that was delivered. A resumed watch repeats the start of its transaction.
+    /// Runs one watch, and delivers its messages. Events up to `last` are skipped, because a resumed watch repeats a
+    /// transaction that was partly delivered.
     async fn deliver(&self, node: &Node, last: &mut Option<Position>) -> Result<()> {
         let attachment = self.store.attachment();
         let (mut updates, capacity) = (self.watch()?, attachment.background().memory().request_capacity());
@@ -92,7 +94,7 @@ impl Feed {
     fn watch(&self) -> Result<WatchUpdates> {
         let mut request = WatchRequest::range(Interval::prefix(message::PREFIX));
         (request.keyspace, request.after) = (self.store.attachment().id(), self.resolved.borrow().clone()?);
-        // The last watch may have taken a request for progress with it.
+        // Request progress at once, because the previous watch may have failed with such a request unanswered.
         let start = [WatchCommand::Create(0, request), WatchCommand::Credit(0, u64::MAX), WatchCommand::Progress(0)];
         let progress = stream::unfold(Arc::clone(&self.wants_progress), |wanted| async move {
             wanted.notified().await;

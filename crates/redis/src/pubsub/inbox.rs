@@ -21,7 +21,7 @@ pub(super) struct Delivery {
     pub topic: Topic,
     pub message: Message,
     pub commit_ts: Timestamp,
-    /// For the message, which its deliveries share, and for this one.
+    /// The memory charges of the message, which all of its deliveries share, and of this delivery.
     pub _charges: (Arc<Charge>, Charge),
 }
 
@@ -44,7 +44,7 @@ impl From<Delivery> for Reply {
 pub(super) struct Inbox {
     /// The connection's id.
     pub id: i64,
-    /// Nothing follows an error, because it would hide a gap.
+    /// The pending deliveries. An error is permanent, because delivering later messages would hide that some were lost.
     queue: Mutex<Result<Queue>>,
     pub changed: Notify,
     /// Closes the connection, even if its socket is full.
@@ -92,7 +92,7 @@ impl Inbox {
         if std::mem::replace(&mut *self.queue.lock(), Err(Error::fatal(cause))).is_ok() {
             tracing::info!(client = self.id, cause, "disconnected a Redis subscriber");
         }
-        // In this order, a waiting connection closes without sending the error as a reply.
+        // Cancel before notifying, so that a waiting connection closes without sending the error as a reply.
         self.killed.cancel();
         self.changed.notify_one();
     }

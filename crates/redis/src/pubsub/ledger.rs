@@ -1,8 +1,8 @@
-//! A node's counts, with a log of their changes from which other nodes keep copies. Does no I/O.
+//! A node's subscription counts, with a change log from which other nodes replicate them. Does no I/O.
 //!
-//! The log names the keys that have changed, and a page has their current counts. It always names every key that has a
-//! count, so a reader whose position is outside it starts again from nothing. Positions start at a random number, which
-//! makes that true after a restart too.
+//! The log lists the keys that have changed, and a page carries their current counts. Every key with a count is
+//! somewhere in the log, so a reader whose position is outside it can clear its copy and read from the start. Positions
+//! begin at a random number, so that a position from before a restart is outside the log too.
 
 use bytes::Bytes;
 use drover_keys::KeyspaceId;

@@ -10,7 +10,8 @@ use super::topic::Mode;
 use crate::Result;
 
 pub(super) const PREFIX: &[u8] = b"\0\0m";
-/// A watch also reports expired rows, for as long as the history is kept, so this does not limit a feed's delay.
+/// The TTL of a message's row. A slow feed still gets the message, because a watch reports expired rows until they are
+/// garbage-collected.
 const TTL_MS: u64 = 1000;
 const SHARD_BIT: u16 = 1 << 15;
 

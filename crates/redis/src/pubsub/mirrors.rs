@@ -1,4 +1,4 @@
-//! Copies of the other nodes' counts, so that `PUBLISH` sends no message to count its receivers.
+//! Copies of the other nodes' subscription counts, so that `PUBLISH` needs no RPC to count its receivers.
 //!
 //! Each node polls the `ledger` of every other. A poll acknowledges the changes before its position, and waits for the
 //! next. Its answer is a lease: the copy is current for [`LEASE`] from when the poll was sent. In return, a node confirms
@@ -27,9 +27,10 @@ const POLL_WAIT: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_secs(1);
 /// The time after a failed poll.
 const RETRY: Duration = Duration::from_millis(200);
-/// Fewer failures in a row may only mean that this node was paused, or that a connection was replaced.
+/// A peer counts as down after this many failed polls in a row. Fewer may only mean that this node was paused, or that
+/// a connection was replaced.
 const MAX_FAILURES: usize = 4;
-/// The time between looks at the list of nodes.
+/// How often the list of nodes is polled.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) type Mirrors = watch::Sender<BTreeMap<NodeId, Mirror>>;
@@ -37,9 +38,9 @@ pub(super) type Mirrors = watch::Sender<BTreeMap<NodeId, Mirror>>;
 /// What this node knows of another.
 pub(super) struct Mirror {
     counts: Counts,
-    /// When the copy stops being current. `None` while no command waits for the node.
+    /// When the copy stops being current. `None` if the peer is unresponsive, so that commands do not wait for it.
     lease: Option<Instant>,
-    /// Its position in this node's ledger. `None` while it is not a reader.
+    /// The position in this node's ledger that the peer has acknowledged. `None` if it is down or lacks the port.
     acknowledged: Option<u64>,
 }
 
@@ -59,7 +60,7 @@ pub(super) async fn for_each(node: &Node, mut visit: impl FnMut(&Counts)) {
     node.pubsub.mirrors.borrow().values().for_each(|mirror| visit(&mirror.counts));
 }
 
-/// Returns when no other node relies on counts from before the call.
+/// Waits until every peer has acknowledged this node's current counts, or its lease on older ones has expired.
 pub(super) async fn announce(node: &Node) {
     let end = *node.pubsub.registry.read().ledger.end.borrow();
     wait_for_all(node, LEASE, |mirror| mirror.acknowledged.is_none_or(|position| position >= end)).await;
@@ -88,7 +89,8 @@ pub(crate) async fn changes(node: &Node, from: NodeId, position: u64) -> Page {
 
 /// Follows every other node. Never returns.
 pub(super) async fn run(node: &Arc<Node>) {
-    // A new cluster has its version once it has a database, so the first polls are not refused for it.
+    // Wait for the first database. Until then a new cluster may not have its cluster version, without which polls are
+    // refused.
     let mut databases = node.databases.changed();
     while node.databases.known().is_empty() {
         let _ = databases.changed().await;

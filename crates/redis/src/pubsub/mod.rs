@@ -16,7 +16,7 @@
 //! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
 //!   database arrives only with a read grant there too. Sentinel mode's announcements need none.
 //! - A feed never waits for a subscriber.
-//! - Counts never decide a delivery.
+//! - Counts are used only in replies. A stale count cannot lose a message.
 
 mod commands;
 mod counts;

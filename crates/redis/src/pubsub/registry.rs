@@ -26,7 +26,7 @@ pub(super) struct Listener {
     pub caller: Caller,
     /// The connection's database when it subscribed.
     pub keyspace: KeyspaceId,
-    /// It waits in `UNSUBSCRIBE` for earlier messages, so the ledger no longer counts it.
+    /// Whether the connection is in `UNSUBSCRIBE`, waiting for earlier messages. The ledger then no longer counts it.
     pub is_leaving: bool,
 }
 
@@ -51,9 +51,10 @@ type Listeners = BTreeMap<i64, Listener>;
 pub(super) struct Registry {
     pub topics: BTreeMap<Topic, Listeners>,
     pub ledger: Ledger,
-    /// The sum over all subscriptions.
+    /// The sum of [`Topic::weight`] over all subscriptions.
     pub weight: usize,
-    /// Only counts the unsent messages. They are not charged as responses, where they would stall the feeds.
+    /// Counts the bytes of unsent messages, and enforces no limit itself. Charging them to the node's pool for
+    /// responses would stall the feeds.
     unsent: Pool,
 }
 

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the feeds outlast the last subscriber.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// A current timestamp. The registry gets every later message.
+/// A fresh timestamp, with feeds that deliver every later message to the registry.
 #[derive(Clone)]
 pub(super) struct Checkpoint {
     pub at: Timestamp,
@@ -41,7 +41,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// The caller must be in the registry, or the feeds may stop.
+    /// Waits for a new checkpoint. The caller must already have a subscription in the registry, or the feeds may stop.
     pub async fn checkpoint(&self) -> Result<Checkpoint> {
         let (request, response) = oneshot::channel();
         self.waiting.lock().push(request);
@@ -62,7 +62,8 @@ pub(super) async fn run(node: Arc<Node>) {
 struct Relay {
     feeds: Vec<Arc<Feed>>,
     tasks: JoinSet<()>,
-    /// Every database that existed at this timestamp has had a feed, so a new feed can start here.
+    /// The timestamp from which a new feed starts. Every database that existed then already had a feed, so a new
+    /// database has no earlier messages.
     floor: Option<Timestamp>,
 }
 

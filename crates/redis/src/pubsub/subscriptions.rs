@@ -23,9 +23,9 @@ const BATCH_BYTES: usize = 16 << 10;
 /// Dropping it ends the subscriptions.
 #[derive(Default)]
 pub(crate) struct Subscriptions {
-    /// Set by the first subscription.
+    /// The node and the connection's inbox, from its first subscription on.
     link: Option<(Arc<Node>, Arc<Inbox>)>,
-    /// With the timestamp at which each began.
+    /// The subscribed topics, each with the timestamp after which its messages are delivered.
     topics: BTreeMap<Topic, Timestamp>,
     /// By mode.
     counts: [usize; 3],
@@ -77,7 +77,7 @@ impl Subscriptions {
         Ok(messages)
     }
 
-    /// Adds topics that have not begun yet.
+    /// Registers topics. They deliver nothing until the caller sets their start timestamps.
     fn register(&mut self, node: &Node, topics: &BTreeSet<Topic>, listener: &Listener) -> Result<()> {
         let (weight, mut registry) = (topics.iter().map(Topic::weight).sum::<usize>(), node.pubsub.registry.write());
         if self.weight + weight > CONNECTION_WEIGHT || registry.weight + weight > NODE_WEIGHT {
@@ -106,7 +106,7 @@ impl Subscriptions {
         leaving.iter().for_each(|topic| node.pubsub.registry.write().mark_leaving(topic, inbox.id));
         let flush = async { node.pubsub.requests.checkpoint().await?.flush().await };
         if tokio::join!(flush, announce(node)).0.is_err() {
-            // Clients do not expect `UNSUBSCRIBE` to fail.
+            // Disconnect instead of returning an error, because clients do not expect `UNSUBSCRIBE` to fail.
             inbox.fail("its last messages were unavailable when it unsubscribed");
         }
         self.take(usize::MAX)
@@ -173,7 +173,7 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
     let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);
     let inbox = Arc::clone(&this.link.get_or_insert_with(|| (Arc::clone(&node), Inbox::new(id, killed))).1);
     let listener = Listener { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
-    // The timestamp comes second, so that no later message can pass the registry first.
+    // Register before taking the timestamp, so that every message that commits after it finds the subscription.
     this.register(&node, &added, &listener)?;
     let (checkpoint, ()) = tokio::join!(node.pubsub.requests.checkpoint(), announce(&node));
     let since = checkpoint.inspect_err(|_| added.iter().for_each(|topic| this.remove(topic)))?.at;

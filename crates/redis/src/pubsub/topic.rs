@@ -6,13 +6,13 @@ use drover_keys::Interval;
 use crate::rows::{head_key, with_prefix};
 use crate::{Error, Result, glob};
 
-/// Matching costs up to the product of a channel's and a pattern's length.
+/// The longest channel or pattern. Matching costs up to the product of a channel's and a pattern's length.
 const MAX_NAME_BYTES: usize = 1024;
 /// The memory of a subscription besides its name.
 const SUBSCRIPTION_BYTES: usize = 512;
 /// Every message is matched against every pattern, so a pattern's bytes count this many times.
 const PATTERN_WEIGHT: usize = 64;
-/// The bytes after a `*` may be matched at every position of a channel.
+/// The weight of each pattern byte after a `*`, which may be matched at every position of a channel.
 const BACKTRACKING_WEIGHT: usize = 4096;
 
 pub(super) const SWITCH_CHANNEL: &str = "+switch-master";

@@ -8,7 +8,8 @@ use bytes::{Buf, Bytes};
 
 use super::extents::{Extent, Extents};
 
-/// No collection comes near this, and sums of such counts cannot overflow.
+/// The largest count that is accepted when decoding. No real collection comes near it, and sums of such counts cannot
+/// overflow.
 const MAX_COUNT: u64 = 1 << 40;
 
 pub(super) fn put_integer(out: &mut Vec<u8>, mut integer: u64) {

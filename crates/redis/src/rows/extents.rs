@@ -1,11 +1,11 @@
 //! Where a large collection's live elements are, so that scans avoid the tombstones of the others.
 //!
-//! An *extent* is a range of elements and their number. Every element is in exactly one. After [`MAX_DELETED`]
-//! deletions an extent shrinks to its first and last element, so tombstones cannot pile up at its ends.
+//! An *extent* is a range of elements with a count of the live ones. Every element is in exactly one. After
+//! [`MAX_DELETED`] deletions an extent shrinks to its first and last element, so tombstones cannot pile up at its ends.
 //!
-//! One extent would not suffice for a priority queue: each urgent job would stretch it over all finished jobs. Once an
-//! order has shrunk, an element outside its extents therefore starts a new one, and the two closest merge if there are
-//! too many.
+//! One extent would not suffice for a priority queue: each urgent job would stretch it over the tombstones of all
+//! finished jobs. Once an extent has shrunk, an element outside all extents therefore starts a new one. The two closest
+//! merge if an *order* has too many. A sorted set has two orders, by member and by score, and the other types have one.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use super::span::{Span, successor};
 
 pub(super) const MAX_DELETED: u64 = 128;
 const MAX_PER_ORDER: usize = 4;
-/// Bounds keep this much of an element, which limits the size of the head.
+/// Bounds keep this much of an element, which limits the size of the metadata row.
 pub(super) const BOUND_BYTES: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,8 @@ impl Extents {
         };
         let bound = Bytes::copy_from_slice(bound(element));
         self.all.insert(index, Extent { low: bound.clone(), high: bound, live: 1, deleted: 0 });
-        // The other types grow next to their live elements, or are never popped.
+        // One extent suffices for the other types: lists and streams grow next to their live elements, and hashes are
+        // never popped.
         let allowed = if self.has_gaps && matches!(kind, Kind::SortedSet | Kind::Set) { MAX_PER_ORDER } else { 1 };
         let order = self.order_of(kind, element);
         if order.len() > allowed {

@@ -4,7 +4,7 @@ use super::tree::Node;
 use super::{Head, Kind};
 use crate::commands::hyperloglog::Sketch;
 
-/// Whether the bytes are the value of a head, or of a node in the generation `NODENODE`.
+/// Whether the bytes are the value of a metadata row, or of a node in the generation `NODENODE`.
 ///
 /// # Panics
 /// If a collection does not survive a round trip.

@@ -1,12 +1,12 @@
-//! The value of a key's first row.
+//! The value of a key's *metadata row*, which is its first row.
 //!
 //! ```text
 //! string              00 | value
-//! small collection    kind | meta | (element | value)*
-//! large collection    10 + kind | meta | generation (8) | extents
-//!   from 0.5 also     30 + kind | meta | generation (8) | width, or 0 | deletions | is trimmed | extents
+//! small collection    kind | state | (element | value)*
+//! large collection    10 + kind | state | generation (8) | extents
+//!   from 0.5 also     30 + kind | state | generation (8) | width, or 0 | deletions | is trimmed | extents
 //! paged string        from 0.5, a large collection of kind 0
-//! meta                a count, and that many integers; the others are zero
+//! state               a count, and that many integers; the others are zero
 //! ```
 
 use bytes::{Buf, Bytes};
@@ -39,18 +39,19 @@ impl Kind {
     }
 }
 
-/// The integers that a collection's type keeps for itself.
+/// A collection's *type state*: integers whose meaning depends on its type, such as the front position of a list or the
+/// last id of a stream.
 pub(crate) type Meta = [u64; 6];
 
 /// Where a collection's elements are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Elements {
-    /// In the head, ascending.
+    /// In the metadata row, ascending.
     Inline(Vec<(Bytes, Bytes)>),
     Rows(Tree),
 }
 
-/// A key's type, expiry and encoded content.
+/// A key's metadata row: its type, its expiry, and either its content or where that is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     /// Unix time in milliseconds.
@@ -59,12 +60,12 @@ pub(crate) struct Head {
     value: Bytes,
 }
 
-/// The value of a string's head.
+/// The value of a string's metadata row.
 pub(crate) fn encode_string(string: &[u8]) -> Bytes {
     [&[Kind::String as u8], string].concat().into()
 }
 
-/// [`Head::string`] of a head's value.
+/// [`Head::string`] of a metadata row's value.
 pub(crate) fn decode_string(value: Bytes) -> Result<Option<Bytes>> {
     Head::decode(value, None)?.string()
 }
@@ -117,7 +118,7 @@ impl Head {
         self.value[0] & LARGE != 0
     }
 
-    /// The string unless it is in pages, or `WRONGTYPE`.
+    /// Returns the string, or `None` if it is stored in pages. Fails with `WRONGTYPE` for another type.
     pub fn string(&self) -> Result<Option<Bytes>> {
         if self.kind == Kind::String {
             Ok((!self.is_large()).then(|| self.value.slice(1..)))

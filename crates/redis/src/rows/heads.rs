@@ -1,4 +1,4 @@
-//! Reads, writes and lists heads.
+//! Reads, writes and lists metadata rows.
 
 use bytes::Bytes;
 use drover_adapter::Row;
@@ -14,9 +14,9 @@ use crate::{Db, Result};
 const LAST_EXPIRY_MS: u64 = (1 << 46) - 1;
 const CHUNK_KEYS: usize = 1024;
 
-/// A head without its content.
+/// A key's type and generation, without its content.
 pub(crate) struct Outline {
-    /// `None` if the head is damaged, which must not prevent its deletion.
+    /// `None` if the metadata row is damaged, which must not prevent its deletion.
     pub kind: Option<Kind>,
     generation: Option<Generation>,
 }
@@ -32,7 +32,8 @@ pub(super) fn decode(row: Row) -> Result<Head> {
     Head::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
 }
 
-/// Where a scan for heads continues if its next row would be `next`.
+/// Where a scan for metadata rows should continue, given that its next row is `next`. If that is an element, the rest
+/// of its collection is skipped.
 pub(crate) fn next_head(next: &Bytes) -> Option<Bytes> {
     match memcomparable::decode(next) {
         Ok((_, head)) if head < next.len() => Interval::prefix(next.slice(..head)).end().as_key().cloned(),
@@ -51,7 +52,8 @@ impl Db<'_> {
         self.txn.get_many(&keys).await?.into_iter().map(|row| row.map(decode).transpose()).collect()
     }
 
-    /// Reads heads whose values need not fit in memory together.
+    /// Reads the types and generations of many keys, in chunks, so that their values need not fit in memory together.
+    /// With `validate`, the keys join the read set.
     pub async fn outlines(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<Outline>>> {
         let (mut outlines, mut chunk) = (Vec::new(), CHUNK_KEYS);
         while outlines.len() < names.len() {
@@ -77,7 +79,8 @@ impl Db<'_> {
         Ok(keys)
     }
 
-    /// Overwrites a key without reading it, so the sweeper gets no hint. An expiry in the past deletes the key.
+    /// Overwrites a key without reading it, so any old elements remain until the sweeper's periodic walk finds them. An
+    /// expiry in the past deletes the key.
     pub async fn store(&mut self, name: &[u8], head: &Head) -> Result<()> {
         let location = self.locate(name).await?;
         self.store_at(&location, head)
@@ -95,7 +98,7 @@ impl Db<'_> {
         Ok(Some(head))
     }
 
-    /// Deletes a head, and leaves its elements to the sweeper.
+    /// Deletes a metadata row, and leaves its elements to the sweeper.
     pub async fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
         let key = self.locate(name).await?.key;
         if let Some(generation) = &outline.generation {
@@ -107,9 +110,10 @@ impl Db<'_> {
         Ok(self.txn.delete(key)?)
     }
 
-    /// Returns the names that one request for `rows` rows finds in `range`, and the rest of the range. That starts after
-    /// the last key's elements and tombstones, so any collection takes one page. The names are neither validated nor charged,
-    /// and long ones have their short form.
+    /// Scans up to `rows` rows of `range` with one request. Returns the names of the keys among them, and the rest of
+    /// the range. The rest starts after the last key's elements, so no collection costs more than one page.
+    ///
+    /// The names are not added to the read set or charged as memory, and long ones have their short form.
     pub async fn names(
         &mut self,
         range: Interval,

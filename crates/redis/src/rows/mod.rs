@@ -7,12 +7,12 @@
 //!
 //! | row | value |
 //! |---|---|
-//! | `N`, the [`Head`] | the type, and a string, a small collection or a generation; its expiry is the key's |
+//! | `N`, the *metadata row* ([`Head`]) | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection, or a page of a bitmap |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
-//! | `N 00 "draft"` | the next head of a key that a revert is writing; see `map::draft` |
+//! | `N 00 "draft"` | the next metadata row of a key that a revert is writing; see `map::draft` |
 //! | `N 00 "nested" …` | the maps of a stream's consumer groups; see `nested` |
-//! | `N 00 "receipt" …` | the adapter's receipt of a forwarded request |
+//! | `N 00 "receipt" …` | the adapter's reply record of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
@@ -22,9 +22,10 @@
 //!
 //! # Invariants
 //!
-//! - A transaction that changes an element reads and rewrites its head.
-//! - A generation is random, and begins in the transaction whose head or draft first names it. Once neither does,
-//!   its rows are dead for good.
+//! - A transaction that changes an element reads and rewrites its metadata row.
+//! - A *generation* is a random id in the keys of a collection's elements. The transaction that writes its first row
+//!   also stores it in the metadata row or the draft. Once neither has it, it is never used again, and the sweeper
+//!   deletes its rows.
 
 mod codec;
 mod extents;
@@ -60,7 +61,7 @@ pub(crate) const SINCE_0_5: Version = Version::new(0, 5);
 
 type Generation = [u8; 8];
 
-/// Sees an element and its value, and continues with the number of bytes that it kept.
+/// A callback for each element and its value. `Continue(n)` charges the `n` bytes that it kept.
 type Visitor<'a> = dyn FnMut(Bytes, &Bytes) -> ControlFlow<(), usize> + Send + 'a;
 
 /// The rows of the keys whose names start with `prefix`.

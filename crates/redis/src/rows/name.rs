@@ -1,15 +1,15 @@
-//! Where a key's head is.
+//! Maps a key's name to its metadata row.
 //!
-//! A name that leaves too little of a row's key for its elements is *long*. Its rows are under a *short form*, which keeps
-//! the start of the name for grants and patterns, and its head repeats the whole name:
+//! A name that leaves too little of a row's key for its elements is *long*. Its rows are under a *short form*, which
+//! keeps the start of the name for grants and patterns, and its metadata row repeats the whole name:
 //!
 //! ```text
 //! short form    the first 512 bytes | "\0long name\0" | SHA-256 of the name (32)
-//! head          40 | length | name | the usual value
+//! metadata row  40 | length | name | the usual value
 //! ```
 //!
-//! Below cluster version 0.5, a long name is stored like any other if it fits `limits.key_bytes`. Such a key stays where
-//! it is, so a long name has two possible heads, of which at most one exists.
+//! Below cluster version 0.5, a long name is stored like any other if it fits `limits.key_bytes`. Such a key stays
+//! where it is, so a long name has two possible metadata rows, of which at most one exists.
 
 use bytes::Bytes;
 use drover_keys::memcomparable;
@@ -26,11 +26,11 @@ pub(crate) const KEPT_BYTES: usize = 512;
 const MARK: &[u8] = b"\0long name\0";
 const NAMED: u8 = 0x40;
 
-/// The row of one key's head.
+/// The row of one key's metadata row.
 #[derive(Clone)]
 pub(super) struct Location {
     pub key: Bytes,
-    /// Set if the row is under a short form.
+    /// The whole name, if `key` has only its short form.
     name: Option<Bytes>,
 }
 
@@ -46,7 +46,8 @@ pub(crate) fn is_long(name: &[u8]) -> bool {
     2 * name.len() + 2 > PLAIN_BYTES && plain_key(name).len() > PLAIN_BYTES
 }
 
-/// The row that stands for a key in queues and in checks of grants. Only an old key with a long name is elsewhere.
+/// The key of a name's metadata row, for queueing jobs and checking grants. A long name from before 0.5 is stored
+/// elsewhere, so use [`Db::locate`] to read or write.
 pub(crate) fn head_key(name: &[u8]) -> Bytes {
     match is_long(name) {
         true => plain_key(&[&name[..KEPT_BYTES], MARK, digest(&SHA256, name).as_ref()].concat()),
@@ -54,12 +55,12 @@ pub(crate) fn head_key(name: &[u8]) -> Bytes {
     }
 }
 
-/// Every row that can be the key's head.
+/// Every row that can be the key's metadata row.
 pub(crate) fn head_keys(name: &[u8]) -> impl Iterator<Item = Bytes> + use<> {
     [head_key(name)].into_iter().chain(is_long(name).then(|| plain_key(name)))
 }
 
-/// Splits the value of a head into the long name, if it has one, and the rest.
+/// Splits the value of a metadata row into the long name, if it has one, and the rest.
 pub(super) fn split(mut value: Bytes) -> Result<(Option<Bytes>, Bytes)> {
     if value.first() != Some(&NAMED) {
         return Ok((None, value));
@@ -95,7 +96,7 @@ impl Location {
 }
 
 impl Db<'_> {
-    /// Reads nothing unless the name is long.
+    /// Finds where a key's metadata row is stored. Reads nothing unless the name is long.
     pub(super) async fn locate(&mut self, name: &[u8]) -> Result<Location> {
         if is_long(name) {
             Box::pin(self.locate_long(name)).await
@@ -104,7 +105,7 @@ impl Db<'_> {
         }
     }
 
-    /// The row that has, or would get, the key's head.
+    /// The row that has, or would get, the key's metadata row.
     pub async fn head_row(&mut self, name: &[u8]) -> Result<Bytes> {
         Ok(self.locate(name).await?.key)
     }

@@ -1,13 +1,14 @@
-//! Where the maps are that belong to another map, as consumer groups do to their stream.
+//! The keys of *nested* maps, which belong to another map, as consumer groups do to their stream.
 //!
 //! ```text
-//! nested head    the parent's head | "\0nested\0" | family (8) | number (8)
+//! nested metadata row    the parent's metadata row | "\0nested\0" | family (8) | number (8)
 //! ```
 //!
-//! A nested map has the usual head and generations, and may be a parent itself. The *family* is random, and is the last
-//! integer of the parent's metadata. Like a generation, it is dead for good once the parent no longer names it.
+//! A nested map has the usual metadata row and generations, and may be a parent itself. The *family* is a random id,
+//! stored as the last integer of the parent's type state. As with a generation, the sweeper deletes its rows once the
+//! parent no longer has it.
 //!
-//! A transaction validates every head on its way down, so changing a nested map need not rewrite the parent.
+//! A transaction validates every metadata row on its way down, so changing a nested map need not rewrite the parent.
 
 use bytes::Bytes;
 use drover_keys::{Interval, memcomparable};
@@ -16,19 +17,19 @@ use super::Generation;
 
 const MARK: &[u8; 8] = b"\0nested\0";
 const LEVEL_BYTES: usize = MARK.len() + 2 * size_of::<u64>();
-/// The index of the family in a map's metadata.
+/// The index of the family in a map's type state.
 pub(super) const FAMILY: usize = 5;
 
 pub(super) fn key(parent: &[u8], family: u64, number: u64) -> Bytes {
     [parent, MARK, &family.to_be_bytes(), &number.to_be_bytes()].concat().into()
 }
 
-/// The rows of all of a head's families.
+/// The rows of all maps that are or were nested in `parent`.
 pub(super) fn rows_of(parent: &[u8]) -> Interval {
     Interval::prefix([parent, MARK].concat())
 }
 
-/// The head that keeps a row alive, and the prefix of the rows that die with it.
+/// The key of the metadata row that decides whether `row` is live, and the prefix to delete if it is not.
 pub(super) fn owner(row: &Bytes) -> Option<(Bytes, Bytes)> {
     let (_, mut head_bytes) = memcomparable::decode(row).ok()?;
     while row[head_bytes..].starts_with(MARK) && row.len() > head_bytes + LEVEL_BYTES {
@@ -39,7 +40,7 @@ pub(super) fn owner(row: &Bytes) -> Option<(Bytes, Bytes)> {
     (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
 }
 
-/// The family, if this is the key of a nested head.
+/// The family, if this is the key of a nested metadata row.
 pub(super) fn family(key: &[u8]) -> Option<u64> {
     let (parent, _) = owner(&Bytes::copy_from_slice(key))?;
     key[parent.len()..].strip_prefix(MARK)?.first_chunk().copied().map(u64::from_be_bytes)

@@ -45,7 +45,7 @@ impl Span {
         Span { start: (&self.start).max(&other.start).clone(), end }
     }
 
-    /// What follows `path` in the elements that start with it.
+    /// The span of the suffixes after `path`, for the elements that start with it.
     pub(super) fn after(&self, path: &[u8]) -> Option<Span> {
         let strip = |bound: &Bytes| bound.starts_with(path).then(|| bound.slice(path.len()..));
         let start = strip(&self.start).or_else(|| (self.start < path).then(Bytes::new))?;
@@ -53,7 +53,7 @@ impl Span {
         end.is_none_or(|end| path < end).then(|| Span { start, end: end.and_then(strip) })
     }
 
-    /// The first `width` bytes of these elements.
+    /// The span that covers these elements when they are cut to `width` bytes.
     pub(super) fn truncated(self, width: usize) -> Span {
         let end = self.end.map(|end| if end.len() > width { successor(&end[..width]) } else { end });
         Span { start: self.start.slice(..self.start.len().min(width)), end }

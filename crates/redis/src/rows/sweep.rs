@@ -19,7 +19,7 @@ pub(crate) async fn sweep(store: Arc<Store>) {
     store.sweep(&Generations(&store)).await;
 }
 
-/// For a store that no port sweeps.
+/// Sweeps only what `store` has discarded so far. A revert uses it, because its store has no background sweeper.
 pub(crate) async fn sweep_discarded(store: Arc<Store>) {
     store.sweep_discarded(&Generations(&store)).await;
 }
@@ -52,13 +52,14 @@ pub(super) fn is_live(prefix: &[u8], head: Bytes) -> bool {
     is_named.map_or(true, |is_named| is_named && guards::on(Guard::SweepSparesLive))
 }
 
-/// Nothing of a damaged head.
+/// The ranges in which trims may have left rows. There are none if the metadata row is damaged.
 fn trimmed(key: &[u8], head: Bytes, key_bytes: usize) -> Vec<Interval> {
     let tree = Head::decode(head, None).and_then(|head| head.tree()).ok().flatten();
     tree.map(|tree| tree.trimmed(key, key_bytes)).unwrap_or_default()
 }
 
-/// Only the deletions queue with the key's commands, and for at most half of the time.
+/// Deletes the rows that trims have left in a live collection, at a duty cycle of 50%. The scans are separate jobs, so
+/// that only the deletions delay the key's commands.
 async fn prune(store: &Arc<Store>, key: Bytes, head: Bytes) -> Result<()> {
     let (session, limits) = (store.attachment().background(), store.attachment().limits());
     let (mut ranges, page_rows) = (trimmed(&key, head, limits.key_bytes), PAGE_ROWS.min(limits.txn_mutations));
@@ -78,7 +79,8 @@ async fn prune(store: &Arc<Store>, key: Bytes, head: Bytes) -> Result<()> {
     Ok(())
 }
 
-/// Validates the head, because a push reuses the position of a trimmed row.
+/// Deletes those of `rows` that are still outside the collection. The metadata row joins the read set, because a
+/// concurrent push may reuse a trimmed position.
 pub(super) async fn delete_trimmed(txn: &mut Txn, key: Bytes, mut rows: Vec<Bytes>) -> Result<()> {
     let Some(head) = txn.get(&key).await? else { return Ok(()) };
     let ranges = trimmed(&key, head.value, txn.limits().key_bytes);

@@ -21,7 +21,7 @@ async fn fill(db: &mut Db<'_>, name: &[u8], count: u16) {
 
 #[tokio::test]
 async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
-    // With the padding, neighbouring elements are equal as far as a bound reaches.
+    // With the padding, neighbouring elements differ only beyond the bytes that an extent's bound keeps.
     for (seed, kind, padding) in [(1, Kind::Hash, 0), (2, Kind::SortedSet, 0), (3, Kind::SortedSet, 200)] {
         let element = |random: &mut SmallRng| {
             let (order, group, last) = (random.random_range(254..=255), random.random(), random.random_range(0..4));

@@ -1,4 +1,4 @@
-//! The sources that a node has seen lately.
+//! A node's cache of script sources.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_BYTES: usize = 192;
-/// How long a node may overlook that another one has flushed a stored script.
+/// How long a script that was read from its row stays cached. A `SCRIPT FLUSH` on another node takes effect here within
+/// this time.
 const STORED_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Sources by name. A use moves an entry to the young generation, and when that is full the old one is dropped.

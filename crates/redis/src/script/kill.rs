@@ -28,7 +28,7 @@ pub(crate) fn here() -> Killed {
     Killed { any: pool::kill(), is_busy: pool::is_busy() }
 }
 
-/// A node that does not answer is left out.
+/// Kills the slow script on every node. Nodes that do not answer are ignored.
 pub(super) async fn everywhere(node: &Node) -> Result<Reply> {
     let mut deadline = None;
     loop {

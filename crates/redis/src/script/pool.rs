@@ -1,7 +1,8 @@
 //! The threads that run Lua, which must never occupy a thread of the runtime.
 //!
-//! A script first runs with little memory and time. If it needs more, it runs again in the node's one large transaction,
-//! and on one more thread. All heaps together are thus bounded, and only that thread has a script worth killing.
+//! A script first runs with little memory and time. If it needs more, it runs again in the node's one large
+//! transaction, and on one more thread. All heaps together are thus bounded, and `SCRIPT KILL` needs to stop only that
+//! thread's script.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,15 +15,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{Error, Result};
 
-/// A thread also waits for its script's reads, so there are more than a node usually has cores.
+/// The threads for ordinary scripts. They block on reads, so there are more of them than a node usually has cores.
 const MAX_THREADS: usize = 16;
 const CPU_LIMIT: Duration = Duration::from_secs(1);
 const HEAP_BYTES: usize = 16 << 20;
-/// Twice the writes of a large transaction, because the collector lets the heap double, and as much again for the rest.
+/// The heap of a large script: three times what a large transaction may write. The garbage collector lets that data
+/// take twice its size, and the last third is for everything else.
 pub(super) const LARGE_HEAP_BYTES: usize = 384 << 20;
 
 pub(super) static ORDINARY: Pool = Pool::new(MAX_THREADS);
-/// With a single thread, each large heap reuses the allocator's pages of the last one.
+/// The pool for large scripts. It has one thread, so that each heap reuses the allocator's pages of the previous one.
 pub(super) static LARGE: Pool = Pool::new(1);
 /// The flag that stops the running large script.
 static KILL: Mutex<Option<Arc<AtomicBool>>> = Mutex::new(None);
@@ -31,7 +33,8 @@ type Task = Box<dyn FnOnce(&mut Sandbox) + Send>;
 
 pub(super) struct Pool {
     permits: Semaphore,
-    /// A stack, so that few threads compile the scripts of a light load.
+    /// The idle threads. The most recent one is reused first, so that under a light load few threads must compile each
+    /// script.
     idle: Mutex<Vec<Sender<Task>>>,
 }
 

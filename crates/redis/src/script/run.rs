@@ -15,11 +15,13 @@ use super::pool::{self, LARGE_HEAP_BYTES};
 use crate::commands::stream::ReadOptions;
 use crate::{Args, Db, Error, Reply, Result, dispatch, table};
 
-/// Ends a script that mostly waits for reads, or is in a long step that the sandbox cannot interrupt.
+/// The wall-clock limit of a script. It covers what the CPU limit cannot: waits for reads, and steps that the sandbox
+/// cannot interrupt.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
-/// The same for a large script, as a multiple of its CPU time.
+/// The wall-clock limit of a large script, as a multiple of its CPU limit.
 const LARGE_TIME_FACTOR: u32 = 4;
-/// A script becomes large once it has run this long, and this many commands. With fewer, it has only waited.
+/// A script restarts in the large transaction once it has run for this long and exceeded `MANY_COMMANDS`. With fewer
+/// commands, the cause is slow reads and not its size.
 const LONG_RUN: Duration = Duration::from_secs(2);
 const MANY_COMMANDS: usize = 100;
 
@@ -31,7 +33,7 @@ pub(crate) async fn eval_ro(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     run(db, args, true).await
 }
 
-/// [`prepare`](super::prepare) turns the call of every known script into `EVAL`.
+/// Reports an unknown script. [`prepare`](super::prepare) has already turned the call of any known one into `EVAL`.
 pub(crate) async fn evalsha(_: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     parse(args).and(Err(Error::fixed("NOSCRIPT No matching script. Please use EVAL.")))
 }
@@ -44,7 +46,7 @@ fn parse(mut args: Args<'_>) -> Result<(Bytes, Vec<Bytes>, Vec<Bytes>)> {
     Ok((script, keys.to_vec(), args.to_vec()))
 }
 
-/// An error that the script raises is an `Ok`, so that its earlier writes stay.
+/// Runs a script. An error that it raises is returned as an `Ok` reply, so that its earlier writes commit, as in Redis.
 async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> {
     let (source, keys, args) = parse(args)?;
     let read_only = match Writes::of(&source).map_err(Error::new)? {
@@ -131,7 +133,8 @@ fn check(command: &[Bytes], read_only: bool) -> Result<()> {
     }))
 }
 
-/// The command works in Redis, so the script is not prepared to stop halfway.
+/// The error for a command that scripts may use only in Redis. It is fatal, which rolls the script back, because its
+/// author did not expect it to stop here.
 fn unsupported(feature: &str) -> Error {
     Error::fatal(format!(
         "This Redis command is not allowed from script, because Drover does not support {feature}; nothing was changed"
@@ -157,7 +160,8 @@ fn outgrown() -> Error {
         .into()
 }
 
-/// Unlike a timeout, the failure of a large script is no reason to run it again.
+/// The error for a script that exceeded its wall-clock limit. For a large script the reason is not `Timeout`, which
+/// would invite a retry.
 fn timed_out((limit, is_large): (Duration, bool)) -> Error {
     let reason = if is_large { Reason::FailedPrecondition } else { Reason::Timeout };
     let message = format!("the script did not finish in {limit:?}; nothing was changed; retry, or do less in one call");

@@ -70,7 +70,8 @@ pub(crate) async fn sentinel(client: &mut Client, mut args: Args<'_>) -> Result<
     }
 }
 
-/// A node that is cut off knows no master. After an error, some clients would not ask the next sentinel.
+/// The current master, or `None` if the name is unknown or this node is cut off. That is not an error, after which some
+/// clients would not ask the next sentinel.
 async fn choice(node: &Node, names: Args<'_>) -> Result<Option<Choice>> {
     if names.iter().any(|name| name != node.config.redis.sentinel_name.as_str()) || node.contact.check().is_err() {
         return Ok(None);

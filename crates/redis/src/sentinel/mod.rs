@@ -2,8 +2,9 @@
 //!
 //! # Model
 //!
-//! In each round, a node exchanges a [`Report`] with the nodes that advertise its keyspace. Its `view` adopts the newest
-//! choice among them, and may make the next. `commands` answers from that view, so a node that hangs delays no reply.
+//! In each round, a node exchanges a [`Report`] with the nodes that advertise its keyspace. Its `view` adopts the
+//! newest *choice* of a master among them, and may propose another. `commands` answers from that view, so a node that
+//! hangs delays no reply.
 //!
 //! # Invariants
 //!
@@ -71,7 +72,7 @@ pub(crate) async fn run(node: &Node) {
     }
 }
 
-/// Fills in the reports. That of a node that does not respond says that it is down.
+/// Exchanges reports with each member. One that does not respond is recorded as down.
 async fn exchange(node: &Node, members: Vec<Member>) -> Vec<Member> {
     let asked = members.into_iter().map(|member| async move {
         let question = Question::Sentinel(node.sentinel.0.borrow().own.clone());
@@ -81,7 +82,7 @@ async fn exchange(node: &Node, members: Vec<Member>) -> Vec<Member> {
     join_all(asked).await
 }
 
-/// Makes a choice and tells the others. Returns false if the catalog is out of reach.
+/// Adopts a new master and tells the other nodes. Returns false, and does nothing, if the catalog is unreachable.
 async fn switch(node: &Node, choice: Choice) -> bool {
     let is_reached = matches!(timeout(peers::TIMEOUT, node.databases.refresh()).await, Ok(Ok(())));
     if is_reached {
@@ -98,7 +99,8 @@ pub(crate) fn answer(node: &Node, report: &Report) -> Report {
     node.sentinel.0.borrow().own.clone()
 }
 
-/// Announces a switch while it holds the view, so subscribers get the switches in order.
+/// Changes the view, and publishes `+switch-master` if the master has changed. It does so under the view's lock, so
+/// subscribers get the switches in order.
 fn update(node: &Node, change: impl FnOnce(&mut View)) {
     node.sentinel.0.send_modify(|view| {
         let before = view.own.choice.clone();

@@ -1,20 +1,23 @@
-//! Decides which node is named. Does no I/O, and counts time in rounds, which a pause of the process does not advance.
+//! Decides which node is reported as the master. Does no I/O, and counts time in rounds, which a pause of the process
+//! does not advance.
 
 use std::cmp::Reverse;
 
 use drover_keys::NodeId;
 use prost::{Enumeration, Message};
 
-/// For how many rounds in a row the chosen node must be down, or degraded. The latter outlasts an election.
+/// The master is replaced after this many rounds in a row of being down, or of being degraded. The latter is longer
+/// than an election.
 const DOWN_ROUNDS: u32 = 4;
 const DEGRADED_ROUNDS: u32 = 20;
-/// For how many rounds another node must lead a much busier range, and how long after a switch that is ignored.
+/// The master is also replaced once another node has led a much busier range for this many rounds, but not within
+/// `COOLDOWN_ROUNDS` of the last switch.
 const BUSIER_ROUNDS: u32 = 120;
 const COOLDOWN_ROUNDS: u32 = 1200;
 /// A lighter load is not worth a switch.
 const MIN_LOAD: u64 = 10;
 
-/// The greater of two choices wins.
+/// A choice of the master. Nodes adopt the greatest that they see, by epoch and then by node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub(crate) struct Choice {
     #[prost(uint64, tag = "1")]
@@ -75,9 +78,9 @@ enum Flaw {
 #[derive(Default)]
 pub(super) struct View {
     pub own: Report,
-    /// As of the last round, with this node.
+    /// All members, including this node, as of the last round.
     pub members: Vec<Member>,
-    /// With the rounds that it has lasted.
+    /// The current reason to switch, and for how many rounds in a row it has held.
     flaw: Option<(Flaw, u32)>,
     cooldown: u32,
 }
@@ -95,7 +98,7 @@ impl View {
         }
     }
 
-    /// Ends a round.
+    /// Records the reports of one round.
     pub fn observe(&mut self, members: Vec<Member>) {
         members.iter().for_each(|member| self.merge(&member.report));
         (self.members, self.cooldown) = (members, self.cooldown.saturating_sub(1));
@@ -105,7 +108,8 @@ impl View {
         self.flaw = self.find_flaw().map(|flaw| (flaw, rounds(flaw)));
     }
 
-    /// The choice that the node `me` should make now. While the chosen node is up, only it gives its place away.
+    /// The new master that the node `me` should propose now, if any. While the master is up, only the master itself
+    /// proposes a successor.
     pub fn proposal(&self, me: NodeId) -> Option<Choice> {
         let Some(choice) = &self.own.choice else { return self.successor() };
         let is_due = match self.flaw? {
@@ -129,7 +133,8 @@ impl View {
     fn find_flaw(&self) -> Option<Flaw> {
         let Some(Member { report: chosen, .. }) = self.chosen() else { return Some(Flaw::Down) };
         let best = &self.best_other()?.report;
-        // Until the first client asks, a switch costs nothing, and so even an idle leader is better than none.
+        // Until a client has asked for the master, a switch costs nothing. Prefer even an idle leader then to a node
+        // that leads no range.
         let margin = if chosen.load == 0 && !self.own.is_used { 0 } else { MIN_LOAD };
         match best.health > chosen.health {
             true => Some(Flaw::Degraded),

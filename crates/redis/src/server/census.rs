@@ -1,6 +1,7 @@
 //! Counts the keys of each database for `INFO`, on demand and in the background.
 //!
-//! A size says little about the number of keys, because one collection may hold most of it. A count skips the elements.
+//! The number cannot be estimated from a database's size, most of which may be one collection. The count therefore
+//! scans the metadata rows, and skips the elements.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ const PAGE_ROWS: u64 = 1024;
 const REST: u32 = 50;
 /// The time after a failed count.
 const RETRY: Duration = Duration::from_secs(10);
-/// How long `INFO` waits for a count if it names the section, and otherwise. Libraries send it when they connect.
+/// How long `INFO keyspace` waits for a count. A plain `INFO` waits only for `WAIT`, because libraries send it when
+/// they connect.
 const NAMED_WAIT: Duration = Duration::from_secs(1);
 const WAIT: Duration = Duration::from_millis(100);
 
@@ -28,7 +30,7 @@ pub(crate) struct Census([watch::Sender<State>; databases::COUNT as usize]);
 struct State {
     /// The keyspace and epoch that the rest describes.
     attachment: Option<(KeyspaceId, u64)>,
-    /// The last count, or the progress of one that has passed it.
+    /// The last complete count, or the running one once it has found more keys.
     tally: Tally,
     due: Option<Instant>,
     is_counting: bool,
@@ -94,7 +96,7 @@ async fn serve(node: &Node, index: u8, state: &watch::Sender<State>) {
     }
 }
 
-/// Returns how long the count should be kept. Each page has its own snapshot.
+/// Counts the keys of a database, and returns how long to cache the result. Each page has its own snapshot.
 async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<Duration> {
     let Some(store) = node.databases.existing(index).await? else { return Ok(RETRY) };
     let (session, mut tally, mut busy) = (store.attachment().background(), Tally::default(), Duration::ZERO);
@@ -103,7 +105,7 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
         let (mut scan, began) = (reader.scan(range.clone()), Instant::now());
         (scan.keys_only, scan.limits.rows) = (true, PAGE_ROWS);
         let page = reader.page(&mut scan).await?;
-        // A page that waits for an election does not make a count expensive.
+        // Cap each page's time, so that a wait for an election does not delay the next count.
         (busy, tally.pages) = (busy + began.elapsed().min(WAIT), tally.pages + 1);
         for row in page
             .entries

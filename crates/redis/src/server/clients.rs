@@ -99,7 +99,7 @@ fn set_info(entry: &Entry, mut args: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-/// The connections that have one of `ids`, or all without any. A node that does not respond counts as down.
+/// The connections that have one of `ids`, or all if `ids` is empty. A node that does not respond counts as down.
 async fn find(node: &Node, ids: &[i64]) -> Result<Found> {
     let mut nodes = BTreeSet::from_iter(node.host.peers().into_iter().chain([node.config.node.id]));
     nodes.retain(|to| ids.is_empty() || ids.iter().any(|id| may_have(*to, *id)));
@@ -114,7 +114,8 @@ async fn find(node: &Node, ids: &[i64]) -> Result<Found> {
     Ok(found)
 }
 
-/// Two nodes share a range of ids only if their own ids are thousands apart.
+/// Finds the connection with this id. Fails if it is ambiguous, which can happen only between nodes whose own ids are
+/// thousands apart.
 async fn find_one(node: &Node, id: i64) -> Result<Found> {
     match find(node, &[id]).await? {
         found if found.len() > 1 => Err(Error::new("several nodes have this client id; nothing was changed; use ADDR")),

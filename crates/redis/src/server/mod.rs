@@ -37,7 +37,7 @@ pub(crate) async fn echo(_: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     Ok(args.next()?.clone().into())
 }
 
-/// Returns the time by which keys expire.
+/// Returns the snapshot's time, which is also the clock by which keys expire.
 pub(crate) async fn time(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
     let now_ms = db.now_ms();
     Ok(Reply::array([now_ms / 1000, now_ms % 1000 * 1000].map(|part| Reply::bulk(part.to_string()))))

@@ -38,7 +38,7 @@ const HELP: [&str; 4] = [
     "SET <parameter> <value> ..., which accepts only slowlog-* and what is already true of Drover",
 ];
 
-/// A parameter that accepts only its own value.
+/// A parameter that `CONFIG SET` accepts only with its current value. `why` explains the refusal of any other.
 struct Fact {
     name: &'static str,
     value: String,

@@ -33,7 +33,7 @@ pub(crate) async fn acl(client: &mut Client, mut args: Args<'_>) -> Result<Reply
     }
 }
 
-/// Permits stale reads, which the node does not need. As on a master, writes remain allowed.
+/// Does nothing, because every node already serves reads. As on a Redis master, writes remain allowed.
 pub(crate) async fn readonly(_: &mut Client, _: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }

@@ -27,8 +27,8 @@ pub(crate) async fn auth(client: &mut Client, args: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-/// A failure keeps the earlier session. A node that does not enforce accepts any well-formed token, so that clients can
-/// get theirs before it does.
+/// Authenticates with a token. A failure keeps the previous session. A node that does not enforce authentication
+/// accepts any well-formed token, so that clients can be given tokens before it is turned on.
 async fn log_in(client: &mut Client, user: Option<&[u8]>, token: &[u8]) -> Result<()> {
     let session = client.authenticate(Some(token.trim_ascii())).await?.ok_or(WRONG_PASSWORD)?;
     match (user, session.caller().name().map(str::as_bytes)) {

@@ -29,7 +29,8 @@ pub(crate) async fn slowlog(client: &mut Client, mut args: Args<'_>) -> Result<R
     Ok(Reply::array(session.local_slow_commands(PROTOCOL)?.into_iter().take(count).map(entry)))
 }
 
-/// The first key is the only argument, because the others may be values or credentials.
+/// Formats an entry of `SLOWLOG GET`. It shows no argument but the first key, because the others may be values or
+/// credentials.
 fn entry(slow: SlowCommand) -> Reply {
     let name = slow.command.split(' ').map(|word| Reply::bulk(word.to_uppercase()));
     let words = Reply::array(name.chain((!slow.key.is_empty()).then_some(Reply::Bulk(slow.key))));

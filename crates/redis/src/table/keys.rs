@@ -36,7 +36,7 @@ pub(super) enum Place {
     BeforeTimeout,
     /// The first of each pair of arguments.
     Pairs,
-    /// After their number, which is at this position.
+    /// The keys follow a `numkeys` argument at this position.
     Counted(usize),
     /// The first half of the words after `STREAMS`.
     Streams,
@@ -48,7 +48,7 @@ pub(super) enum Place {
 pub(super) struct Keys {
     pub place: Place,
     pub access: Access,
-    /// Whether an option makes a write return stored data, or a read write.
+    /// Whether the command's options require both grants, as those of `SET ... GET` and `BITFIELD ... SET` do.
     pub reveals: fn(&[Bytes]) -> bool,
 }
 
@@ -57,7 +57,8 @@ impl Keys {
         Self { place, access, reveals: |_| false }
     }
 
-    /// Finds no keys if their number is invalid. The command then fails before it reads any.
+    /// The keys in `command`, with the grants that they need. There are none if `numkeys` is invalid, in which case the
+    /// command fails before it reads any.
     pub fn find<'a>(&self, command: &'a [Bytes]) -> impl Iterator<Item = (&'a Bytes, Access)> + use<'a> {
         let access = if (self.reveals)(command) { Access::Both } else { self.access };
         let words = self.place.range(command).and_then(|range| command.get(range)).unwrap_or_default();
@@ -92,7 +93,7 @@ impl Place {
             Self::Streams => {
                 let mut start = 2;
                 while !command.get(start - 1)?.eq_ignore_ascii_case(b"streams") {
-                    // A group or a consumer may have any name.
+                    // Skip the names of the group and the consumer, either of which could be "streams".
                     start += if command[start - 1].eq_ignore_ascii_case(b"group") { 3 } else { 1 };
                 }
                 start..start + (command.len() - start) / 2

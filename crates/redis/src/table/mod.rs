@@ -61,7 +61,8 @@ pub(crate) enum Flag {
     Script,
     /// May write, although it names no key that it always writes.
     Writes,
-    /// Reads a range of keys. It stays out of pipelines, whose commit any write in that range would fail.
+    /// Reads a range of keys. It shares no transaction with pipelined commands, because any write in that range would
+    /// make their commit conflict.
     Scans,
 }
 
@@ -89,7 +90,7 @@ impl Spec {
         self.keys.iter().flat_map(|keys| keys.find(command))
     }
 
-    /// The heads that `command` only reads, and those that it may write.
+    /// The metadata rows that `command` only reads, and those that it may write.
     pub fn rows(&self, command: &[Bytes]) -> (Vec<Bytes>, Vec<Bytes>) {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for (name, access) in self.keys(command) {

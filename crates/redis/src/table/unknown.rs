@@ -24,13 +24,14 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("this command", "debug lcs lolwut monitor pfdebug pfselftest shutdown"),
 ];
 
-/// What Drover lacks, if only Redis has the command.
+/// The missing feature, if `name` is a Redis command that Drover does not support.
 pub(crate) fn unsupported_feature(name: &[u8]) -> Option<&'static str> {
     let lists_name = |names: &str| names.split(' ').any(|listed| name.eq_ignore_ascii_case(listed.as_bytes()));
     UNSUPPORTED.iter().find(|(_, names)| lists_name(names)).map(|(feature, _)| *feature)
 }
 
-/// Clients recognize the first words, and may then use another command.
+/// The error for an unknown command. It always starts as Redis's does, because clients match that text to fall back to
+/// another command.
 pub(super) fn error(name: &[u8], args: &[Bytes]) -> Error {
     let (feature, name) = (unsupported_feature(name), quoted(name));
     if let Some(feature) = feature {

@@ -1,4 +1,4 @@
-//! Keys as tools list, read and revert them (`docs/internals/design/0034-objects.md`).
+//! The [`View`] through which tools list, read and revert Redis keys (`docs/internals/design/0034-objects.md`).
 
 mod read;
 mod revert;
@@ -66,7 +66,8 @@ fn db(txn: &mut Txn) -> Db<'_> {
     Db::new(txn, &CONTEXT)
 }
 
-/// The first heads of `range` with their names, and where the rest starts. Their elements stay in the cache.
+/// Scans one page of `range`. Returns the row key and the name of each Redis key in it, and where to continue. The
+/// scanned elements stay in the transaction's cache.
 async fn heads(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
     let ((rows, rest), mut heads) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
     for (key, _) in rows {

@@ -38,7 +38,7 @@ async fn describe(db: &mut Db<'_>, name: &Bytes) -> Result<Option<(Object, Head)
     Ok(Some((object, head)))
 }
 
-/// The cursor is an offset in a string, or the next element.
+/// Reads a page of a key's content. The cursor is an offset in a string, or the next element.
 pub(super) async fn read(
     snapshot: &Snapshot,
     name: Bytes,

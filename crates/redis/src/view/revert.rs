@@ -23,7 +23,7 @@ const STEP_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Message)]
 struct Cursor {
-    /// The head of the next key.
+    /// The metadata row of the next key.
     #[prost(bytes = "bytes", tag = "1")]
     row: Bytes,
     /// How far its old and present content are known to be equal.
@@ -31,7 +31,7 @@ struct Cursor {
     compared: Position,
 }
 
-/// A key, by its old name.
+/// A planned change to one key. `name` is its name in the old snapshot.
 struct Change {
     name: Bytes,
     difference: Difference,
@@ -43,7 +43,7 @@ struct Step {
     revert: Arc<Revert>,
     store: Arc<Store>,
     old: Txn,
-    /// Only for a revert in place.
+    /// The target at the cutoff timestamp, if the revert is in place.
     cutoff: Option<Txn>,
     present: Txn,
     end: Instant,
@@ -77,7 +77,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     Ok((step.results, next.map(|next| next.encode_to_vec().into())))
 }
 
-/// Includes the short forms of long names.
+/// The range of rows that stores `names`, widened to include the short forms of long names.
 fn rows_of(names: &Interval) -> Interval {
     let cut = |name: &Bytes| Interval::prefix(name.slice(..name.len().min(KEPT_BYTES)));
     let end = names.end().as_key().filter(|end| end.len() > KEPT_BYTES).map(cut);
@@ -101,7 +101,8 @@ impl Step {
         })
     }
 
-    /// The first names that any snapshot has, by their heads, and where the rest starts.
+    /// One page of the names that exist in any of the snapshots, by the keys of their metadata rows, and where to
+    /// continue.
     async fn keys(&mut self, rows: &Interval) -> Result<(BTreeMap<Bytes, Bytes>, Option<Bytes>)> {
         let (mut keys, mut rest, mut rows) = (BTreeMap::new(), None, rows.clone());
         let present = self.revert.rename.is_none().then_some(&mut self.present);
@@ -121,7 +122,8 @@ impl Step {
     /// Reports a key, adds it to the batch, or copies it. Returns false if it needs another step.
     async fn visit(&mut self, row: &Bytes, name: &Bytes, compared: &mut Position) -> Result<bool> {
         let head = self.old.peek(row).await?;
-        // Rows include their commit timestamps, so equal ones were not written in between.
+        // Skip a key that was not written between the old snapshot and the cutoff. Comparing rows also compares their
+        // commit timestamps.
         if let Some(cutoff) = &mut self.cutoff
             && cutoff.peek(row).await? == head
             && let rows = db(&mut self.old).guarding_rows(name).await?
@@ -137,7 +139,8 @@ impl Step {
             return Ok(self.report(name, RevertOutcome::Unchanged, ""));
         }
         let mut change = Change { name: name.clone(), difference, chunk: None };
-        // This keeps a busy key out of the transaction, which alone decides for a missing one.
+        // Check an existing key before the transaction too, so that one that clients keep writing does not make it
+        // conflict. A missing key is checked only in the transaction.
         if difference != Difference::Missing {
             let savepoint = self.present.savepoint();
             let outcome = decide(&mut self.present, &self.revert, std::slice::from_ref(&change)).await?[0];
@@ -156,7 +159,7 @@ impl Step {
         Ok(true)
     }
 
-    /// Returns `None` if the step ends first.
+    /// Compares a key's old and present content, from `compared` on. Returns `None` if the step runs out of time.
     async fn compare(&mut self, name: &Bytes, compared: &mut Position) -> Result<Option<Difference>> {
         let new_name = self.revert.new_name(name);
         loop {
@@ -209,14 +212,14 @@ impl Step {
         Ok(next)
     }
 
-    /// Returns true, for a key that is done.
+    /// Records a key's outcome. Always returns true, which callers pass on to say that the key is done.
     fn report(&mut self, name: &Bytes, outcome: RevertOutcome, note: &str) -> bool {
         self.results.push(RevertedObject { note: note.to_owned(), ..result(name, outcome) });
         true
     }
 }
 
-/// Reads a chunk that the caller drops before the next one.
+/// Reads a chunk without keeping its memory charged, because the caller drops it before reading the next.
 async fn chunk(txn: &mut Txn, name: &[u8], start: &Position) -> Result<Option<Chunk>> {
     let savepoint = txn.savepoint();
     let chunk = Box::pin(db(txn).chunk(name, start.clone())).await;
@@ -224,7 +227,8 @@ async fn chunk(txn: &mut Txn, name: &[u8], start: &Position) -> Result<Option<Ch
     chunk
 }
 
-/// A difference still holds in a later transaction, unless the key has become newer or has expired.
+/// Decides the outcome of each change. The differences come from an earlier snapshot, but still hold unless the key has
+/// expired or was written after the cutoff, which this checks.
 async fn decide(txn: &mut Txn, revert: &Revert, changes: &[Change]) -> Result<Vec<RevertOutcome>> {
     let (mut rows, mut ranges) = (Vec::new(), Vec::new());
     for change in changes {

@@ -59,7 +59,8 @@ pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(0) }
     };
     bitmap.walk(db, bytes_of(&bits), &mut search).await?;
-    // What is not stored is zero. Unless the client gave an end, so is the bit after the string.
+    // Pages that are not stored are all zeros. Unless the client gave an end, the bit after the string counts as zero
+    // too.
     let is_next = bit == 0 && !bits.is_empty() && (next < bits.end || !has_end);
     Ok(found.or(is_next.then_some(next)).map_or(Reply::Integer(-1), Reply::from))
 }
@@ -98,7 +99,7 @@ pub(crate) async fn bitop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
     Ok(len.into())
 }
 
-/// Applies an operation for which a zero in `source` changes nothing.
+/// Combines `source` into `pages`. Pages that it does not store are skipped, so `operation(x, 0)` must be `x`.
 async fn merge(
     db: &mut Db<'_>,
     pages: &mut Pages,
@@ -156,7 +157,8 @@ fn bytes_of(bits: &Range<usize>) -> Range<usize> {
     bits.start / 8..bits.end.div_ceil(8)
 }
 
-/// `part` starts at the byte `offset`, and each of its bytes has one of `bits`.
+/// Zeroes the bits of `part` that are outside `bits`. `part` starts at byte `offset` of the string, and each of its
+/// bytes must overlap `bits`.
 fn clear_outside(bits: &Range<usize>, offset: usize, part: &mut [u8]) {
     part[0] &= u8::MAX >> bits.start.saturating_sub(offset * 8);
     part[part.len() - 1] &= u8::MAX << ((offset + part.len()) * 8).saturating_sub(bits.end);

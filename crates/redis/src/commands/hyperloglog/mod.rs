@@ -23,7 +23,7 @@ pub(crate) async fn pfadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
     Ok(is_changed.into())
 }
 
-/// Redis caches the count in the string. Here that would make a read wait for a commit.
+/// Computes the count each time. Redis caches it in the string, but here that would make a read wait for a commit.
 pub(crate) async fn pfcount(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     Ok(union(db, &args).await?.0.count().into())
 }
@@ -34,7 +34,7 @@ pub(crate) async fn pfmerge(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-/// Also returns the first key's expiry.
+/// Merges the sketches of `names`. Also returns the first key's expiry.
 async fn union(db: &mut Db<'_>, names: &[Bytes]) -> Result<(Sketch, Option<u64>)> {
     let (first, expire_at) = load(db, &names[0]).await?;
     let mut sketch = decode(first.as_deref())?;

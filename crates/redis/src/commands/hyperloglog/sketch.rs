@@ -18,7 +18,7 @@ const MAX_SPARSE_BYTES: usize = 3000;
 const NOT_A_SKETCH: Error = Error::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPTED: Error = Error::fixed("INVALIDOBJ Corrupted HLL object detected");
 
-/// The cached count is neither read nor kept.
+/// A decoded HyperLogLog. The header's cached count is ignored, and is always written as stale.
 #[derive(Debug)]
 pub(crate) struct Sketch {
     pub registers: Vec<u8>,

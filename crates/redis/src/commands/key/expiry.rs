@@ -1,4 +1,4 @@
-//! Sets and reads a key's expiry, which is the native expiry of its head.
+//! Sets and reads a key's expiry, which is the native expiry of its metadata row.
 
 use crate::args::quoted;
 use crate::{Args, Db, Error, Reply, Result};

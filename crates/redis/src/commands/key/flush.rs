@@ -1,7 +1,7 @@
 //! Empties databases, a page of keys in each transaction.
 //!
-//! Only heads are deleted. A range delete would also take the elements of a collection that a client has recreated
-//! since its head was passed.
+//! Only metadata rows are deleted, and the sweeper removes the elements. With a range delete, a client could recreate a
+//! collection just after its metadata row was deleted, and then lose the new elements.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     let _ = args.flag("async") || args.flag("sync");
     args.end()?;
     let (session, mut stores) = (client.session()?.clone(), Vec::new());
-    // A denial in any database comes before the first deletion.
+    // Check the grants on all databases first, so that a denial deletes nothing.
     for index in indexes.clone() {
         let Some(store) = client.node.databases.existing(index).await? else { continue };
         let attachment = store.attachment();
@@ -58,7 +58,7 @@ async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::Result<
     Ok(())
 }
 
-/// Returns the rest of the range.
+/// Deletes one page of keys, and returns the rest of the range.
 async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::Result<Option<Interval>> {
     let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
     let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;

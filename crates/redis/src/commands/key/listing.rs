@@ -74,7 +74,8 @@ async fn draw(db: &mut Db<'_>, mut rest: Option<Interval>) -> Result<Draws> {
     Ok(sampler.finish(rest.as_ref().map_or(&[], |rest| rest.start())))
 }
 
-/// Validates nothing: a scan promises only the keys that exist from its start to its end.
+/// Adds no scanned key to the read set, because `SCAN` only promises to return the keys that exist throughout the
+/// iteration.
 pub(crate) async fn scan(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let cursor = Cursor::parse(db, None, args.next()?)?;
     let Options { pattern, count, type_name } = Options::parse(args)?;
@@ -90,7 +91,8 @@ pub(crate) async fn scan(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 
 async fn readable(db: &mut Db<'_>, pattern: Pattern<'_>) -> Result<Interval> {
     let mut prefix = pattern.prefix();
-    // The encoding can double a prefix, which must still be a valid bound.
+    // Shorten the prefix so that it is a valid scan bound. Encoding can double its length, and a row's key has only the
+    // start of a long name.
     prefix.truncate((db.txn.limits().key_bytes / 2).min(rows::KEPT_BYTES));
     let range = rows::with_prefix(&prefix);
     db.txn.check(slice::from_ref(&range), &[]).await.map_err(denied("read", "the prefix", &prefix))?;

@@ -1,7 +1,7 @@
-//! A list on a map.
+//! A list, stored in a [`Map`].
 //!
 //! An element is a signed 64-bit position: big-endian, with the sign bit inverted. Positions are consecutive, and the
-//! map's first integer of metadata is that of the front. Any index therefore costs one read, and a change in the middle
+//! map's type state has the position of the front. Any index therefore costs one read, and a change in the middle
 //! rewrites the shorter side.
 
 use std::ops::{ControlFlow, Range};
@@ -12,7 +12,7 @@ use crate::commands::collection::{ELEMENT_BYTES, End, should_rebuild};
 use crate::rows::{Kind, Map, Span, damaged};
 use crate::{Db, Result};
 
-/// The index in the metadata of the front's position.
+/// The index of the front's position in the map's type state.
 const FRONT: usize = 0;
 /// A search starts with this many values, because a queue's match is usually near the end.
 const FIRST_SEARCH_VALUES: u64 = 32;
@@ -64,7 +64,8 @@ impl List {
     pub async fn read(&self, db: &mut Db<'_>, mut indexes: Range<u64>, from: End) -> Result<Vec<Bytes>> {
         let count = (indexes.end - indexes.start) as usize;
         let pairs = self.0.range(db, &self.onward(&indexes, from), from.is_back(), count).await?;
-        // After a recovery has lost rows, a pop would otherwise return a later value and leave it in the list.
+        // Check that no position is missing, as one can be after a recovery from quorum loss. A pop would otherwise
+        // return a later value and leave it in the list.
         let last = if from.is_back() { indexes.next() } else { indexes.next_back() }.map(|index| self.element(index));
         if pairs.len() != count || pairs.last().map(|(element, _)| element) != last.as_ref() {
             return Err(damaged());
@@ -136,7 +137,8 @@ impl List {
         self.push(db, end, &values).await
     }
 
-    /// Removes the values at ascending `indexes`. The longest run between them stays, and both sides close up to it.
+    /// Removes the values at ascending `indexes`. To rewrite as few rows as possible, the longest run of kept values
+    /// stays in place, and the others move towards it.
     pub async fn remove(&mut self, db: &mut Db<'_>, indexes: &[u64]) -> Result<()> {
         let len = self.len();
         let run = longest_run(indexes, len);
@@ -177,7 +179,8 @@ impl List {
         Ok(())
     }
 
-    /// `indexes` and all that a scan reaches after them, so that it can read ahead for the next commands of a batch.
+    /// The span from `indexes` to the end of the list, in the direction of the scan. It is wider than needed, so that
+    /// the scan can read ahead for the next commands of the batch.
     fn onward(&self, indexes: &Range<u64>, from: End) -> Span {
         let (start, end) = if from.is_back() { (0, indexes.end) } else { (indexes.start, self.len()) };
         Span { start: self.element(start), end: Some(self.element(end)) }

@@ -1,4 +1,4 @@
-//! Pushes, pops and moves between lists. A push reads only the head, and a pop one range besides.
+//! Pushes, pops and moves between lists. A push reads only the metadata row, and a pop one range besides.
 
 use std::slice;
 use std::time::Duration;

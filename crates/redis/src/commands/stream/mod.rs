@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Element | The entry's id: milliseconds and sequence number, each in 8 big-endian bytes |
 //! | Value | The fields and values, each after its length in 4 big-endian bytes |
-//! | Metadata | The last id (2 integers), the highest id that `XDEL` removed (2), the number of entries ever added |
+//! | Type state | The last id (2 integers), the highest id that `XDEL` removed (2), the number of entries ever added |
 //!
 //! An empty stream still exists, because its last id must not be issued again.
 

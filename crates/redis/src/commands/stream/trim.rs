@@ -78,7 +78,8 @@ impl Trim {
         Ok(removed)
     }
 
-    /// Blocks are counted from the first entry ever added.
+    /// How many of the `excess` entries to remove. An approximate trim stops at a block boundary, with blocks counted
+    /// from the first entry ever added.
     fn round(&self, excess: u64, length: u64, added: u64) -> u64 {
         let allowed = match self.limit {
             _ if !self.is_approximate => return excess,

@@ -1,4 +1,4 @@
-//! Strings, which are stored whole in their head until a bitmap command moves them to pages.
+//! Strings, which are stored whole in their metadata row until a bitmap command moves them to pages.
 
 mod number;
 mod options;
@@ -23,7 +23,7 @@ pub(super) async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>
     Ok((string.value(db).await?, string.expire_at()))
 }
 
-/// A key of another type counts as absent.
+/// Reads the strings of many keys. A key of another type counts as absent.
 pub(super) async fn load_each(db: &mut Db<'_>, names: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
     let mut values = Vec::with_capacity(names.len());
     for (head, name) in db.heads(names).await?.into_iter().zip(names) {
@@ -72,7 +72,7 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let Options { must_exist, returns_old, expiry } = Options::of_set(args)?;
     let expire_at = expiry.unwrap_or(Expiry::Never).resolve(db.now_ms(), "set")?;
     let keeps_expiry = matches!(expiry, Some(Expiry::Keep));
-    // A write that reads nothing cannot conflict.
+    // Read the old value only if an option needs it, because a blind write cannot conflict.
     let old = if must_exist.is_some() || returns_old || keeps_expiry { db.head(name).await? } else { None };
     let applies = must_exist.is_none_or(|must_exist| must_exist == old.is_some());
     let reply = match returns_old {
@@ -152,7 +152,7 @@ pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
     overwrite(db, name, Some(offset), part).await
 }
 
-/// Writes at `offset` or at the end, and returns the new length. The string keeps its form.
+/// Writes at `offset` or at the end, and returns the new length. It never converts between a plain and a paged string.
 async fn overwrite(db: &mut Db<'_>, name: &[u8], offset: Option<usize>, part: &[u8]) -> Result<Reply> {
     let string = Paged::open(db, name).await?;
     let offset = offset.unwrap_or(string.len());

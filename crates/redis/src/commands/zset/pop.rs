@@ -1,4 +1,4 @@
-//! Pops of the lowest or highest scores. Each reads the head and one range.
+//! Pops of the lowest or highest scores. Each reads the metadata row and one range.
 
 use super::{Entry, SortedSet};
 use crate::commands::collection::{End, Pop, pop_count};

@@ -1,4 +1,4 @@
-//! A sorted set on a map, in which each member is two elements.
+//! A sorted set, stored in a [`Map`] in which each member is two elements.
 //!
 //! | Element | Value | Serves |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Changes a map, and moves its elements between the head and generations.
+//! Changes a map, and moves its elements between the metadata row and generations.
 
 use std::ops::ControlFlow;
 
@@ -13,10 +13,11 @@ use crate::rows::tree::{self, MIN_WIDTH, Tree};
 use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
 
-/// A map moves to a new generation after this many deletions in all, and this many for each element that remains.
+/// A map is *compacted*, or copied to a new generation without its tombstones, once it has this many deletions in all,
+/// and `COMPACTION_RATIO` for each remaining element.
 const COMPACTION_DELETIONS: u64 = 1024;
 const COMPACTION_RATIO: u64 = 8;
-/// The most that a command does for such a move.
+/// A compaction is skipped if it would exceed these limits, because it runs within a client's command.
 const COMPACTION_ROWS: u64 = 16_384;
 const COMPACTION_BYTES: usize = 2 << 20;
 const COMPACTION_REQUESTS: usize = 64;
@@ -47,7 +48,7 @@ impl Map {
                 find(pairs, element).map(|index| drop(pairs.remove(index))).map_err(|_| damaged())
             }
             Elements::Rows(tree) => {
-                // A list has no gaps.
+                // A list deletes only at its ends, so no tombstones lie between its elements.
                 tree.deletions = tree.deletions.saturating_add((self.kind != Kind::List).into());
                 tree.delete(db.txn, &self.location.key, element).await
             }
@@ -61,8 +62,9 @@ impl Map {
         Ok(is_large && removed < self.len() && db.txn.has_version(SINCE_0_5).await?)
     }
 
-    /// Keeps the `kept` elements from `first` to `last`, and leaves the others to the sweeper. A later element must
-    /// never have one of those between itself and the rest.
+    /// Shrinks the map to the `kept` elements from `first` to `last` in constant time, and leaves the other rows to the
+    /// sweeper. A later insert must not extend the map past such a row without overwriting it, or the row would
+    /// reappear.
     pub fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) {
         let Elements::Rows(tree) = &mut self.elements else { unreachable!("only a large map should be narrowed") };
         (tree.extents, tree.is_trimmed, self.is_changed) = (Extents::between(first, last, kept), true, true);
@@ -84,12 +86,12 @@ impl Map {
         Ok(db.txn.delete(self.location.key)?)
     }
 
-    /// Makes [`Map::save`] write the head, which wakes the clients that wait for it.
+    /// Makes [`Map::save`] write the metadata row, which wakes the clients that wait for it.
     pub fn touch(&mut self) {
         self.is_changed = true;
     }
 
-    /// Writes the head if anything has changed. Only a stream exists without elements.
+    /// Writes the metadata row if anything has changed. Only a stream exists without elements.
     pub async fn save(mut self, db: &mut Db<'_>) -> Result<()> {
         if !self.is_changed && self.meta == self.stored_meta.unwrap_or_default() {
             return Ok(());
@@ -108,7 +110,7 @@ impl Map {
             let rows = tree.extents.len();
             if rows <= COMPACTION_ROWS && tree.deletions >= COMPACTION_DELETIONS.max(COMPACTION_RATIO * rows) {
                 tree.deletions = 0;
-                // A copy that timed out would do so in every later command.
+                // Check first that the scan is short. A compaction that timed out would fail every later write too.
                 if Box::pin(tree.is_scanned_in(db.txn, &self.location.key, COMPACTION_REQUESTS)).await? {
                     Box::pin(self.compact(db)).await?;
                 }
@@ -117,7 +119,7 @@ impl Map {
         db.store_at(&self.location, &Head::of_collection(self.kind, &self.meta, &self.elements, self.expire_at))
     }
 
-    /// Leaves the tombstones behind in the old generation, unless the elements are too large to copy.
+    /// Copies the live elements to a new generation, which has no tombstones. Does nothing if they are too large.
     async fn compact(&mut self, db: &mut Db<'_>) -> Result<()> {
         let (mut pairs, mut bytes, prefix_bytes) = (Vec::new(), 0, self.prefix_bytes());
         let mut visit = |element: Bytes, value: &Bytes| {
@@ -135,7 +137,7 @@ impl Map {
         Ok(())
     }
 
-    /// Gives an empty map the same elements, metadata and expiry, but not the nested maps.
+    /// Gives an empty map the same elements, type state and expiry, but not the nested maps.
     pub async fn copy_to(&self, db: &mut Db<'_>, copy: &mut Self) -> Result<()> {
         db.txn.expect_writes(self.len() as usize)?;
         copy.meta[..FAMILY].copy_from_slice(&self.meta[..FAMILY]);
@@ -147,7 +149,7 @@ impl Map {
     }
 
     async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {
-        // This applies to a small map too, which could otherwise never grow.
+        // Check inline elements too. One that does not fit a row would keep the map from ever moving to rows.
         self.check_length(db, element.len()).await?;
         self.is_changed = true;
         let pairs = match &mut self.elements {

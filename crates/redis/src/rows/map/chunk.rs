@@ -1,4 +1,5 @@
-//! Reads a key of any type and size in chunks, which name no generation or family. Equal chunks mean equal content.
+//! Reads a key of any type and size in chunks, for reverts. Chunks omit the random generation and family, so two keys
+//! can be compared chunk by chunk.
 
 use std::ops::ControlFlow;
 
@@ -30,7 +31,7 @@ pub(crate) struct Position {
 pub(crate) struct Chunk {
     pub start: Position,
     pub next: Option<Position>,
-    /// Of the key, in Unix milliseconds.
+    /// The key's expiry, in Unix milliseconds.
     pub expire_at: Option<u64>,
     pub(super) content: Content,
 }
@@ -83,7 +84,7 @@ impl Db<'_> {
         Ok(None)
     }
 
-    /// The rows of which any write of the key changes one: its head, and those of its consumer groups.
+    /// The metadata rows of a key and of its consumer groups. Every write to the key changes at least one of them.
     pub async fn guarding_rows(&mut self, name: &[u8]) -> Result<Vec<Bytes>> {
         let location = self.locate(name).await?;
         let mut rows: Vec<_> = crate::rows::head_keys(name).collect();

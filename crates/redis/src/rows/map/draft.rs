@@ -1,11 +1,12 @@
-//! Replaces a key at once, with content that may take many transactions to write.
+//! Replaces a key atomically, with content that may take many transactions to write.
 //!
-//! Until the last [`Chunk`], the new head is a *draft*. Clients do not see it, and the sweeper spares the generation and the
-//! family that it names. An abandoned draft expires, and its rows die with it. Drafts need cluster version 0.5.
+//! Until the last [`Chunk`], the new metadata row is a *draft*. Clients do not see it, and the sweeper keeps the
+//! generation and the family that it names. An abandoned draft expires, and the sweeper then deletes its rows. Drafts
+//! need cluster version 0.5.
 //!
 //! ```text
-//! key      the head's key | "\0draft"
-//! value    40 | length | source (32) | the position of the next chunk, in protobuf | the head
+//! key      the metadata row's key | "\0draft"
+//! value    40 | length | source (32) | the position of the next chunk, in protobuf | the metadata row
 //! ```
 
 use bytes::Bytes;
@@ -21,19 +22,19 @@ use crate::rows::{Head, damaged, name};
 use crate::{Db, Result};
 
 const LIFETIME_MS: u64 = 600_000;
-/// A draft of other content is replaced once it has been idle for this long.
+/// Another revert's draft may be replaced once it has been idle for this long.
 const IDLE_MS: u64 = 10_000;
 
-/// Identifies the content that a draft is getting.
+/// A digest of the keyspace, timestamp and name from which a draft is being copied.
 type Source = [u8; 32];
 
-/// The suffix is shorter than a generation, so the row belongs to none.
+/// The key of a draft. Its suffix is shorter than a generation, so the sweeper does not take it for an element.
 pub(in crate::rows) fn draft_key(head: &[u8]) -> Bytes {
     [head, b"\0draft"].concat().into()
 }
 
 impl Db<'_> {
-    /// The position of the chunk that a key needs next.
+    /// The position of the next chunk to write to the key's draft, or the start if there is no draft.
     pub async fn drafted(&mut self, name: &[u8], source: &Source) -> Result<Position> {
         let key = draft_key(&self.locate(name).await?.key);
         Ok(self.draft(&key, source).await?.map(|(position, _)| position).unwrap_or_default())
@@ -95,7 +96,8 @@ impl Db<'_> {
 
     /// Overwrites or deletes a key, even a damaged one, and leaves its elements to the sweeper.
     pub async fn replace_head(&mut self, name: &Bytes, head: Option<&Head>) -> Result<()> {
-        // Deleting an old key with a long name would move it away from its new elements.
+        // Locate the key before deleting it. A long name from before 0.5 would afterwards resolve to its short form,
+        // while the new elements are under the plain one.
         let location = self.locate(name).await?;
         if let Some(outline) = self.outlines(std::slice::from_ref(name), true).await?.pop().flatten() {
             self.unlink(name, &outline).await?;

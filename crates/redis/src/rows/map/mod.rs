@@ -1,7 +1,9 @@
 //! The ordered map that every type of collection is made of.
 //!
-//! A map starts in its head, and moves to rows of its own when it outgrows [`INLINE_BYTES`]. It returns when it is emptied
-//! or compacted. A command opens a key at most once at a time, and must [save](Map::save) a map that it has changed.
+//! The keys of a map are called *elements*. A small map is stored inline in its metadata row. Beyond [`INLINE_BYTES`],
+//! each element gets its own row, until the map is emptied or a compaction finds it small again.
+//!
+//! A command must not have two maps of one key open at once, and must [save](Map::save) a map that it has changed.
 
 mod changes;
 mod chunk;
@@ -26,27 +28,27 @@ const INLINE_BYTES: usize = 2048;
 /// The memory of an element that is read, besides its bytes.
 const ELEMENT_BYTES: usize = 64;
 
-/// Maps elements to values. The first byte of a sorted set's element names its order.
+/// Maps elements to values. In a sorted set, an element's first byte says whether it is ordered by member or by score.
 pub(crate) struct Map {
     pub meta: Meta,
     location: Location,
     kind: Kind,
     expire_at: Option<u64>,
     elements: Elements,
-    /// `None` if the key does not exist.
+    /// The type state when the map was opened, or `None` if the key did not exist.
     stored_meta: Option<Meta>,
     is_changed: bool,
 }
 
 impl Map {
-    /// The map is empty if the key does not exist. Another type is `WRONGTYPE`.
+    /// Opens a key's map, which is empty if the key does not exist. Fails with `WRONGTYPE` for another type.
     pub async fn open(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
         let location = db.locate(name).await?;
         let row = db.txn.get(&location.key).await?;
         Self::new(location, kind, row)
     }
 
-    /// Opens a map for reads that may be stale by the time of the commit.
+    /// Like [`Map::open`], without adding the key to the read set.
     pub async fn peek(db: &mut Db<'_>, name: &[u8], kind: Kind) -> Result<Self> {
         let location = db.locate(name).await?;
         let row = db.txn.peek(&location.key).await?;
@@ -97,7 +99,7 @@ impl Map {
         self.len() == 0
     }
 
-    /// Tells the rows of a large map from those of all others.
+    /// The random id under which the elements are stored, or `None` if they are inline.
     pub fn generation(&self) -> Option<Generation> {
         if let Elements::Rows(tree) = &self.elements { Some(tree.generation) } else { None }
     }
@@ -131,7 +133,7 @@ impl Map {
                 rows.push(tree.top_row(&db.locate(name).await?.key, element));
             }
         }
-        // The reads below find these rows in the cache.
+        // Prefetch the rows together, so that the reads below hit the cache.
         db.txn.peek_many(&rows).await?;
         let mut values = Vec::with_capacity(names.len());
         for (name, head) in names.iter().zip(heads) {

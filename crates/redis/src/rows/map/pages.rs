@@ -1,10 +1,10 @@
 //! A string whose parts are read and written separately.
 //!
-//! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap. From cluster version
-//! 0.5, [`Paged::write`] therefore moves a string of more than a page from its head to a map:
+//! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap. From cluster
+//! version 0.5, [`Paged::write`] therefore moves a string of more than a page from its metadata row to a map:
 //!
 //! ```text
-//! meta       the length in bytes
+//! state      the length in bytes
 //! element    the index of a page (4, big-endian)
 //! value      the page (4,096), with zeros after the end of the string
 //! ```
@@ -23,16 +23,16 @@ use crate::{Db, Result};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 const _: () = assert!(PAGE_BYTES > INLINE_BYTES);
-/// The index in the metadata of the length.
+/// The index of the string's length in the map's type state.
 const LENGTH: usize = 0;
 
 /// Whole pages by their index.
 pub(crate) type Pages = BTreeMap<usize, Vec<u8>>;
 
-/// Sees an offset in the string and the bytes there, and continues with the number of bytes that it kept.
+/// A callback for each stored part of a string, with its offset. `Continue(n)` charges the `n` bytes that it kept.
 type Visitor<'a> = dyn FnMut(usize, &[u8]) -> ControlFlow<(), usize> + Send + 'a;
 
-/// A string in either form. It is empty if the key does not exist.
+/// A string that is stored either in its metadata row or in pages. It is empty if the key does not exist.
 pub(crate) struct Paged<'a> {
     name: &'a [u8],
     form: Form,
@@ -45,13 +45,13 @@ enum Form {
 }
 
 impl<'a> Paged<'a> {
-    /// Another type is `WRONGTYPE`.
+    /// Opens a key's string. Fails with `WRONGTYPE` for another type.
     pub async fn open(db: &mut Db<'_>, name: &'a [u8]) -> Result<Self> {
         let head = db.head(name).await?;
         Self::of(db, name, head.as_ref()).await
     }
 
-    /// Like [`Paged::open`], for a head that is already read.
+    /// Like [`Paged::open`], for a metadata row that is already read.
     pub async fn of(db: &mut Db<'_>, name: &'a [u8], head: Option<&Head>) -> Result<Self> {
         let Some(head) = head else { return Ok(Self { name, form: Form::Absent }) };
         let form = match head.string()? {
@@ -102,7 +102,7 @@ impl<'a> Paged<'a> {
         Ok(bytes.into())
     }
 
-    /// Visits what each stored page has of such a range.
+    /// Visits the stored parts of `range`, a page at a time. The range must be empty or within the string.
     pub async fn walk(&self, db: &mut Db<'_>, range: Range<usize>, visit: &mut Visitor<'_>) -> Result<()> {
         if range.is_empty() {
             return Ok(());

@@ -2,9 +2,10 @@
 //!
 //! # Model
 //!
-//! An element is the end of its row's key. One that is too long for that is cut at the tree's *width*: the key has this
-//! first *chunk*, and the value has the rest. If several elements share a chunk, its row is a *branch*. It stores what
-//! else they share, and names a further *level* of rows, whose keys have the next [`BRANCH_WIDTH`] bytes.
+//! An element is normally the suffix of its row's key. One that is too long for that is cut at the tree's *width*: the
+//! key has this first *chunk*, and the value has the rest. If several elements share a chunk, its row is a *branch*. It
+//! stores the rest of their common prefix, the *label*, and points to a further *level* of rows, whose keys have the
+//! next [`BRANCH_WIDTH`] bytes.
 //!
 //! This is a radix tree. A scan finds the elements in their exact order, and a common prefix of any length costs one
 //! more read. Most collections have only the top level.
@@ -29,17 +30,19 @@ use super::extents::{BOUND_BYTES, Extents};
 use super::{Generation, Span, damaged};
 use crate::Result;
 
-/// The bounds of a branch's extents can thus tell all of its rows apart.
+/// The chunk length below a branch. It equals the length of an extent's bounds, so that they distinguish all rows of
+/// the level.
 const BRANCH_WIDTH: usize = BOUND_BYTES;
 /// A key's name must leave this much for the rows below a branch.
 pub(super) const MIN_WIDTH: usize = size_of::<BranchId>() + BRANCH_WIDTH;
 
-/// What a head knows of its rows. The methods take that head's key.
+/// The part of a metadata row that describes a large collection's rows. The methods take the key of that metadata row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tree {
     pub generation: Generation,
     pub extents: Extents,
-    /// Set by the first element that is too long, so that `limits.key_bytes` may rise later.
+    /// The chunk length of the top level. It is fixed when the first long element is written, so that raising
+    /// `limits.key_bytes` does not change where elements are.
     pub width: Option<usize>,
     /// The tombstones that may lie between the elements.
     pub deletions: u64,
@@ -54,14 +57,15 @@ struct Level {
     width: usize,
 }
 
-/// Where a level has an element.
+/// The row of an element within one level.
 struct Place {
     key: Bytes,
-    /// What follows the chunk. `None` if that is shorter than the width, and the row has a plain value.
+    /// The element's bytes after the chunk. `None` if the element is shorter than the width, so that the row holds a
+    /// plain value instead of a [`Node`].
     rest: Option<Bytes>,
 }
 
-/// A part of a span that has rows, and its number of elements if the extents know it.
+/// The overlap of a span and one extent. `live` is its number of elements, if it is the whole extent.
 struct Part {
     rows: Interval,
     live: Option<u64>,
@@ -72,7 +76,7 @@ impl Tree {
         Self { generation, extents: Extents::default(), width: None, deletions: 0, is_trimmed: false }
     }
 
-    /// Whether the rows under a head's key and these eight bytes belong to the tree.
+    /// Whether the rows under `prefix`, which ends with a generation, belong to this tree.
     pub fn owns(&self, prefix: &[u8]) -> bool {
         prefix.ends_with(&self.generation) || prefix.ends_with(&self.twin())
     }
@@ -90,7 +94,8 @@ impl Tree {
         self.top(head).place(element).key
     }
 
-    /// Starts the lower levels, since every key under the generation itself can be an element.
+    /// The id under which the lower levels are stored. They cannot share the generation itself, where any key could be
+    /// an element.
     fn twin(&self) -> Generation {
         (u64::from_be_bytes(self.generation) ^ 1).to_be_bytes()
     }

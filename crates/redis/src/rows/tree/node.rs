@@ -5,8 +5,9 @@
 //! branch    generation (8) | label | 01 | id (8) | extents
 //! ```
 //!
-//! An element of exactly that width may be older than the tree's first long one, and then has its plain value. The
-//! generation tells the two apart: it is random, and no command reveals it.
+//! An element of exactly that width has a plain value if it was written before the tree's first long element. The
+//! leading generation tells a node from such a value: it is random and no command reveals it, so a client's value does
+//! not start with it.
 
 use bytes::{Buf, Bytes};
 
@@ -14,7 +15,7 @@ use crate::rows::Generation;
 use crate::rows::codec::{put_bytes, put_extents, take_bytes, take_extents};
 use crate::rows::extents::Extents;
 
-/// Random.
+/// The random id of the level below a branch.
 pub(super) type BranchId = [u8; 8];
 
 #[derive(Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::{Error, Result};
 const PAGE_KEYS: usize = 4096;
 
 impl Tree {
-    /// Reads one level for all elements at a time.
+    /// Looks up many elements, with one batched read for each level of the tree.
     pub async fn get_many(&self, txn: &mut Txn, head: &[u8], elements: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         let (top, mut values) = (self.top(head), vec![None; elements.len()]);
         txn.hold(elements.len() * top.prefix.len())?;
@@ -76,7 +76,8 @@ impl Tree {
             let (wanted, mut last_bytes, mut stopped_at) = (limit, 0, None);
             let step = |key: &Bytes, row: &Row| {
                 let chunk = key.slice(level.prefix.len()..);
-                // A row is longer than the width only if `limits.key_bytes` was lowered. No change would find it.
+                // A row is longer than the width only if `limits.key_bytes` was lowered. Report an error, because a pop
+                // could return that element but not delete it.
                 let node = || if chunk.len() == level.width { self.decode(row.value.clone()) } else { Err(too_wide()) };
                 let kept = match (chunk.len() >= level.width).then(node) {
                     None if path.is_empty() => visit(chunk, &row.value),
@@ -146,7 +147,7 @@ impl Tree {
         Err(damaged())
     }
 
-    /// Whether this many requests pass the whole top level, with its tombstones.
+    /// Whether a scan of the whole top level, including its tombstones, finishes within this many requests.
     pub async fn is_scanned_in(&self, txn: &mut Txn, head: &[u8], requests: usize) -> Result<bool> {
         let parts = self.top(head).parts(txn, &self.extents, &Span::all());
         let mut unread: Vec<_> = parts.into_iter().map(|part| part.rows).collect();

@@ -1,4 +1,5 @@
-//! Changes. The caller knows whether an element exists, so each change adjusts the counts on its way down.
+//! Inserts, updates and deletes elements. The caller knows whether an element exists, so each change adjusts the counts
+//! on its way down.
 
 use bytes::Bytes;
 use drover_adapter::Txn;
@@ -62,7 +63,7 @@ impl Tree {
         {
             let rest = rest.slice_ref(rest.strip_prefix(&node.label[..]).ok_or_else(damaged)?);
             let below = self.below(head, id);
-            // Only now do the level's rows still match its counts.
+            // Shrink before counting the deletion, while the level's rows still match its extents.
             below.shrink(txn, extents).await?;
             match (extents.delete(&rest), extents.len()) {
                 (false, _) => return Err(damaged()),
@@ -97,7 +98,7 @@ impl Tree {
         Ok(txn.put(key, value, None)?)
     }
 
-    /// The row is not charged, because a change holds only one at a time.
+    /// Reads a node without keeping its memory charged, because a change holds only one at a time.
     async fn node(&self, txn: &mut Txn, key: &Bytes) -> Result<Option<Node>> {
         let savepoint = txn.savepoint();
         let row = txn.peek(key).await;

@@ -8,7 +8,7 @@ use super::{Consumer, Id, Stream};
 use crate::rows::{Kind, Map, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
 
-/// A map of this kind also exists without elements.
+/// The kind of a group's map. Only a stream's map exists while it is empty, as a group without consumers must.
 const GROUP: Kind = Kind::Stream;
 
 /// The names of a stream's groups.
@@ -52,7 +52,7 @@ impl Group {
         Ok(Self { map, last: Id::new(ms, sequence), read: read.checked_sub(1), pending })
     }
 
-    /// The caller saves both the group and the stream.
+    /// Creates a group. The caller saves both the group and the stream.
     pub async fn create(db: &mut Db<'_>, stream: &mut Stream, name: &Bytes) -> Result<Self> {
         if !db.txn.has_version(SINCE_0_5).await? {
             return Err(Error::fatal(format!(

@@ -49,7 +49,7 @@ fn listing(entries: Vec<(Id, Delivery)>, names_consumer: bool, time: impl Fn(&De
     }))
 }
 
-/// `full_count` selects the form of `XINFO STREAM FULL`.
+/// Describes a stream's groups for `XINFO GROUPS`, or for `XINFO STREAM FULL` if `full_count` is given.
 pub(in crate::commands::stream) async fn describe_groups(
     db: &mut Db<'_>,
     stream: &mut Stream,

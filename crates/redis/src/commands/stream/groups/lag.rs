@@ -3,7 +3,7 @@
 use super::{Group, Id, Stream};
 use crate::{Db, Result};
 
-/// What the count needs to know of a stream.
+/// The facts about a stream from which a group's lag is computed.
 pub(super) struct Counts {
     added: u64,
     length: u64,
@@ -26,7 +26,8 @@ impl Counts {
         Some(self.added.wrapping_sub(read).cast_signed())
     }
 
-    /// The number of entries ever added up to `id`. `counted` is trusted unless a hole lies ahead.
+    /// The number of entries ever added up to `id`, if it can be known. `counted` is the group's own count, which is
+    /// valid unless an entry at or after `id` was deleted.
     fn position(&self, id: Id, counted: Option<u64>) -> Option<u64> {
         match self.first {
             _ if counted.is_some() && self.hole < Some(id) => counted,

@@ -12,12 +12,13 @@
 //! | The same, by time | 1 | The time of delivery, an id | |
 //! | Those of one consumer | Random | An id | |
 //!
-//! A group's metadata is its last delivered id (2 integers), the entries read plus one, or 0, and its pending count.
+//! A group's type state is its last delivered id (2 integers), the entries read plus one, or 0 if unknown, and its
+//! pending count.
 //!
 //! # Invariants
 //!
 //! - A pending entry is in all three of its maps. Only [`Pending`] changes them.
-//! - Only `XGROUP` rewrites the stream's head, so reading and acknowledging wake no waiter and fail no `WATCH`.
+//! - Only `XGROUP` rewrites the stream's metadata row, so reading and acknowledging wake no waiter and fail no `WATCH`.
 
 mod claim;
 mod group;

@@ -12,7 +12,8 @@ use crate::{Db, Result};
 
 pub(super) const BY_ID: u64 = 0;
 pub(super) const BY_TIME: u64 = 1;
-/// A set has several extents, so an entry that stays pending does not keep later tombstones in range.
+/// The kind of the maps of pending entries. A set may have several extents, so scans can skip the tombstones between an
+/// old entry that stays pending and the recent ones.
 pub(super) const INDEX: Kind = Kind::Set;
 /// The first step of a search for idle entries reads this many.
 const SEARCH_ROWS: usize = 256;
@@ -149,7 +150,8 @@ impl Pending {
         Ok(())
     }
 
-    /// Forgets a consumer and its entries, and returns their number. If it has most of them, the others are copied.
+    /// Deletes a consumer and its pending entries, and returns their number. If it owns most of the group's entries,
+    /// the indexes are rebuilt from the others, which takes fewer writes.
     pub async fn remove_consumer(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<u64> {
         let Some(Consumer { number, pending, .. }) = self.group.consumer(db, name).await? else { return Ok(0) };
         let others = self.by_id.len().checked_sub(pending).ok_or_else(damaged)?;

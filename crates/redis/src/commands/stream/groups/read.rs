@@ -37,7 +37,7 @@ pub(crate) async fn xreadgroup(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply>
     }
 }
 
-/// Writes nothing if there is no new entry.
+/// Delivers the entries that the group has not read yet. Writes nothing if there are none.
 async fn read_new(
     db: &mut Db<'_>,
     stream: &Stream,
@@ -55,7 +55,7 @@ async fn read_new(
     pending.see(db, consumer).await?;
     if options.is_acknowledged {
         let delivery = Delivery { at_ms: db.now_ms(), count: 1, consumer: consumer.clone() };
-        // An entry is already pending if the group was set back.
+        // An entry may already be pending if `XGROUP SETID` moved the group back.
         for (id, old) in ids.iter().zip(pending.get_many(db, &ids).await?) {
             pending.replace(db, *id, old.as_ref(), Some(&delivery)).await?;
         }

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use crate::Result;
 use crate::rows::damaged;
 
-/// Lower numbers name the maps that every stream or group has.
+/// The lowest random number for a nested map. Lower ones are reserved for the fixed maps of a stream or group.
 const FIRST_RANDOM: u64 = 256;
 
 pub(super) fn new_number() -> u64 {
