@@ -1,4 +1,4 @@
-//! Reads a request's body, and verifies all that its head says of it.
+//! Reads a request's body, and verifies it against the length, checksums and signatures that its headers declare.
 
 use bytes::Bytes;
 use drover_aws::signature::{ChunkVerifier, Payload};
@@ -16,18 +16,19 @@ use crate::wire::document::Element;
 use crate::wire::head::Head;
 use crate::wire::metadata::{AWS_CHUNKED, ENCODING};
 
-/// The limit of XML that lists parts or keys.
+/// The largest XML body that lists parts or keys.
 pub(crate) const LONG_XML_BYTES: usize = 4 << 20;
-/// The limit of any other. Parsing more would delay the other tasks of the thread.
+/// The largest XML body of any other request. Longer documents are parsed on a blocking thread, so that they do not
+/// delay other tasks.
 pub(crate) const SHORT_XML_BYTES: usize = 64 << 10;
 
 /// An unread body. The first read sends `100 Continue`.
 pub(crate) struct Body<'a> {
     inbound: &'a mut Inbound,
     decoder: Option<Box<Decoder>>,
-    /// After decoding. HTTP and the decoder both enforce it.
+    /// The declared size, without any `aws-chunked` framing. hyper or the decoder enforces it.
     pub size: Option<u64>,
-    /// The checksum in the head.
+    /// The checksum from an `x-amz-checksum-*` header.
     pub checksum: Option<Checksum>,
     algorithm: Option<Algorithm>,
     trailer: Option<Algorithm>,
@@ -71,10 +72,12 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// After an error, the writer must not publish what it has.
+    /// Streams the body into `writer`, verifies it, and returns its digests. After an error, the writer must not
+    /// publish what it has.
     pub async fn store(mut self, writer: &mut Writer) -> Result<Digests> {
         self.compute(Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?)?;
-        // A transfer takes as long as its size and its client make it, which says nothing of the port's health.
+        // Count the transfer as blocked time, because its duration depends on the size and the client, not on the
+        // port's health.
         let _transfer = trace::span(Phase::Blocked);
         self.read(Sink::Store(writer)).await
     }

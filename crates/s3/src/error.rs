@@ -1,7 +1,7 @@
 //! Why a request failed, and how the client learns of it.
 //!
-//! SDKs resend a request after the statuses 500 and 503. A resent conditional write could lose against its own first
-//! attempt, so only a request that had no effect may get one of those.
+//! SDKs resend a request after the statuses 500 and 503. A resent conditional write could fail because its own first
+//! attempt succeeded, so only a request that had no effect may get one of those.
 
 use std::fmt::Display;
 
@@ -14,7 +14,7 @@ use crate::store;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A message may quote the client's input, so it is cut here.
+/// Messages are truncated to this length, because they may quote the client's input.
 const MAX_MESSAGE_CHARS: usize = 1024;
 const UNKNOWN: &str = "OutcomeUnknown";
 const UNAVAILABLE: (u16, &str) = (503, "ServiceUnavailable");
@@ -26,7 +26,7 @@ pub(crate) struct Error {
     pub message: String,
     /// The header that caused a 412.
     pub condition: Option<String>,
-    /// Whose fault it is.
+    /// Whether metrics count the error as the client's or the server's.
     pub result: RequestResult,
 }
 
@@ -61,14 +61,16 @@ impl Error {
         Self::bad("MalformedXML", format_args!("the XML is invalid: {why}"))
     }
 
-    /// s3fs chooses its exception by the condition, and by the word "pre-conditions".
+    /// The 412 error for the header `name`. Keep the spelling "pre-conditions": s3fs chooses its exception by that word
+    /// and by the condition.
     pub fn precondition(name: String) -> Self {
         let why = "one of the request's pre-conditions does not hold";
         Self { condition: Some(name), ..Self::refused(412, "PreconditionFailed", why) }
     }
 
-    /// The form that may follow the status 200, where some clients take any other code for a success. SDKs retry it, so an
-    /// unknown outcome has none.
+    /// The error to put in the body after the status 200 has been sent. It is always `InternalError`, because some
+    /// clients take any other code there for a success. Returns `None` for an unknown outcome, which SDKs must not
+    /// retry.
     pub fn late(&self) -> Option<Self> {
         (self.code != UNKNOWN).then(|| Self::new(500, "InternalError", &format!("{}: {}", self.code, self.message)))
     }
@@ -127,7 +129,7 @@ impl From<drover_kv::Error> for Error {
             Reason::FailedPrecondition => (400, "InvalidRequest"),
             _ => (500, "InternalError"),
         };
-        // The causes speak of transaction ids and rows, which an S3 client does not have.
+        // Replace the messages that mention transaction ids or rows, which mean nothing to an S3 client.
         let message = if error.is_unknown() {
             &format!("the request may have taken effect ({}); repeat it only if it is idempotent", error.reason)
         } else if error.is_permission_denied() {

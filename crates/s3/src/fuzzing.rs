@@ -37,7 +37,7 @@ fn interpret(mut head: Head) -> Result<()> {
     metadata::read(&head).map(drop)
 }
 
-/// Valid heads.
+/// Valid request heads.
 pub fn heads() -> Vec<Vec<u8>> {
     let heads = [
         "GET\n/k%C3%A9?a=b\nhost:abc.s3.test:1\nrange:bytes=1-5\nif-modified-since:Sat, 29 Oct 1994 19:43:31 GMT",

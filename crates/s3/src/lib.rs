@@ -1,4 +1,4 @@
-//! S3's API, for small objects that must be exactly right (`docs/using/s3.md`).
+//! S3's API, for small objects that need strong consistency, such as state files and locks (`docs/using/s3.md`).
 //!
 //! # Model
 //!
@@ -9,11 +9,12 @@
 //!
 //! # Invariants
 //!
-//! - A body is read only after authentication, and once its memory is charged. It has no effect until it is verified.
-//! - A header or parameter that could change the meaning of a write is honoured or refused.
+//! - A body is read only after authentication, and once it is charged to the memory budget. It has no effect until it
+//!   is verified.
+//! - A header or parameter that could change the meaning of a write is honoured or refused, never ignored.
 //! - An error has a status that SDKs retry only if the request had no effect.
-//! - A download has all its bytes, or breaks its connection.
-//! - A web page needs a signature, and no stored object runs as one.
+//! - A download delivers all its bytes, or breaks its connection.
+//! - A request from a browser must be signed, and a stored object cannot run scripts in a browser.
 
 mod body;
 mod error;

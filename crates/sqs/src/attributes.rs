@@ -10,11 +10,12 @@ use crate::request::check_text;
 use crate::rows::Attribute;
 
 const MAX_ATTRIBUTES: usize = 10;
-/// Also the limit of a data type.
+/// The longest attribute name, and also the longest data type.
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TRACE_BYTES: usize = 4096;
 pub(crate) const TRACE_HEADER: &str = "AWSTraceHeader";
-/// The member of a request that holds this HTTP header, so that it is forwarded too.
+/// The service copies this HTTP header into the request's body under the same name, so that a forwarded request keeps
+/// it.
 pub(crate) const TRACE_MEMBER: &str = "X-Amzn-Trace-Id";
 
 /// Reads `MessageAttributes`, in order of their names.
@@ -46,7 +47,8 @@ pub(crate) fn parse_system(message: Params) -> Result<Vec<Attribute>> {
     members.map(parse).collect()
 }
 
-/// The trace header of a request. A proxy may have added it, so an unusable one fails no send.
+/// The request's `X-Amzn-Trace-Id`, as a system attribute. An invalid one is ignored instead of failing the send,
+/// because a proxy may have added it.
 pub(crate) fn request_trace(request: Params) -> Option<Attribute> {
     let text = request.get(TRACE_MEMBER)?.as_str()?;
     let is_usable = (1..=MAX_TRACE_BYTES).contains(&text.len()) && check_text(text).is_ok();
@@ -128,7 +130,8 @@ impl Attribute {
     }
 }
 
-/// AWS accepts more letters than it documents. Beyond U+FFFF, SDKs would disagree on the order of names in the digest.
+/// Validates an attribute's name. Like AWS, and despite its documentation, this accepts non-ASCII letters. Those beyond
+/// U+FFFF are refused, because SDKs would sort them differently for the digest.
 fn check_name(name: &str) -> Result<()> {
     let is_reserved = |(first, _): (&str, &str)| ["aws", "amazon"].iter().any(|word| first.eq_ignore_ascii_case(word));
     let rule = if !(1..=MAX_NAME_BYTES).contains(&name.len()) {

@@ -1,4 +1,5 @@
-//! What a request knows besides its rows. To a receive, it can only say to leave a message for later.
+//! The node-local state that a request sees besides its rows: the wall clock, a setting, and which dead-letter queues
+//! are unreachable. It can make a receive postpone a message, but never deliver one early.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -10,19 +11,22 @@ use parking_lot::Mutex;
 use crate::name::Name;
 use crate::rows;
 
-/// How far a failover puts cluster time ahead of the clocks. Less is their usual skew, and more is a wrong clock.
+/// If cluster time leads the wall clock by this much, it is taken to have jumped in a failover. Less is ordinary clock
+/// skew, and more means that a clock is wrong.
 const JUMP_MS: RangeInclusive<u64> = 250..=5_000;
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The dead-letter queues that have failed a receive of this node.
+/// The dead-letter queues that this node's receives avoid, because one failed while using them. They stay *suspended*
+/// until they respond again.
 pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 
-/// One request's view.
+/// The node-local state for one request.
 pub(crate) struct Conditions {
     pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The setting `aws.echo_protections`.
     pub echoes_protections: bool,
-    /// `None` for another node's request, which may use no dead-letter queue: only its origin could suspend one.
+    /// `None` for a forwarded request. That must return to its origin if it needs a dead-letter queue, because only the
+    /// origin can suspend one.
     suspended: Option<Suspended>,
     /// The dead-letter queue that the request has last used.
     tried: Mutex<Option<Name>>,
@@ -43,7 +47,8 @@ impl Conditions {
         self.tried.lock().is_some()
     }
 
-    /// How much is left of a timeout that only a jump of cluster time has ended.
+    /// How much of a visibility timeout is left by the wall clock, if it has ended only because cluster time jumped
+    /// ahead.
     pub fn remainder_ms(&self, now_ms: u64, until_ms: u64) -> Option<u64> {
         let wall_ms = (self.wall_ms)();
         (until_ms > wall_ms && JUMP_MS.contains(&now_ms.saturating_sub(wall_ms))).then(|| until_ms - wall_ms)
@@ -71,7 +76,8 @@ impl Conditions {
     }
 }
 
-/// Probes outside a transaction, where it delays no other request. Ends with the service at the latest.
+/// Probes a suspended queue until it responds or the service is dropped. It reads outside a transaction, so it delays
+/// no request.
 async fn resume(store: Arc<Store>, suspended: Weak<Mutex<Vec<Name>>>, target: Name) {
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use drover_aws::Error;
 use drover_kv::Reason;
 
-/// An error whose code in the XML protocol had a prefix.
+/// An error whose code in the XML protocol starts with `AWS.SimpleQueueService.`.
 macro_rules! prefixed {
     ($name:literal, $($message:tt)+) => {
         Error::new($name, format!($($message)+)).with_query_code(concat!("AWS.SimpleQueueService.", $name))

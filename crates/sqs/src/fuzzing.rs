@@ -83,7 +83,7 @@ pub fn rows() -> Vec<Vec<u8>> {
     VALUES.iter().chain(&others).map(|bytes| bytes.to_vec()).collect()
 }
 
-/// The golden bytes of a head, tags, a message, a delivery, a group, a send, an attempt and tasks.
+/// The golden bytes of a queue's metadata, tags, a message, a delivery, a group, a send, an attempt and tasks.
 pub(crate) const VALUES: [&[u8]; 8] = [
     b"\x0112345678\xac\x02\x02\x03\x04\x05\x06\x07\x80\x80\x40\x08\x09\x1e\x01\0\0\x01\x01d\x0a\x01\0\x01\x01s",
     b"\x01\x01\x01k\x01v",
@@ -197,7 +197,7 @@ impl Memory {
         ["", "NotVisible", "Delayed"].map(|suffix| count(suffix).expect("a count"))
     }
 
-    /// Checks that the due rows within each head's bounds account for every stored message.
+    /// Checks that the due rows between each queue's floor and ceiling account for every stored message.
     pub(crate) fn validate(&mut self) {
         for (key, value) in self.rows(Interval::all()) {
             let Some(name) = rows::name_of(&key).filter(|name| rows::head_key(name) == key) else { continue };

@@ -8,17 +8,18 @@
 //! waiting      and out         groups, counts
 //! ```
 //!
-//! Everything below `service` is a function of a transaction, whose timestamp decides what is due. A queue is an index
-//! of *due rows* in order of time. A receive takes those that are due and moves them into the future, so nothing needs a
-//! timer. `conditions` says when it should postpone a message instead.
+//! Everything below `service` is a function of a transaction, whose timestamp is the current time. A queue has one
+//! *metadata row*, and an index of *due rows*, keyed by the time at which a message can next be received. A receive
+//! takes the rows that are due and moves them to the end of the visibility timeout, so nothing needs a timer.
+//! `conditions` says when it should postpone a message instead.
 //!
 //! # Invariants
 //!
-//! - Every change of a queue rewrites its head, which is the only row that a transaction validates.
-//! - Each message of a standard queue, and each group of a FIFO queue, has exactly one due row.
-//! - Every due row lies between the head's floor and ceiling.
-//! - A receipt acts only on the delivery that issued it.
-//! - A transaction reads a bounded number of rows and tombstones. Longer work takes several.
+//! - Every change of a queue rewrites its metadata row, so a transaction needs to validate only that row.
+//! - Each message of a standard queue, and each message group of a FIFO queue, has exactly one due row.
+//! - Every due row lies between the floor and the ceiling in the queue's metadata.
+//! - A receipt handle acts only on the delivery that issued it.
+//! - A transaction reads a bounded number of rows and tombstones. Longer work takes several, called *steps*.
 
 mod attributes;
 mod conditions;

@@ -1,6 +1,6 @@
 //! The name of a queue, and its URL and ARN.
 
-/// The account in every URL and ARN. That of a request is ignored.
+/// The account id in every URL and ARN. The account that a request names is ignored.
 pub(crate) const ACCOUNT: &str = "123456789012";
 pub(crate) const MAX_BYTES: usize = 80;
 const FIFO_SUFFIX: &str = ".fifo";

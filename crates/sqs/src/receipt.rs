@@ -11,7 +11,7 @@ use crate::rows::{Generation, Sequence, Token};
 
 const HANDLE_BYTES: usize = 38;
 
-/// Names one delivery of a message.
+/// A decoded receipt handle, which names one delivery of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Receipt {
     pub generation: Generation,

@@ -65,7 +65,8 @@ pub(crate) fn bounded(params: Params, name: &str, range: RangeInclusive<u64>) ->
     }
 }
 
-/// The id of a group, a deduplication or a receive attempt. It has no zero byte, so one can end it in a key.
+/// Reads a message group id, a deduplication id or a receive attempt id. It cannot contain a zero byte, so row keys can
+/// use that as its terminator.
 pub(crate) fn id<'a>(params: Params<'a>, name: &str) -> Result<Option<&'a str>> {
     let Some(id) = params.string(name)? else { return Ok(None) };
     if (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic()) {

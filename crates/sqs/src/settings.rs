@@ -73,7 +73,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Every attribute in the head, and its value if `queue` has one.
+    /// Every attribute that the metadata row stores, and its value if `queue` has one.
     pub fn show(&self, queue: &Name) -> Vec<(&'static str, Option<String>)> {
         let number = |value: u64| Some(value.to_string());
         let fifo = |words: [&str; 2], flag: bool| queue.is_fifo().then(|| words[usize::from(flag)].to_owned());

@@ -36,7 +36,7 @@ impl Layout for Sweep<'_> {
 }
 
 async fn renew(txn: &mut Txn, name: Name) -> Result<bool> {
-    // Messages that keep their old expiry would be lost.
+    // Allow this on a full disk, like a receive. Otherwise messages could expire by their old retention period.
     txn.admit_as(Purpose::Takes);
     let step = async { Queue::open(txn, name).await?.continue_renewal(txn).await };
     // The only other error is that the queue was deleted.

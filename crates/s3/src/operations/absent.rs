@@ -31,7 +31,7 @@ pub(super) async fn read(call: Call<'_>, answer: Answer) -> Result<Reply> {
     }
 }
 
-/// Everything is private already, so this changes nothing.
+/// Accepts a request to set the ACL `private`. Everything is private already, so this changes nothing.
 pub(super) async fn keep_private(call: Call<'_>) -> Result<Reply> {
     if call.head.header("x-amz-acl") != Some("private") || call.body.size != Some(0) {
         return Err(Error::unsupported("ACLs other than x-amz-acl: private"));

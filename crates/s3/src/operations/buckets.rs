@@ -1,4 +1,4 @@
-//! Buckets. All regions have the same ones.
+//! The operations on buckets. The region is ignored, so all regions have the same buckets.
 
 use super::Call;
 use crate::body::SHORT_XML_BYTES;

@@ -14,14 +14,15 @@ use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
 
-/// A copy of up to this size always has the status of its result.
+/// A copy of up to this size sends its status only when it is done. A larger one may send 200 early, to keep the client
+/// waiting.
 const SHORT_BYTES: u64 = CHUNK_BYTES as u64;
 
 pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     let Call { head, user, storage, .. } = call;
     let (path, given) = (head.copy_source()?, metadata::read(head)?);
     let mut conditions = conditions::of_put(head, user.caller().name(), &given)?;
-    // The source may have changed since the first attempt.
+    // Check first whether an earlier attempt has succeeded, because the source may have changed or gone since.
     if conditions.is_resend
         && let Some(own) = storage.find_own(user, &head.path()?, conditions.clone()).await?
     {
@@ -39,7 +40,8 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
         if !has_headers && requested.is_none() {
             return Err(Error::request("a copy of an object onto itself must replace its metadata or checksum"));
         }
-        // It must not bring back data that another client has replaced since the read.
+        // Check the client's conditions now, and make the write conditional on the ETag that was read. Otherwise it
+        // could bring back data that another client has replaced since.
         if !conditions::is_wanted(head, "", old)? {
             return Err(Error::precondition("If-None-Match".into()));
         }
@@ -57,7 +59,7 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
         writer.put(digests, metadata, conditions).await
     };
     let new = written.map_err(|error| match error {
-        // This is the added condition, so the client should try again.
+        // The `If-Match` that failed is the one added above, so report an error that the client retries.
         store::Error::PreconditionFailed("If-Match") if is_in_place => store::Error::Collected,
         error => error,
     })?;

@@ -40,7 +40,7 @@ impl Page {
         listing.next.as_deref().map(|key| self.key(key))
     }
 
-    /// Writes the rest, with an `element` for each entry.
+    /// Writes the part of the response that all listings share, with an `element` for each entry.
     fn finish<T>(
         &self,
         xml: &mut Xml,

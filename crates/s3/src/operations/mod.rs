@@ -29,7 +29,7 @@ pub(crate) struct Call<'a> {
     pub user: &'a Session,
     pub storage: &'a Storage,
     pub max_object_bytes: u64,
-    /// Tells the port that a long call has passed its checks, so that its status may precede its result.
+    /// Notified when a long copy has passed its checks. The port may then send the status 200 before the result.
     pub accepted: &'a Notify,
 }
 
@@ -43,8 +43,8 @@ impl Call<'_> {
         Ok(self.storage.writer(self.user, &self.head.path()?, self.head.parameter("uploadId"), size).await?)
     }
 
-    /// The bytes in an upload's other parts, so that a huge file fails early. They are counted only once parts of this
-    /// size would exceed the limit.
+    /// The total size of an upload's other parts, so that an oversized upload fails early. To save the read, this
+    /// returns zero until the part's number times its `size` exceeds the limit.
     async fn other_parts(&self, size: u64) -> Result<u64> {
         let Some(id) = self.head.parameter("uploadId") else { return Ok(0) };
         let number = crate::wire::range::part_number(self.head)?;

@@ -26,7 +26,7 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     let found = storage.get(user, &head.path()?).await?;
     let object = &found.object;
     if !conditions::is_wanted(head, "", object)? {
-        // A cache renews its copy from these.
+        // A 304 repeats the caching headers, from which a cache extends the life of its copy.
         let lifetime = ["cache-control", "expires"].map(|name| object.metadata.headers.get_key_value(name));
         let reply = Reply::new(304).etag(&object.digests).modified(object.modified_ms);
         return Ok(lifetime.into_iter().flatten().fold(reply, |reply, (name, value)| reply.header(name, value)));
@@ -44,7 +44,7 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     let range = range.unwrap_or(0..object.size);
     let mut reply = describe(reply, head, object)?.header("content-length", (range.end - range.start).to_string());
     if head.parts.method == Method::GET {
-        // An early failure can still have its own status.
+        // Read the first chunk before sending the status, so that an early failure gets a proper error response.
         let mut data = found.read(range).await?.fuse();
         reply.content = Content::Data(stream::iter(data.try_next().await?).map(Ok).chain(data.err_into()).boxed());
     }

@@ -19,7 +19,7 @@ pub(crate) struct Operation {
     pub name: &'static str,
     method: &'static str,
     target: Target,
-    /// The parameters that it needs, and perhaps [`COPY_SOURCE`].
+    /// The query parameters that a request must have to match. [`COPY_SOURCE`] may be a header instead.
     selectors: &'static [&'static str],
     /// Whether it is a write that evaluates `If-Match` and `If-None-Match`.
     pub takes_conditions: bool,
@@ -137,12 +137,13 @@ impl Operation {
     }
 }
 
-/// `supported::check` looks at these.
+/// Whether any operation may have this parameter. `supported::check` validates those that matter.
 fn is_general(name: &str) -> bool {
     is_amz(name) || matches!(name, "x-id" | "versionId" | "AWSAccessKeyId" | "Expires" | "Signature")
 }
 
-/// A parameter that selects a read has no value. Clients send only these options without one.
+/// Whether a parameter of a read is an option instead of a subresource such as `?acl`. Subresources have no value, and
+/// these are the only options that clients send empty.
 fn is_option(name: &str, value: &str) -> bool {
     !value.is_empty()
         || name.starts_with("response-")

@@ -31,7 +31,7 @@ use crate::wire::head::Head;
 use crate::wire::reply::{Content, Reply};
 use crate::wire::supported;
 
-/// How long an accepted call may keep its client without a status.
+/// How long a copy that has passed its checks may run before the port sends the status 200.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 struct Connection {
@@ -51,7 +51,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot, st
         let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
         let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
         let connection = Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info };
-        // SDKs take the names of user metadata from the headers as they are.
+        // Send header names in lower case, because SDKs expose the names of user metadata exactly as they arrive.
         serve_http(Box::new(stream), Version::Http1LowerCase, Box::new(Router(Arc::new(connection))), stop).await
     });
     tokio::select! {
@@ -79,7 +79,8 @@ impl Connection {
                 (Reply::pending(call.map(|(result, _)| result).boxed()), false)
             }
         };
-        // Without a `100 Continue`, the client's next bytes could be either the body or another request.
+        // Close the connection if the body was never requested. Without a `100 Continue`, the client's next bytes could
+        // be either the body or another request.
         self.send(if expects_continue && !has_read { reply.header("connection", "close") } else { reply })
     }
 
@@ -119,7 +120,8 @@ impl Connection {
         operation.run(Call { head: &head, body, user, storage: &storage, max_object_bytes, accepted }).await
     }
 
-    /// A browser lends its place in the network and its certificate to any page, so it needs a signature.
+    /// Authenticates a request. One from a browser must be signed, because any web page could otherwise use the
+    /// browser's network access and client certificate.
     async fn authenticate(&self, head: &Head) -> Result<Authenticated> {
         let how = "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE";
         self.server.acceptor.check_transport(&self.info, how)?;
@@ -147,7 +149,8 @@ impl Connection {
         let flow = Arc::clone(&self.flow);
         match content {
             Content::Text(text) => {
-                // The call has run, so its response cannot wait for memory. The charge holds back later requests instead.
+                // The response is already in memory, so charge it without waiting. If that exceeds the budget, later
+                // requests are held back.
                 let charge = self.slot.memory().charge_computed_response(text.capacity());
                 Full::new(flow.charge(text.into(), Some(charge))).map_err(|never| match never {}).boxed_unsync()
             }

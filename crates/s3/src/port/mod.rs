@@ -29,7 +29,7 @@ struct Server {
     acceptor: Arc<Acceptor>,
     http: HttpSettings,
     metrics: Arc<Metrics>,
-    /// An operation gets its series on first use, since most are never used.
+    /// The metrics of each operation. They are created on first use, since most operations are never used.
     series: HashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
 }
 

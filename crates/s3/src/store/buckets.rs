@@ -1,7 +1,8 @@
-//! Buckets, and a node's right to assume that one exists.
+//! Buckets, and the leases that let a node assume that a bucket exists without reading it for every put.
 //!
-//! Reading a bucket grants a lease from that snapshot, so a put validates only its own row. A deletion first suspends
-//! leases and waits for the last one to end. Puts validate the bucket meanwhile.
+//! Reading a bucket grants a lease for [`LEASE_MS`] from that snapshot, so a put validates only its object's row.
+//! `DeleteBucket` first *suspends* the granting of leases, and waits for the last one to end. Meanwhile, puts also
+//! validate the bucket's row.
 
 use std::time::Duration;
 
@@ -18,14 +19,15 @@ use tokio::time::{Instant, sleep};
 use super::keys::{self, UploadKeys};
 use super::{Bucket, Error, Result, Storage, load, now_ms, records, save, timestamp, uploads};
 
-/// Older releases would restore a bucket without its internal rows.
+/// The first cluster version that allows buckets. Older releases would restore a backup without its internal rows, such
+/// as buckets and chunks.
 const SINCE: Version = Version::new(0, 5);
-/// All nodes must agree on this duration, so it is part of the stored format.
+/// The length of a lease. All nodes must agree on it, so treat it as part of the stored format.
 pub(super) const LEASE_MS: u64 = 1000;
 const RENEW: Duration = Duration::from_millis(500);
 /// A transaction uses a lease only if this much time remains for its commit.
 const MARGIN_MS: u64 = 250;
-/// A suspension ends by itself, in case the deleting node dies.
+/// How long a deletion suspends leases. The suspension ends by itself, in case the deleting node dies.
 const SUSPENSION_MS: u64 = 300_000;
 
 #[derive(Clone)]
@@ -44,7 +46,8 @@ impl Lease {
         Self { row: keys::bucket(name), start, end, received: Instant::now() }
     }
 
-    /// Lets `txn`, which began after the lease, take effect only while the bucket exists.
+    /// Ensures that `txn` commits only while the bucket exists, by bounding its commit timestamp or else by validating
+    /// the bucket's row. `txn` must have begun after the lease.
     pub async fn protect(&self, txn: &mut Txn) -> Result<()> {
         if timestamp(now_ms(txn) + MARGIN_MS) < self.end {
             return Ok(txn.commit_by(self.end)?);
@@ -55,7 +58,8 @@ impl Lease {
 
 impl Storage {
     pub async fn create_bucket(&self, user: &Session, name: &str) -> Result<()> {
-        // Tools create the bucket before they write, also for the user of one folder.
+        // Report an existing bucket before checking the write grant. Tools call `CreateBucket` before they write, even
+        // if their user has access to only one folder.
         match self.head_bucket(user, name).await {
             Err(Error::NoSuchBucket) => {}
             found => return found.and(Err(Error::BucketExists)),
@@ -136,7 +140,8 @@ impl Storage {
         Ok(lease)
     }
 
-    /// Checks the bucket of a read that found nothing at `at`.
+    /// Fails with `NoSuchBucket` unless the bucket existed at `at`. A read that found nothing calls this to choose its
+    /// error.
     pub(super) async fn check_existed(&self, user: &Session, name: &str, at: Option<Timestamp>) -> Result<()> {
         let Lease { start, end, .. } = self.lease(user, name).await?;
         if !at.is_some_and(|at| (start..=end).contains(&at)) {
@@ -183,7 +188,7 @@ async fn open_empty(txn: &mut Txn, name: &str) -> Result<Bucket> {
 #[derive(Clone)]
 pub(super) struct Deletion {
     pub name: String,
-    /// As it was suspended.
+    /// The bucket's row, as the suspension wrote it.
     pub bucket: Bucket,
     /// A time after the suspension's commit.
     pub since_ms: u64,

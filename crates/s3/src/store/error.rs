@@ -3,7 +3,7 @@
 /// The result of an operation.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-/// Only `Cluster` can have an unknown outcome.
+/// A failure of the store. Only `Cluster` can have an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Error {
     /// Includes missing grants, quotas and a lack of memory.
@@ -27,7 +27,7 @@ pub(crate) enum Error {
     TooLarge,
     /// The parts do not have the size or checksum that the client expects of the object.
     BadDigest,
-    /// The writer was idle for so long that the sweeper took its chunks.
+    /// The writer was idle for so long that the sweeper has started to delete its chunks.
     Abandoned,
     /// The object was replaced or deleted during the read, and its chunks are gone.
     Collected,

@@ -1,7 +1,10 @@
-//! Markers, and the sweeper that deletes the data under them.
+//! Garbage collection of blobs. A *GC marker* is a row that names data which no object or upload owns.
 //!
-//! A writer keeps a *pending* marker until it publishes its blob. The sweeper kills one that is overdue, and both validate
-//! it, so only one of them wins. Every node with the port sweeps, which at worst repeats work.
+//! While a writer stores chunks, it keeps a *pending* marker, whose deadline it renews. Publishing the blob deletes the
+//! marker. If the deadline passes, the sweeper makes the marker *dead* and deletes the data. Both transactions validate
+//! the marker, so only one of them succeeds. Deleting or replacing an object also writes a dead marker.
+//!
+//! Every node with an S3 port runs a sweeper, which at worst repeats another's work.
 
 use std::time::Duration;
 
@@ -20,10 +23,11 @@ pub(super) const PENDING_MS: u64 = 120_000;
 /// The mean time between a node's walks over the markers.
 const INTERVAL: Duration = Duration::from_secs(3);
 const PARALLEL: usize = 16;
-/// The rows that one transaction deletes. The leader reads each chunk to find its key.
+/// How many rows one transaction deletes. It is low because the leader has to read each whole chunk to list its key.
 const STEP_ROWS: usize = 64;
 
-/// Hands data that no writer can extend to the sweeper. `object` is the row of one that may have had it.
+/// Marks the data under `prefix` for deletion. No chunk may be added to it later, unless that has its own marker.
+/// `object` is the row key of the object that may have used the data.
 pub(super) fn discard(txn: &mut Txn, prefix: &[u8], object: Option<Bytes>) -> Result<()> {
     save(txn, keys::marker(prefix), &Marker { is_dead: true, object, ..Marker::default() })
 }
@@ -34,13 +38,13 @@ pub(crate) fn keep(txn: &mut Txn, prefix: &[u8], marker: Marker) -> Result<u64> 
     save(txn, keys::marker(prefix), &Marker { deadline_ms, ..marker }).map(|()| deadline_ms)
 }
 
-/// Checks that the sweeper has deleted nothing of a blob.
+/// Reads a blob's pending marker. Fails if it is dead or gone, since the sweeper may then have deleted chunks.
 pub(super) async fn pending(txn: &mut Txn, prefix: &[u8]) -> Result<Marker> {
     let marker = load::<Marker>(txn, &keys::marker(prefix)).await?;
     marker.filter(|marker| !marker.is_dead || !guards::on(Guard::SweptBlobUnpublished)).ok_or(Error::Abandoned)
 }
 
-/// Gives up a blob, unless it has been published.
+/// Marks an unpublished blob for deletion. A published one has no marker, and is left alone.
 pub(crate) async fn abandon(txn: &mut Txn, prefix: &[u8]) -> Result<()> {
     txn.admit_as(Purpose::Frees);
     let Some(marker) = load(txn, &keys::marker(prefix)).await? else { return Ok(()) };
@@ -79,14 +83,15 @@ impl Sweep {
         }
         let (rows, rest) = txn.key_page(self.rest.clone(), false, STEP_ROWS).await?;
         rows.into_iter().try_for_each(|row| txn.delete(row))?;
-        // Until the deadline, a chunk that was in flight may still arrive.
+        // Keep the marker until its deadline, because a chunk that is in flight may commit until then.
         if rest.is_none() && (is_overdue || !guards::on(Guard::MarkerOutlastsWriter)) {
             txn.delete(key)?;
         }
         Ok(rest.map(|rest| Self { prefix: self.prefix.clone(), rest, started_ms: Some(started_ms) }))
     }
 
-    /// True only after a recovery. The object needs no validation, because it gives up its data with another marker.
+    /// Whether the marker's object uses the data, which can happen only after a recovery. The object's row needs no
+    /// validation: a concurrent delete or replacement writes a new marker for its data.
     async fn is_in_use(&self, txn: &mut Txn, marker: &Marker) -> Result<bool> {
         let Some(key) = &marker.object else { return Ok(false) };
         let Some(row) = txn.peek(key).await? else { return Ok(false) };
@@ -100,7 +105,7 @@ impl Storage {
         let walks = async {
             loop {
                 sleep(INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
-                // Each node starts elsewhere, so that they share a backlog.
+                // Start at a random key and wrap around, so that the nodes work on different markers.
                 let middle = keys::marker(&keys::new_area());
                 let upper = survey::starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
                 for range in upper.into_iter().chain(Interval::new(keys::MARKERS, End::Key(middle))) {
@@ -121,7 +126,8 @@ impl Storage {
         while let Some(range) = rest {
             let (reader, started) = (self.reader(&session), Instant::now());
             let page = reader.page(&mut reader.scan(range.clone())).await?;
-            // Passing the tombstones of old markers must leave the group to the clients.
+            // Pause for as long as the read took, so that scanning the tombstones of old markers leaves capacity for
+            // clients.
             sleep(started.elapsed()).await;
             let is_due = |marker: Marker| marker.is_dead || marker.deadline_ms < page.read_ts.physical().unix_ms();
             let mut due = page.entries;

@@ -104,7 +104,7 @@ pub(super) fn split_upload(row: &[u8]) -> Option<(Vec<u8>, &str)> {
     Some((name, str::from_utf8(&row[length..]).ok()?))
 }
 
-/// The uploads to some names of one bucket.
+/// The rows of all uploads whose object names lie in `names`, which must be within one bucket.
 pub(super) fn uploads(names: &Interval) -> Interval {
     let end = names.end().as_key().expect("a bucket's names have an end");
     Interval::new(upload(names.start(), ""), End::Key(upload(end, ""))).expect("the encoding preserves order")
@@ -121,7 +121,7 @@ pub(super) struct UploadKeys {
 }
 
 impl UploadKeys {
-    /// Starts with the time, because the uploads to one key are listed in that order.
+    /// A new upload id: the time, and then a random area. S3 lists the uploads to one key in order of time.
     pub fn new_id(now_ms: u64) -> String {
         format!("{now_ms:012x}{:032x}", rand::random::<u128>())
     }
@@ -136,7 +136,7 @@ impl UploadKeys {
         [&self.area[..], b"b", &rand::random::<[u8; 12]>()].concat().into()
     }
 
-    /// The prefix of the parts' rows, as a marker names it.
+    /// The prefix of the rows that describe the parts, in the form that a GC marker takes.
     pub fn parts(&self) -> Vec<u8> {
         [&self.area[..], b"p"].concat()
     }

@@ -1,7 +1,8 @@
 //! Lists objects or uploads in the byte order of their keys.
 //!
-//! A page is one snapshot of the part of the prefix that the user may read. It seeks past each common prefix, and scans on
-//! through deleted rows until it is full, because the first version of S3's listing can continue only from an entry.
+//! A page is read at one snapshot, and has only the keys that the user may read. The scan seeks past each common
+//! prefix. It continues through any number of deleted rows until the page is full, because `ListObjects` (version 1)
+//! can resume only from a returned key.
 
 use bytes::Bytes;
 use drover_adapter::survey::starting_at;
@@ -13,9 +14,11 @@ use super::records::{self, malformed};
 use super::{Metadata, Object, Result, Storage, Upload, keys};
 
 const PAGE_BYTES: u64 = 1 << 20;
-/// The rows of the first request with a delimiter, all of which may lie in one common prefix.
+/// The row limit of the first scan if there is a delimiter. It is modest because all those rows may lie in one common
+/// prefix.
 const FIRST_ROWS: usize = 256;
-/// The rows after a seek. Reading through a small folder is cheaper than another request.
+/// The lowest row limit of a later scan. Reading through a small folder is cheaper than another request to seek past
+/// it.
 const SEEK_ROWS: usize = 32;
 /// The memory of an entry besides its key.
 const ENTRY_BYTES: usize = 384;
@@ -24,7 +27,7 @@ const ENTRY_BYTES: usize = 384;
 pub(crate) struct Query {
     pub prefix: String,
     pub delimiter: String,
-    /// Exclusive. If it lies in a common prefix, that whole prefix is skipped.
+    /// The listing starts after this key. If it lies in a common prefix, that whole prefix is skipped.
     pub after: String,
     pub limit: usize,
 }
@@ -43,14 +46,14 @@ pub(crate) struct Listing<T> {
     pub next: Option<String>,
 }
 
-/// What a listing lists.
+/// An item of a listing: an object or an upload.
 pub(super) trait Entry: Sized {
     /// Whether the first bytes of a value suffice.
     const HEADS: bool;
 
     fn rows(names: &Interval) -> Interval;
 
-    /// Also returns the name, `bucket/key`.
+    /// Decodes a row into its name, `bucket/key`, and the entry.
     fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)>;
 }
 
@@ -83,7 +86,7 @@ impl Entry for (String, Upload) {
 pub(super) struct Walk<'a, T> {
     bucket: &'a str,
     query: &'a Query,
-    /// Lower rows are of no use.
+    /// The next row key of interest. Lower ones were already listed, or belong to a common prefix that was.
     pub start: Bytes,
     pub listing: Listing<T>,
 }
@@ -108,7 +111,7 @@ impl<'a, T: Entry> Walk<'a, T> {
         self.listing.next.is_some() || self.query.limit == 0
     }
 
-    /// Returns the memory that it has kept.
+    /// Adds a row to the page. Returns the memory that this took, for the caller to charge.
     pub fn visit(&mut self, row: &[u8], value: &Bytes) -> Result<usize> {
         if *row < self.start[..] {
             return Ok(0);
@@ -136,7 +139,7 @@ fn end_of(rows: &Interval) -> Bytes {
 }
 
 impl Storage {
-    /// Each object has only its size, its time, its ETag and the kind of its checksum.
+    /// Lists objects. Each has only its summary: its size, its time, its ETag and the kind of its checksum.
     pub async fn list(&self, user: &Session, bucket: &str, query: &Query) -> Result<Listing<Object>> {
         self.walk(user, Walk::new(bucket, query, None)).await
     }

@@ -11,15 +11,17 @@
 //! | `00 00 d` area, `p`, number | a [`Part`] |
 //! | `00 00 m` prefix | a marker: nothing owns the rows under `00 00 d` and that prefix |
 //!
-//! An *area* is 16 random bytes. It is the id of a put's blob, and starts the ids of all blobs of one upload.
+//! A *blob* is the immutable data of one put or part, stored as chunks. An *area* is a random prefix of 16 bytes that
+//! all blob ids of one object or upload share, so that one GC marker can delete them all. A put's blob id is just its
+//! area. To *publish* a blob is to commit the object or part that refers to it.
 //!
 //! # Invariants
 //!
-//! - A chunk never changes, and belongs to an object, an upload or a marker. One transaction hands it over.
-//! - A dead marker never revives, and the sweeper deletes only what lies under one. It spares an object's chunks even
-//!   there, because a recovery can bring back an old marker or object.
-//! - A bound session needs no grant for `00 00` rows. So each call checks the grant on `bucket/key`, and reaches data only
-//!   through that object's or upload's row.
+//! - A chunk never changes, and belongs to an object, an upload or a GC marker. It changes owner in one transaction.
+//! - A dead marker never becomes pending again, and the sweeper deletes only data under a dead one. Even there it
+//!   spares the chunks that an object uses, because a recovery can bring back an old marker or object.
+//! - Grants do not cover the internal `00 00` rows. So each call checks the grant on `bucket/key`, and reaches data
+//!   only through that object's or upload's row.
 
 pub(crate) mod buckets;
 mod error;
@@ -55,15 +57,16 @@ use tokio::sync::Semaphore;
 pub(crate) use uploads::{Completion, MAX_PARTS};
 pub(crate) use writer::Writer;
 
-/// Part of the stored format.
+/// The size of each chunk but a blob's last. It is part of the stored format.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 
-/// One node's access to one attachment.
+/// One node's access to the S3 keyspace, for as long as that stays attached to the port.
 #[derive(Clone)]
 pub(crate) struct Storage {
     store: Arc<Store>,
     leases: Arc<Mutex<HashMap<String, buckets::Lease>>>,
-    /// The bytes that further downloads may hold. They last long, so they must leave half of the requests pool to others.
+    /// The memory that downloads may hold, with one permit per byte. They can last long, so they get only half of the
+    /// pool for requests.
     downloads: Arc<Semaphore>,
 }
 
@@ -73,7 +76,8 @@ impl Storage {
         Self { store, leases: Arc::default(), downloads: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))) }
     }
 
-    /// Runs a function in a transaction that fetches `rows`. It queues behind the other writers of the first.
+    /// Runs `function` in a transaction that prefetches `rows`. It queues behind this node's other writers of the first
+    /// row.
     pub fn run<'a, A: Send + Sync + 'static, T: Send + Sync + 'static>(
         &'a self,
         user: &'a Session,
@@ -110,7 +114,8 @@ fn job<A: Send + Sync + 'static, T: 'static>(
 struct Call<A, T>(A, Function<A, T>);
 
 impl<A: Send + Sync + 'static, T: 'static> Command<Result<T>> for Call<A, T> {
-    /// An error of the cluster fails the job. Any other depends on the rows, so it waits for their validation.
+    /// A cluster error fails the job at once. Any other depends on the rows that were read, so it becomes the job's
+    /// output, which is returned only after the commit.
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<T>>> {
         Box::pin(async move {
             let savepoint = txn.savepoint();

@@ -9,7 +9,7 @@ use drover_guards::{self as guards, Guard};
 use super::buckets::Lease;
 use super::{Error, Metadata, Object, Path, Result, Storage, garbage, job, now_ms};
 
-/// The deletions of one transaction, which reads up to 64 KiB for each.
+/// The most objects that one transaction deletes. It reads each object's row, which may have 64 KiB of data.
 const DELETIONS: usize = 100;
 
 /// The conditions of a write: ETags without quotes, or `*`. An empty list is no condition.
@@ -17,7 +17,7 @@ const DELETIONS: usize = 100;
 pub(crate) struct Conditions {
     pub if_match: Vec<String>,
     pub if_none_match: Vec<String>,
-    /// The same for all attempts of one put or copy, and for no other. Empty if the client sent no id.
+    /// A digest that identifies one put or copy across the SDK's retries. Empty if the client sent no invocation id.
     pub request: Vec<u8>,
     /// Whether an earlier attempt of `request` may have committed.
     pub is_resend: bool,
@@ -82,7 +82,7 @@ pub(crate) async fn find(txn: &mut Txn, path: &Path) -> Result<Option<Object>> {
     Ok(txn.get(&path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?)
 }
 
-/// Writes an object whose data is new.
+/// Writes `object`, and marks the data of the `present` one for deletion. The two must not share blobs.
 pub(crate) fn replace(txn: &mut Txn, path: &Path, present: Option<&Object>, mut object: Object) -> Result<Object> {
     if let Some(area) = present.and_then(Object::area) {
         garbage::discard(txn, area, Some(path.row()))?;
@@ -154,8 +154,8 @@ impl Storage {
         edited.await
     }
 
-    /// Returns one result for each key. Deleting an absent object succeeds, but not with `If-Match`: that would give a race
-    /// two winners.
+    /// Deletes objects, and returns one result for each key. Deleting an absent object succeeds, except with
+    /// `If-Match`: of two clients that race to delete the same version, only one may succeed.
     pub async fn delete(
         &self,
         user: &Session,
@@ -181,7 +181,8 @@ impl Storage {
                 results.extend(self.store.run(user, jobs).await.into_iter().map(|done| done?.output));
             }
             if results.len() < objects.len() {
-                // The results so far must reach the client, and an old lease is safe.
+                // Keep the old lease if the renewal fails. That is safe, and an error here would lose the results so
+                // far.
                 lease = self.lease(user, bucket).await.unwrap_or(lease);
             }
         }

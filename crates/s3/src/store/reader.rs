@@ -1,7 +1,8 @@
 //! Finds an object, and streams a range of it.
 //!
-//! Chunks are read at the object's snapshot, so a replacement does not disturb a download. Once that snapshot has been
-//! collected, the latest state serves as well, because a chunk never changes.
+//! Chunks are read at the snapshot in which the object was found, so replacing it does not disturb a download. If that
+//! snapshot has been garbage collected, they are read from the latest state, which is safe because a chunk never
+//! changes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ impl Storage {
     }
 
     pub async fn get(&self, user: &Session, path: &Path) -> Result<Found> {
-        // Only a small object needs no snapshot.
+        // Try a read without a snapshot first, which is cheaper and suffices for an object with inline data.
         let latest = self.store.get(user, path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?;
         if let Some(object) = latest.filter(|object| object.blobs.is_empty()) {
             return Ok(Found { object, source: None });
@@ -59,7 +60,8 @@ impl Storage {
 }
 
 impl Found {
-    /// Yields exactly the bytes of `range`, or an error. Waits for its turn among many downloads.
+    /// Streams exactly the bytes of `range`, or ends with an error. It first waits for memory if many downloads are
+    /// running.
     pub async fn read(&self, range: Range<u64>) -> Result<BoxStream<'static, Result<Bytes>>> {
         assert!(range.start <= range.end && range.end <= self.object.size, "the range lies within the object");
         let Some(source) = self.source.clone() else {

@@ -10,10 +10,10 @@ use prost::Message;
 use super::keys::AREA_BYTES;
 
 const FORMAT: u8 = 1;
-/// A scan of heads returns this much of each value.
+/// The limit of the summary at the start of an object's row. A listing's scan returns only this much of each value.
 const HEAD_BYTES: usize = 64;
 
-/// What a client says about an object.
+/// The headers and tags that a client stores with an object.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Metadata {
     /// The content headers and `x-amz-meta-*`, by their whole names in lower case.
@@ -29,7 +29,7 @@ pub(crate) struct Checksum {
     /// Such as `CRC32`.
     #[prost(string, tag = "1")]
     pub algorithm: String,
-    /// Not in Base64. Empty in an upload.
+    /// The raw bytes, not Base64. Empty in an [`Upload`], which only records the algorithm and type.
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
     /// Whether it covers the parts' checksums instead of the data.
@@ -37,7 +37,7 @@ pub(crate) struct Checksum {
     pub is_composite: bool,
 }
 
-/// What the port has computed from the data.
+/// The ETag and the checksum of an object or a part.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Digests {
     /// Without quotes.
@@ -53,7 +53,7 @@ pub(crate) struct Bucket {
     pub created_ms: u64,
     #[prost(fixed64, tag = "2")]
     pub generation: u64,
-    /// No snapshot up to this time grants a lease. It never falls.
+    /// Leases are suspended until this time, because of a `DeleteBucket`. It never decreases.
     #[prost(uint64, tag = "3")]
     pub suspended_ms: u64,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Object {
     /// The data of a small object.
     #[prost(bytes = "bytes", tag = "5")]
     pub inline: Bytes,
-    /// The data of any other: one blob, or one for each part.
+    /// The data of any other object: one blob, or one for each part.
     #[prost(message, repeated, tag = "6")]
     pub blobs: Vec<Blob>,
     /// The multipart upload that created it, if any.
@@ -86,8 +86,9 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// The row starts with all that a listing shows: the size (7 bytes), the time (6), whether the checksum is composite (1),
-    /// and then the ETag and the checksum's algorithm, each after its length (1). The message has the rest.
+    /// Encodes the object. The row starts with a *summary* of all that a listing shows: the size (7 bytes), the time
+    /// (6), whether the checksum is composite (1), and then the ETag and the checksum's algorithm, each after its
+    /// length (1). A protobuf message with the other fields follows.
     pub fn to_row(&self) -> Bytes {
         let (mut rest, mut value) = (self.clone(), Vec::with_capacity(HEAD_BYTES + self.encoded_len()));
         let kind = rest.digests.checksum.as_mut().map(|sum| (take(&mut sum.algorithm), take(&mut sum.is_composite)));
@@ -110,7 +111,7 @@ impl Object {
         if object.merge(value.slice_ref(rest)).is_ok() && object.is_valid() { Ok(object) } else { Err(malformed()) }
     }
 
-    /// Reads only what a listing shows.
+    /// Decodes only the summary at the start of a row.
     pub fn from_head(head: &[u8]) -> Result<Self, Error> {
         Ok(Self::split_head(head).ok_or_else(malformed)?.0)
     }
@@ -127,7 +128,7 @@ impl Object {
         Some((Self { size, modified_ms, digests: Digests { etag, checksum }, ..Self::default() }, rest))
     }
 
-    /// The prefix that its blobs share, and no other object's.
+    /// The prefix that the ids of this object's blobs share. `None` if its data is inline.
     pub fn area(&self) -> Option<&[u8]> {
         self.blobs.first().map(|blob| &blob.id[..AREA_BYTES])
     }
@@ -138,7 +139,7 @@ impl Object {
     }
 }
 
-/// Immutable chunks.
+/// A reference to the immutable data of one put or part, which is stored in chunks under its id.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Blob {
     #[prost(bytes = "bytes", tag = "1")]
@@ -170,21 +171,21 @@ pub(crate) struct Part {
     pub blob: Blob,
 }
 
-/// Says that no object or upload owns the data under a prefix.
+/// Records that no object or upload owns the data under a prefix, so that the sweeper can find it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Marker {
-    /// No chunk commits after this time.
+    /// When a pending marker expires. No chunk commits after this time.
     #[prost(uint64, tag = "1")]
     pub deadline_ms: u64,
-    /// The data will never be published.
+    /// Whether the data may be deleted. If not, the marker is pending, and a writer may still publish the data.
     #[prost(bool, tag = "2")]
     pub is_dead: bool,
-    /// What a revert is copying, and where to.
+    /// Identifies a revert's copy, so that it can resume: the source's area, followed by the target's row key.
     #[prost(bytes = "vec", tag = "3")]
     pub copy: Vec<u8>,
     #[prost(uint64, tag = "4")]
     pub copied_chunks: u64,
-    /// The row of the only object that had the data, or may get it.
+    /// The row key of the only object that has used the data, or may publish it.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub object: Option<Bytes>,
 }

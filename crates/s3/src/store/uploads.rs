@@ -20,9 +20,9 @@ pub(super) const MIN_PART_BYTES: u64 = 5 << 20;
 
 type Combine = dyn Fn(&Upload, &[Part]) -> Result<Digests> + Send + Sync;
 
-/// A request to turn some parts into the object.
+/// A `CompleteMultipartUpload` request.
 pub(crate) struct Completion {
-    /// As the client lists them. A checksum's value is compared if it is given.
+    /// The part numbers and digests that the client lists. A checksum's value is compared if it is given.
     pub parts: Vec<(u32, Digests)>,
     pub conditions: Conditions,
     pub max_bytes: u64,
@@ -50,7 +50,7 @@ impl Storage {
         self.run(user, vec![upload.row.clone()], upload, |txn, upload| Box::pin(abort(txn, upload))).await
     }
 
-    /// Returns the parts after the number `after`, and whether there are more. Needs either grant.
+    /// Returns the parts after the number `after`, and whether there are more. Needs a read or a write grant.
     pub async fn list_parts(
         &self,
         user: &Session,
@@ -73,7 +73,7 @@ impl Storage {
         Ok((upload, parts, has_more))
     }
 
-    /// Repeating it succeeds for as long as the object is the one that it published.
+    /// Completes an upload. A retry also succeeds, until the object is replaced or deleted.
     pub async fn complete(&self, user: &Session, path: &Path, id: &str, completion: Completion) -> Result<Object> {
         let target = self.target(user, path, completion.conditions.clone()).await?;
         let upload = UploadKeys::new(&path.row(), id)?;
@@ -105,7 +105,8 @@ pub(super) async fn abort(txn: &mut Txn, upload: &UploadKeys) -> Result<()> {
     discard(txn, upload)
 }
 
-/// A part in flight has its own marker.
+/// Deletes an upload, and marks all its parts for deletion. A part that is still being written is covered by its own
+/// pending marker.
 pub(super) fn discard(txn: &mut Txn, upload: &UploadKeys) -> Result<()> {
     txn.delete(upload.row.clone())?;
     garbage::discard(txn, &upload.area, Some(upload.object.clone()))
@@ -178,7 +179,8 @@ impl Completion {
         if leading.iter().any(|part| part.blob.size < MIN_PART_BYTES) { Err(Error::PartTooSmall) } else { Ok(parts) }
     }
 
-    /// Tells a resent request from one that lost the race with another list of parts.
+    /// A digest of the list of parts. It tells a retry of the request that completed the upload from a competing
+    /// request with other parts.
     fn digest(&self) -> Vec<u8> {
         let mut context = digest::Context::new(&digest::SHA256);
         for (number, Digests { etag, .. }) in &self.parts {

@@ -1,6 +1,6 @@
 //! Stores a body as it arrives, and then publishes it as an object or a part.
 //!
-//! The last chunk goes with the publishing transaction, so a body of one chunk needs no marker.
+//! The transaction that publishes the body also writes its last chunk, so a body of one chunk needs no GC marker.
 
 use std::mem;
 use std::time::Duration;
@@ -23,20 +23,21 @@ use super::{
 };
 
 const INLINE_BYTES: u64 = 64 << 10;
-/// The chunks that a writer holds, with the one that it is filling.
+/// The most chunks that a writer holds in memory, including the one that it is filling.
 const WINDOW: usize = 4;
 const RENEW: Duration = Duration::from_millis(garbage::PENDING_MS / 8);
-/// A chunk outlasts an election, because a failure would cost the client the whole body.
+/// How long the write of a chunk is retried. It outlasts an election, because a failure would make the client resend
+/// the whole body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Dropping it discards what it has not published.
+/// Writes the body of one put or part. Dropping it before it publishes marks its chunks for deletion.
 pub(crate) struct Writer {
     storage: Storage,
     user: Session,
     path: Path,
     upload: Option<(UploadKeys, Upload)>,
-    /// Has the announced size.
+    /// The blob that is being written, with the size that the request has declared.
     blob: Blob,
     /// [`WINDOW`], or one chunk if there were many uploads already.
     window: usize,
@@ -57,7 +58,8 @@ impl Storage {
             Some(id) => Some(Box::pin(self.find_upload(user, path, id)).await?),
             None => None,
         };
-        // The requests pool must stay free for the transactions that let writers finish.
+        // Charge the buffers to the backlog pool. In the pool for requests, they could starve the transactions that
+        // writers need to finish.
         let pool = user.memory().backlog();
         let window = if pool.used_bytes() < user.memory().request_capacity() / 4 { WINDOW } else { 1 };
         let bytes = size.min((window * CHUNK_BYTES) as u64) as usize;
@@ -77,7 +79,8 @@ impl Storage {
         })
     }
 
-    /// Safe to repeat. A failure is definite, because nothing will publish the chunk.
+    /// Writes one chunk, and retries transient failures. Even an unknown outcome is reported as a definite failure,
+    /// because the blob will then never be published.
     async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, deadline_ms: u64) -> Result<()> {
         let started = Instant::now();
         loop {
@@ -100,12 +103,12 @@ impl Storage {
 }
 
 impl Writer {
-    /// The upload of a part.
+    /// The multipart upload, if this writes a part.
     pub fn upload(&self) -> Option<&Upload> {
         self.upload.as_ref().map(|(_, upload)| upload)
     }
 
-    /// After an error, the writer can only be dropped.
+    /// Appends data to the body. After an error, the writer can only be dropped.
     pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
         if self.sent_chunks * CHUNK_BYTES as u64 + (self.buffer.len() + data.len()) as u64 > self.blob.size {
             return Err(wrong_size());
@@ -150,7 +153,7 @@ impl Writer {
         put.await.inspect(|_| self.marker = None)
     }
 
-    /// Returns the deadline of a pending marker that is recent.
+    /// Creates the pending marker, or renews it if that is due. Returns its deadline.
     async fn renew(&mut self) -> Result<u64> {
         if let Some((deadline_ms, _)) = self.marker.filter(|(_, set)| set.elapsed() < RENEW) {
             return Ok(deadline_ms);
@@ -186,7 +189,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         if self.marker.is_some() {
             let (storage, id) = (self.storage.clone(), self.blob.id.clone());
-            // If this fails, the marker becomes overdue.
+            // If this fails, the sweeper deletes the chunks after the marker's deadline.
             tokio::spawn(async move {
                 let (session, rows) = (storage.store.attachment().background(), vec![keys::marker(&id)]);
                 storage.run(&session, rows, id, |txn, id| Box::pin(garbage::abandon(txn, id))).await
@@ -195,10 +198,10 @@ impl Drop for Writer {
     }
 }
 
-/// What a writer has received.
+/// A fully received body that is ready to be published.
 pub(super) struct Body {
     pub blob: Blob,
-    /// They lie under a pending marker.
+    /// How many chunks are already stored, under a pending marker. `tail` is the rest of the data.
     pub stored_chunks: u64,
     pub tail: Bytes,
 }
@@ -218,7 +221,7 @@ impl Body {
         target.publish(txn, object).await
     }
 
-    /// Completes the blob, and takes it from the sweeper.
+    /// Writes the blob's last chunk and deletes its pending marker. The same transaction must publish the blob.
     pub async fn claim(&self, txn: &mut Txn) -> Result<Blob> {
         self.check_size()?;
         if self.stored_chunks > 0 {

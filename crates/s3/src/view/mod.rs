@@ -1,4 +1,5 @@
-//! Objects under the names `bucket/key`, with their data as consecutive parts. Buckets and uploads are not shown.
+//! Lists, reads and reverts S3's objects for `drover objects`, `drover revert` and the console. An object is named
+//! `bucket/key`, and its data is read in consecutive pieces. Buckets and uploads are not shown.
 
 mod revert;
 

@@ -1,8 +1,9 @@
 //! Writes old objects again, and creates their buckets if needed.
 //!
-//! The sweeper may be deleting an object's old chunks, so they are copied to a new area. A large object takes several steps.
-//! The cursor then names its area, and the pending marker there records the source and the progress. A cursor is a
-//! client's input, so an area is continued only if its marker is that of the same copy.
+//! The sweeper may be deleting an object's old chunks, so they are copied to a new area. A large object takes several
+//! steps. The cursor then names that area, whose pending GC marker records the source and the progress. The cursor
+//! comes from the client and is not trusted, so a step resumes an area only if its marker has the same source and
+//! target.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ const NO_BUCKET: &str = "the bucket does not exist, and creating it needs the wr
 
 type Verdict = (RevertOutcome, &'static str);
 
-/// The cursor is an area, or zeros, and then the next name.
+/// Runs one step of a revert. The cursor is the area of an unfinished copy (or zeros), followed by the next object's
+/// name.
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
     let Some(all) = S3.object_rows(&revert.names) else { return Ok((Vec::new(), None)) };
     let cursor = cursor.unwrap_or_else(|| cursor_at(all.start()));
@@ -49,7 +51,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
             pairs.entry(name).or_default()[side] = Some(Object::from_row(&row.value)?);
         }
     }
-    // Beyond the shorter page, an object that is missing is only unread.
+    // Compare only up to the end of the shorter page. Beyond it, an object that seems missing may just not have been
+    // read.
     pairs.retain(|name, _| next.as_ref().is_none_or(|next| name < next));
     pairs.retain(|_, [old, later]| !revert.is_in_place() || difference(old, later) != Difference::None);
 
@@ -90,7 +93,7 @@ fn cursor_at(name: &[u8]) -> Bytes {
     [&[0; AREA_BYTES], name].concat().into()
 }
 
-/// Ignores the time and the area, which a revert changes.
+/// Compares two objects, ignoring the modification time and the blob ids, which a revert does not restore.
 fn difference(old: &Option<Object>, present: &Option<Object>) -> Difference {
     let [old, present] =
         [old, present].map(|it| it.as_ref().map(|it| (it.size, &it.digests, &it.metadata, &it.inline)));
@@ -106,7 +109,7 @@ struct Unit {
     revert: Revert,
     name: Bytes,
     old: Option<Object>,
-    /// Its new name.
+    /// The name to write it under.
     path: Path,
 }
 
@@ -142,7 +145,8 @@ impl Unit {
         Ok(progress)
     }
 
-    /// Decides the object, stores the chunk if it is the next one, and publishes the copy if it is then whole.
+    /// One transaction of an object's revert. It decides whether to write the object, stores `chunk` if that is the
+    /// next one, and publishes the copy once it is complete.
     async fn advance(&self, txn: &mut Txn, area: &Bytes, chunk: Option<&(u64, Bytes)>) -> Result<Progress> {
         let present = objects::find(txn, &self.path).await?;
         let verdict = self.decide(txn, &present).await?;

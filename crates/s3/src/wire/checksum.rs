@@ -56,7 +56,7 @@ impl Algorithm {
         checksum.map(|checksum| Self::named(&checksum.algorithm)).transpose()
     }
 
-    /// The one that the node is asked to compute.
+    /// The algorithm that the request asks the server to compute.
     pub fn requested(head: &Head) -> Result<Option<Self>> {
         let name = head.header(ALGORITHM).or(head.header("x-amz-sdk-checksum-algorithm"));
         name.filter(|name| !name.is_empty()).map(Self::named).transpose()

@@ -25,7 +25,7 @@ pub(crate) struct Decoder {
     state: State,
     text: Vec<u8>,
     signature: String,
-    /// The declared bytes that no chunk has claimed yet.
+    /// The part of the declared size that the chunks so far have not covered.
     unclaimed: u64,
     verifier: Option<ChunkVerifier>,
 }
@@ -78,7 +78,7 @@ impl Decoder {
         Ok(next)
     }
 
-    /// Ends the body, and returns the value of the trailing header that it has `declared`.
+    /// Checks that the body is complete, and returns the value of the trailing header `declared`.
     pub fn finish(&mut self, declared: Option<&str>) -> Result<Option<&str>> {
         if !matches!(self.state, State::Trailer) {
             return Err(malformed("the last chunk is missing"));

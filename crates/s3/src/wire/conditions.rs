@@ -8,7 +8,8 @@ use super::head::{COPY_SOURCE, Head};
 use crate::error::{Error, Result};
 use crate::store::{Conditions, Metadata, Object};
 
-/// The digits of a UUID. A shorter id, such as a counter, could be another client's too.
+/// The shortest invocation id that is trusted to be unique: the digits of a UUID. A shorter one, such as a counter,
+/// could collide with another client's.
 const MIN_ID_BYTES: usize = 32;
 
 pub(crate) fn unquote(etag: &str) -> String {
@@ -20,7 +21,8 @@ pub(crate) fn of_write(head: &Head) -> Result<Conditions> {
     etags(head, "")
 }
 
-/// The conditions of a put or a copy, with its identity. AWS's SDKs give all attempts of a call the same random id.
+/// The conditions of a put or a copy, with a digest by which its retries are recognized. AWS's SDKs send the same
+/// random invocation id in all attempts of a call.
 pub(crate) fn of_put(head: &Head, user: Option<&str>, metadata: &Metadata) -> Result<Conditions> {
     let conditions = of_write(head)?;
     let Some(id) = head.header("amz-sdk-invocation-id").filter(|id| id.len() >= MIN_ID_BYTES) else {
@@ -32,7 +34,7 @@ pub(crate) fn of_put(head: &Head, user: Option<&str>, metadata: &Metadata) -> Re
         digest.update(b"\n");
     }
     digest.update(&metadata.encode_to_vec());
-    // Clones of one process may draw the same id.
+    // Never treat a first attempt as a retry, because clones of one process may generate the same id.
     let is_first =
         head.header("amz-sdk-request").is_some_and(|list| list.split(';').any(|it| it.trim() == "attempt=1"));
     Ok(Conditions { request: digest.finish().as_ref()[..16].to_vec(), is_resend: !is_first, ..conditions })

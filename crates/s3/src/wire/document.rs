@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::store::MAX_PARTS;
 
 const MAX_DEPTH: usize = 4;
-/// A part has a number, an ETag and a checksum.
+/// Enough for the longest `CompleteMultipartUpload`, in which each part has a number, an ETag and a checksum.
 const MAX_ELEMENTS: usize = 5 * MAX_PARTS as usize;
 
 #[derive(Default)]
@@ -43,7 +43,8 @@ impl Element {
                     parent.children.push(current);
                     current = parent;
                 }
-                // XML would turn a literal carriage return into a line feed, and so name another key.
+                // Skip XML's normalization of line ends. Turning a carriage return into a line feed would name another
+                // key.
                 Event::Text(text) => current.text.push_str(&text),
                 Event::CData(text) => current.text.push_str(&text),
                 Event::GeneralRef(name) => match name.resolve_char_ref().map_err(Error::xml)? {
@@ -77,7 +78,7 @@ impl Element {
         self.optional(name)?.ok_or_else(|| Error::xml(format_args!("{} lacks {name}", self.name)))
     }
 
-    /// Refuses any other child, since it may be a condition.
+    /// Refuses any child that is not in `names`. It could be a condition, which must not be silently ignored.
     pub fn allow_only(&self, names: &[&str]) -> Result<()> {
         match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {
             Some(other) => Err(Error::unsupported(format_args!("{} in {}", other.name, self.name))),

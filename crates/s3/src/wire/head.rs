@@ -1,4 +1,5 @@
-//! Reads the head of a request. A key is decoded once, and never normalized.
+//! Parses the request head: the method, the URL and the headers. An object's key is percent-decoded once, and never
+//! normalized.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -13,11 +14,11 @@ use crate::store::Path;
 
 pub(crate) const COPY_SOURCE: &str = "x-amz-copy-source";
 const CRC32: &str = "x-amz-checksum-crc32";
-/// The memory budget does not see a head.
+/// Limits the parsed query, which is not charged to the memory budget.
 const MAX_PARAMETERS: usize = 100;
 
 pub(crate) struct Head {
-    /// As it arrived, until [`Head::adopt_parameters`].
+    /// The raw method, URL and headers. They stay as they were signed until [`Head::adopt_parameters`].
     pub parts: Parts,
     /// Empty if the request is for the service.
     pub bucket: String,
@@ -27,7 +28,8 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// A host below one of the lower-case `domains` names the bucket.
+    /// Parses a path-style request, or a virtual-hosted one if its host is a subdomain of one of the lower-case
+    /// `domains`.
     pub fn parse(parts: Parts, domains: &[String]) -> Result<Self> {
         let path = parts.uri.path().strip_prefix('/').ok_or_else(|| Error::bad("InvalidURI", "the URL has no path"))?;
         let (bucket, key) = match hosted_bucket(&parts, domains) {
@@ -38,7 +40,7 @@ impl Head {
         Ok(Self { bucket, key, parameters: pairs(parts.uri.query().unwrap_or_default())?, parts })
     }
 
-    /// A presigned URL may have its `x-amz-*` headers as parameters. Call this once the signature is verified.
+    /// Turns the `x-amz-*` query parameters of a presigned URL into headers. Call this once the signature is verified.
     pub fn adopt_parameters(&mut self) -> Result<()> {
         // AWS's JavaScript SDK presigns an upload with the checksum of an empty body, which says nothing of the real one.
         if self.parameter(CRC32) == Some("AAAAAA==") {
@@ -56,12 +58,14 @@ impl Head {
         self.parts.method.is_safe()
     }
 
-    /// A page cannot remove these headers. A browser sends the last even after DNS rebinding, and no SDK does.
+    /// Whether the request has a header that browsers add and a page cannot remove. `Accept-Language` is sent even
+    /// after DNS rebinding, and by no SDK.
     pub fn is_from_browser(&self) -> bool {
         ["origin", "sec-fetch-site", "accept-language"].iter().any(|name| self.parts.headers.contains_key(*name))
     }
 
-    /// `supported::check` has refused the values that this would miss.
+    /// The first value of a header, if it is UTF-8. For the headers that affect an operation, `supported::check`
+    /// refuses repeated and non-UTF-8 values.
     pub fn header(&self, name: &str) -> Option<&str> {
         str::from_utf8(self.parts.headers.get(name)?.as_bytes()).ok()
     }

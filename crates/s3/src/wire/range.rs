@@ -14,7 +14,7 @@ pub(crate) fn part_number(head: &Head) -> Result<u32> {
 
 /// `None` selects the whole object. So does a malformed `Range`, or one with several ranges, as in S3.
 pub(crate) fn of_read(head: &Head, object: &Object) -> Result<Option<Range<u64>>> {
-    // A date cannot tell two versions of the same second apart, so only an ETag counts.
+    // `If-Range` matches only an ETag, because a date cannot tell apart two versions from the same second.
     let is_current = head.header("if-range").is_none_or(|etag| unquote(etag) == object.digests.etag);
     let (bounds, size) = match (head.header("range"), head.parameter("partNumber")) {
         (Some(_), Some(_)) => return Err(Error::request("a request has either Range or partNumber")),

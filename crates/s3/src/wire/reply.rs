@@ -13,7 +13,7 @@ use super::xml::{DECLARATION, Xml};
 use crate::error::{Error, Result};
 use crate::store::Digests;
 
-/// The time between the spaces that keep a client waiting.
+/// How often a pending reply sends a space, so that the client does not time out.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reply {
@@ -23,7 +23,7 @@ pub(crate) struct Reply {
 
 pub(crate) enum Content {
     Text(String),
-    /// An error breaks the connection.
+    /// A streamed body. An error breaks the connection.
     Data(BoxStream<'static, Result<Bytes>>),
 }
 

@@ -1,4 +1,5 @@
-//! Refuses the headers whose meaning Drover would not honour. One that it does not know may ask for protection too.
+//! Refuses the headers that Drover would not honour. That includes unknown `x-amz-*` headers, which might ask for a
+//! protection such as encryption.
 
 use super::ACCOUNT;
 use super::checksum::Algorithm;
@@ -24,7 +25,7 @@ pub(crate) fn check(head: &Head, takes_conditions: bool) -> Result<()> {
             None => head.is_read() || name == "content-md5",
         };
         if !is_supported {
-            // The value may be an encryption key.
+            // Do not quote the value, which may be an encryption key.
             return Err(Error::unsupported(format_args!("this use of the header {name}")));
         }
     }
@@ -51,7 +52,7 @@ fn is_honoured(name: &str, value: &str) -> bool {
         "copy-source-if-modified-since" | "copy-source-if-unmodified-since" => true,
         "metadata-directive" | "tagging" | "tagging-directive" => true,
         "expected-bucket-owner" | "source-expected-bucket-owner" => true,
-        // These only inform or permit.
+        // These are safe to ignore: they carry information or give a permission, and demand nothing.
         "api-version" | "cf-id" | "te" | "user-agent" => true,
         "bypass-governance-retention" | "optional-object-attributes" | "request-payer" => true,
         _ => false,

@@ -21,7 +21,7 @@ impl Xml {
         Self { out: format!("{DECLARATION}<{root} xmlns=\"{NAMESPACE}\">"), open: vec![root] }
     }
 
-    /// SDKs recognize an error only without a namespace.
+    /// An error document. It has no namespace, because SDKs would not recognize it with one.
     pub fn failure(error: &Error, request_id: &str) -> String {
         let mut xml = Self { out: DECLARATION.to_owned(), open: Vec::new() };
         xml.open("Error")
@@ -106,7 +106,8 @@ impl Write for Escaped<'_> {
                 '<' => self.0.push_str("&lt;"),
                 '>' => self.0.push_str("&gt;"),
                 '"' => self.0.push_str("&quot;"),
-                // XML 1.0 forbids most of these. A client's error is better than another key, and S3 does the same.
+                // XML 1.0 forbids most of these even when escaped, so the client's parser may fail. That is better than
+                // returning a different key, and S3 does the same.
                 ..' ' | '\u{85}' | '\u{2028}' | '\u{fffe}' | '\u{ffff}' => {
                     write!(self.0, "&#x{:x};", character as u32)?
                 }

@@ -39,7 +39,8 @@ pub(super) struct Results {
 }
 
 impl Results {
-    /// An entry that is refused must not have written anything. An error of the cluster fails the whole request.
+    /// Records the result of one entry. An entry that is refused must not have written anything. An error of the
+    /// cluster fails the whole request.
     pub fn add(&mut self, id: &str, result: Result<Value>) -> Result<()> {
         match result {
             Ok(mut entry) => {

@@ -1,5 +1,5 @@
-//! The attributes for a policy and encryption, which are stored only to be reported. A policy is too long for the head,
-//! which every commit writes, so they have their own row.
+//! The queue attributes for an IAM policy and encryption, which are stored and reported back but have no effect. They
+//! have their own row, because a policy is too long for the metadata row that every commit rewrites.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::rows::{self, Tags};
 const POLICY: &str = "Policy";
 const KEY: &str = "KmsMasterKeyId";
 const MANAGED: &str = "SqsManagedSseEnabled";
-/// It promises no protection, so it needs no `aws.echo_protections`.
+/// This attribute does not claim that data is protected, so it is accepted without `aws.echo_protections`.
 const REUSE: &str = "KmsDataKeyReusePeriodSeconds";
 pub(super) const NAMES: [&str; 4] = [POLICY, KEY, MANAGED, REUSE];
 const MAX_KEY_BYTES: usize = 2048;
@@ -32,7 +32,8 @@ impl Echoed {
         Ok(Self { values: values.into_iter().flatten().collect(), echo })
     }
 
-    /// Stores those of `attributes` that it knows. The caller must save the queue's head, which guards the row.
+    /// Stores those of `attributes` that are in [`NAMES`]. The caller must also save the queue, so that concurrent
+    /// changes conflict.
     pub fn update(mut self, txn: &mut Txn, queue: &Queue, attributes: &[(&str, &str)]) -> Result<()> {
         let before = self.values.clone();
         attributes.iter().try_for_each(|(name, text)| self.set(name, text))?;
@@ -42,7 +43,8 @@ impl Echoed {
         Ok(())
     }
 
-    /// Checks the attributes of a repeated `CreateQueue`. Release 0.4 accepted any reuse period there.
+    /// Fails if a repeated `CreateQueue` has other values than the queue. The reuse period is not compared, because
+    /// release 0.4 accepted any there.
     pub fn check_same(mut self, attributes: &[(&str, &str)]) -> Result<()> {
         let before = self.show();
         for (name, text) in attributes.iter().filter(|(name, _)| *name != REUSE) {

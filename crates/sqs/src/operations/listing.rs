@@ -1,4 +1,5 @@
-//! Lists queues. A scan reads each head and skips the rest of its queue, so messages cost nothing.
+//! Lists queues. The scan reads each queue's metadata row and seeks past its other rows, so its cost does not depend on
+//! the messages.
 
 use bytes::Bytes;
 use drover_adapter::Txn;
@@ -16,7 +17,7 @@ use crate::rows::{self, Head};
 const MAX_RESULTS: u64 = 1000;
 const PAGES_PER_STEP: usize = 32;
 
-/// Selects a queue by its name and its head.
+/// Selects a queue by its name and its encoded metadata.
 type Filter<'a> = dyn Fn(&Name, &Bytes) -> Result<bool> + Sync + 'a;
 
 /// A listing in progress.
@@ -63,7 +64,7 @@ async fn list(txn: &mut Txn, request: &Request, progress: &Progress, target: Opt
     Ok(Step::Reply(response))
 }
 
-/// Whether the queue with this head sends its dead letters to `target`.
+/// Whether the queue with this encoded metadata sends its dead letters to `target`.
 pub(super) fn is_source(head: &Bytes, target: &Name) -> Result<bool> {
     Ok(rows::decode::<Head>(head)?.settings.dead_letter_queue().as_ref() == Some(target))
 }
@@ -73,7 +74,8 @@ impl Listing {
         Self { names: Vec::new(), rest: Interval::new("\x01", End::Unbounded).ok() }
     }
 
-    /// Reads some heads, and returns whether it is done. One name beyond the limit shows that there are more.
+    /// Reads some more queues, and returns whether the listing is complete. It collects one name beyond `limit`, to
+    /// show whether there are more.
     pub(super) async fn step(&mut self, txn: &mut Txn, limit: usize, filter: &Filter<'_>) -> Result<bool> {
         for _ in 0..PAGES_PER_STEP {
             let Some(range) = self.rest.clone().filter(|_| self.names.len() <= limit) else { return Ok(true) };
@@ -102,7 +104,7 @@ impl Listing {
     }
 }
 
-/// If `range` starts behind the head of a queue, removes that queue's other rows and tombstones.
+/// If `range` starts after a queue's metadata row, advances it past that queue's other rows and tombstones.
 fn skip_to_head(range: Interval) -> Option<Interval> {
     match rows::name_of(range.start()).filter(|name| rows::head_key(name) != range.start()) {
         Some(name) => Interval::new(rows::queue_range(&name).end().as_key()?.clone(), range.end().clone()).ok(),

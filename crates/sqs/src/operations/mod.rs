@@ -35,7 +35,8 @@ pub(crate) enum Grants {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Actor {
     User,
-    /// For operations that reach other queues: to move dead letters, or to find what the user may list.
+    /// The node's own rights, for operations that touch other queues: to move dead letters, or to find what the user
+    /// may list.
     Node,
 }
 
@@ -52,7 +53,7 @@ pub(crate) enum Progress {
 pub(crate) enum Step {
     Reply(Value),
     Continue(Progress),
-    /// A receive has no message yet, but more rows to look at.
+    /// A receive has skipped rows without finding a message, and should run again at once.
     Skipped,
     /// Nothing is due. The receive may last `wait_ms` in all, and should try again in `retry_ms`.
     Empty {
@@ -120,7 +121,8 @@ pub(crate) async fn step(txn: &mut Txn, request: &Request, progress: &Progress) 
     txn.admit_as(request.operation.purpose);
     let savepoint = txn.savepoint();
     let result = (request.operation.run)(txn, request, progress).await;
-    // Otherwise the savepoint ends with the job's, and the memory of the reply stays charged.
+    // On success the savepoint is left to end with the job. Releasing it here would also release the memory charge of
+    // the reply.
     if result.is_err() {
         txn.rollback(savepoint);
     }

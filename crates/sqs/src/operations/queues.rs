@@ -42,7 +42,7 @@ pub(super) async fn create(txn: &mut Txn, request: &Request, _: &Progress) -> Re
     Ok(url_of(request, &name))
 }
 
-/// Does not decode the head, so it also removes a damaged queue.
+/// Deletes a queue. It does not decode the metadata row, so it also works on a damaged queue.
 pub(super) async fn delete(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
     let name = request.queue()?;
     txn.get(&rows::head_key(&name)).await?.ok_or_else(error::no_queue)?;
@@ -128,7 +128,8 @@ async fn configure(txn: &mut Txn, request: &Request, queue: &mut Queue, attribut
     queue.save(txn)
 }
 
-/// The node moves dead letters on behalf of the user who set the policy. That user must be able to do the same.
+/// Validates a redrive policy. The node will move dead letters with its own rights, so the user who sets the policy
+/// must be allowed to read the source and write the target.
 async fn check_redrive(txn: &mut Txn, source: &Name, target: Name, policy: &str) -> Result<()> {
     txn.check(&[rows::queue_range(source)], &[rows::queue_range(&target)]).await.map_err(|error| {
         Error::from(error).naming(format!("queue {} and its dead-letter queue {}", source.as_str(), target.as_str()))

@@ -37,7 +37,7 @@ pub(super) async fn change_many(txn: &mut Txn, request: &Request, _: &Progress) 
     Action::Change.many(txn, request).await
 }
 
-/// The rows that a request's receipts name, so that its batch can fetch them with the head.
+/// The delivery rows that a request's receipt handles name, so that they can be prefetched with the queue's metadata.
 pub(crate) fn delivery_keys(request: &Request, queue: &Name) -> Vec<Bytes> {
     let entries = request.body.get("Entries").and_then(|entries| entries.as_array()).into_iter().flatten();
     let handles =

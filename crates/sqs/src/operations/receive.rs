@@ -12,10 +12,11 @@ use crate::request::{self, Request, bounded};
 use crate::settings::{VISIBILITY_S, WAIT_S};
 use crate::{attributes, digest};
 
-/// How far a long poll looks for the next due row, and so how often. No delay or timeout is shorter, so it sees each row
-/// before that is due.
+/// How far ahead a long poll looks for the next due row, and so also the longest time between its checks. Delays and
+/// timeouts are whole seconds, so it sees each row before that is due.
 const HORIZON_MS: u64 = 1000;
-/// The wait before it first looks. In a busy queue a message comes sooner, and the future is full of tombstones.
+/// How long a poll waits before it first looks ahead. In a busy queue a message arrives sooner, which saves scanning
+/// the many tombstones of future due rows.
 const FIRST_WAIT_MS: u64 = 100;
 const MAX_NAMES: usize = 256;
 

@@ -38,7 +38,8 @@ pub(super) async fn many(txn: &mut Txn, request: &Request, _: &Progress) -> Resu
     Ok(results.reply())
 }
 
-/// Unlike other mistakes in an entry, these fail a whole batch.
+/// Checks that a FIFO message has a group id and a way to deduplicate it. Unlike other mistakes in an entry, these fail
+/// the whole batch.
 fn require_fifo_ids(queue: &Queue, params: Params) -> Result<()> {
     if queue.name.is_fifo() {
         params.required_string("MessageGroupId")?;
@@ -88,7 +89,8 @@ async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Pa
     }
     let sent = queue.send(txn, &message, delay_s).await?;
 
-    // The digests of a duplicate are its own, because SDKs compare them with what they sent.
+    // Even for a duplicate, return the digests of this request's message, because SDKs compare them with what they
+    // sent.
     let mut response =
         json!({"MessageId": digest::uuid(sent.id), "MD5OfMessageBody": digest::md5(message.body.as_bytes())});
     if !message.attributes.is_empty() {

@@ -18,7 +18,8 @@ const TASKS_SINCE: Version = Version::new(0, 5);
 const KEPT_TASKS: usize = 10;
 const MAX_RATE: u64 = 500;
 
-/// First finds the queues that send dead letters to the source, and then counts its messages.
+/// Starts a task. That takes several steps: it finds the queues that send dead letters to the source, counts the
+/// source's messages, and then stores the task.
 pub(super) async fn start(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
     if !txn.has_version(TASKS_SINCE).await? {
         let message = format!("move tasks need cluster version {TASKS_SINCE}; nothing was changed; finish the upgrade");
@@ -97,7 +98,8 @@ async fn destination(txn: &mut Txn, request: &Request, source: &Name) -> Result<
     Ok(Some(queue.name.as_str().into()))
 }
 
-/// Some queue must send its dead letters to `queue`. If the task `returns` them, the user must be able to write to all.
+/// Checks that `queue` is the dead-letter queue of some other queue. If the task `returns` messages to where they came
+/// from, the user must be allowed to write all such queues.
 async fn check_origins(
     txn: &mut Txn,
     request: &Request,

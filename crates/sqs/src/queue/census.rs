@@ -1,4 +1,5 @@
-//! Counts the messages of a queue. Expiry and timeouts write nothing, so the head cannot keep these counts.
+//! Counts the messages of a queue by scanning. The metadata row cannot keep counters, because expiries and timeouts
+//! change the counts without any write.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,8 @@ const MAX_DURATION_MS: u64 = 2000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// The due rows of a standard queue, up to the start of the count and after it.
+    /// A standard queue's due rows that were due when the count started. `Hidden` is the later ones, which are in
+    /// flight or delayed.
     Backlog,
     Hidden,
     Groups,
@@ -28,29 +30,31 @@ enum Kind {
 pub(crate) struct Census {
     keys: Keys,
     at_ms: u64,
-    /// The ranges take turns, so that a long backlog does not hide the messages in flight.
+    /// The unread ranges. They are read round-robin, so that the messages in flight are counted even behind a long
+    /// backlog.
     ranges: VecDeque<(Kind, Interval)>,
     next: Sequence,
-    /// The latest message of the backlog so far that was never delivered.
+    /// The highest sequence number seen among the visible messages that were never delivered.
     newest: Option<Sequence>,
-    /// No message so far is earlier.
+    /// A lower bound on the sequence numbers of the messages seen so far.
     first: Sequence,
-    /// The messages of the groups so far, including any that have expired.
+    /// The total size of the message groups seen so far, including messages that have expired.
     grouped: u64,
     total: u64,
     in_flight: u64,
     delayed: u64,
 }
 
-/// What one step of a count finds.
+/// A queue's size and age, as far as one step of a count can tell.
 pub(crate) struct Depth {
-    /// As in [`Census::step`].
+    /// How many messages are visible, in flight and delayed.
     pub counts: [u64; 3],
-    /// Otherwise the backlog of a standard queue is estimated, and the rest covers only the messages that were read.
+    /// Whether the count finished. If not, the backlog of a standard queue is estimated, and the other figures cover
+    /// only the messages that were read.
     pub is_exact: bool,
-    /// No message is earlier.
+    /// A lower bound on the sequence numbers of the counted messages.
     pub first: Sequence,
-    /// The time since the first message was sent. `None` if too many tombstones precede it.
+    /// The age of the oldest message. `None` if too many tombstones precede it.
     pub age_ms: Option<u64>,
 }
 
@@ -98,7 +102,8 @@ impl Census {
         }
     }
 
-    /// Skips what the number of visible messages does not need. A busy queue has many tombstones there.
+    /// Counts only the visible messages. That skips a standard queue's future due rows, where a busy queue has many
+    /// tombstones.
     pub fn only_visible(mut self) -> Self {
         self.ranges.retain(|(kind, _)| *kind != Kind::Hidden);
         self
@@ -135,7 +140,8 @@ impl Census {
     fn estimate(&self) -> [u64; 3] {
         let is_unread = |wanted| self.ranges.iter().any(|(kind, _)| *kind == wanted);
         let unseen = match self.newest {
-            // Receives take messages in the order of their sends, apart from delays, so the later ones still wait.
+            // Apart from delays, messages are received in the order sent. So assume that all after the newest
+            // undelivered one are still queued.
             Some(newest) if is_unread(Kind::Backlog) => self.next.0.saturating_sub(newest.0 + 1 + self.delayed),
             _ if is_unread(Kind::Members) => self.grouped.saturating_sub(self.total),
             _ => 0,

@@ -11,7 +11,7 @@ use crate::rows::{self, Attempt, Delivery, Due, Sequence, now_ms};
 use crate::settings::VISIBILITY_S;
 
 impl Queue {
-    /// The latest delivery of the receipt's message, if that still exists.
+    /// The latest delivery of the message that a receipt handle names, if the message still exists.
     async fn delivery(&self, txn: &mut Txn, receipt: Receipt) -> Result<Option<Delivery>> {
         if receipt.generation != self.head.generation {
             return Ok(None);
@@ -19,7 +19,8 @@ impl Queue {
         rows::read(txn, &self.keys.delivery(receipt.sequence)).await
     }
 
-    /// Deleting a message that is gone succeeds. A stale receipt deletes nothing, which only FIFO queues report.
+    /// Deletes a message, and also succeeds if it is already gone. The receipt handle of an earlier delivery deletes
+    /// nothing, which is an error only in a FIFO queue.
     pub async fn delete(&mut self, txn: &mut Txn, receipt: Receipt) -> Result<()> {
         let Some(delivery) = self.delivery(txn, receipt).await? else { return Ok(()) };
         if delivery.token != receipt.token && guards::on(Guard::ReceiptIsLatest) {
@@ -57,7 +58,8 @@ impl Queue {
         let (sequence, until_ms) = (receipt.sequence, now_ms(txn) + timeout_s * 1000);
         if let Some(id) = &delivery.group {
             let mut group = self.group(txn, id).await?;
-            // Another consumer may have taken the group since, without reaching this message.
+            // The handle is stale if the timeout has ended and another consumer has since received earlier messages of
+            // the group.
             let held = group.held.iter_mut().find(|(held, _)| *held == sequence);
             held.ok_or_else(|| error::stale_receipt(&receipt.handle(&self.name)))?.1 = until_ms.min(delivery.expiry_ms);
             self.reschedule_group(txn, group, now_ms(txn)).await?;
@@ -75,7 +77,8 @@ impl Queue {
         rows::write(txn, self.keys.attempt(id), &attempt, now_ms(txn) + DEDUPLICATION_MS)
     }
 
-    /// Returns the messages of a receive again and restarts their timeouts, if all are still in flight for it.
+    /// Handles a repeated `ReceiveRequestAttemptId`: returns the same messages and restarts their timeouts, if all are
+    /// still in flight from that attempt.
     pub async fn repeat_attempt(&mut self, txn: &mut Txn, id: &str, timeout_s: u64) -> Result<Option<Vec<Received>>> {
         let Some(attempt) = rows::read::<Attempt>(txn, &self.keys.attempt(id)).await? else { return Ok(None) };
         let mut messages = Vec::new();

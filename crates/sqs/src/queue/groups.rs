@@ -10,7 +10,8 @@ use super::Queue;
 use crate::error;
 use crate::rows::{self, Due, Group, Sequence, now_ms};
 
-/// An older node delivers all messages of a due group, even those in flight. Until then a group waits for them all.
+/// From this cluster version, a group is due as soon as its first message is visible. Before, it waits for all its
+/// messages in flight, because an older node would deliver those again too.
 const EARLY_REDELIVERY_SINCE: Version = Version::new(0, 5);
 
 impl Queue {
@@ -18,7 +19,7 @@ impl Queue {
         rows::read(txn, &self.keys.group(id)).await?.ok_or_else(error::damaged)
     }
 
-    /// Appends a message whose delay ends at `due`. An existing group keeps its place.
+    /// Appends a message whose delay ends at `due` to its group. An existing group keeps its due time.
     pub(super) async fn join_group(&mut self, txn: &mut Txn, id: &str, due: Due, expiry_ms: u64) -> Result<()> {
         let mut group = rows::read(txn, &self.keys.group(id)).await?.unwrap_or_else(|| Group {
             id: id.into(),

@@ -1,6 +1,7 @@
 //! One queue within a transaction. This module knows no JSON.
 //!
-//! A function that changes a [`Queue`] changes its head only in memory. The operation ends with [`Queue::save`].
+//! A function that changes a [`Queue`] changes its metadata only in memory. The operation must end with
+//! [`Queue::save`].
 
 mod census;
 mod deliveries;
@@ -54,7 +55,7 @@ impl Queue {
         Ok(txn.put(rows::head_key(&self.name), rows::encode(&self.head), None)?)
     }
 
-    /// Starts an empty generation, and leaves the old one to the sweeper.
+    /// Purges the queue by starting an empty generation. The sweeper deletes the old one's rows later.
     pub fn purged(self, txn: &mut Txn) -> Self {
         txn.discard(rows::queue_range(&self.name));
         Self::of(self.name, Head { generation: Generation(digest::random(txn)), ceiling_ms: 0, ..self.head })
@@ -66,7 +67,7 @@ impl Queue {
             return self.append(txn, message, delay_s).await;
         };
         let key = self.keys.sent(if self.head.settings.deduplicates_per_group { group } else { "" }, id);
-        // The same request fetches the group for `append`.
+        // Prefetch the group's row for `append` in the same request.
         if let Some(row) = &txn.peek_many(&[key.clone(), self.keys.group(group)]).await?[0] {
             return rows::decode(&row.value);
         }
@@ -99,14 +100,15 @@ impl Queue {
         Ok(Sent { id: message.id, sequence })
     }
 
-    /// The only writer of due rows. It keeps them within the head's bounds.
+    /// Writes a due row, and widens the queue's floor and ceiling to include it. Nothing else may write due rows.
     fn schedule(&mut self, txn: &mut Txn, due: Due, value: &impl Field, expiry_ms: u64) -> Result<()> {
         self.head.floor = self.head.floor.min(due);
         self.head.ceiling_ms = self.head.ceiling_ms.max(due.at_ms);
         rows::write(txn, self.keys.due(due), value, expiry_ms)
     }
 
-    /// The due rows from `start` until a time, unless the head's bounds rule them out.
+    /// The range of due rows from `start` through `until_ms`. `None` if the queue's floor and ceiling show that it is
+    /// empty.
     fn due_rows(&self, start: Due, until_ms: u64) -> Option<Interval> {
         let start = start.max(self.head.floor);
         self.keys.due_range(start, Due::after(until_ms)).filter(|_| start.at_ms <= self.head.ceiling_ms)

@@ -1,7 +1,8 @@
 //! Message move tasks, which empty a dead-letter queue in steps.
 //!
 //! A step removes messages, appends them to their destinations and records its progress in one transaction, so any node
-//! may take the next. Stamps only keep the nodes from competing for it.
+//! can safely take the next. To avoid competing, each step stores a random *stamp*, and normally only the node that
+//! knows it continues.
 
 use bytes::Bytes;
 use drover_adapter::{Purpose, Txn};
@@ -15,16 +16,17 @@ use crate::name::Name;
 use crate::rows::{self, Delivery, Group, Message, Sequence, Status, Task, Token, now_ms};
 use crate::{digest, error};
 
-/// Any node may take a step that is this late.
+/// Another node may take a task over once its next step is this late.
 const ABANDONED_MS: u64 = 5_000;
-/// A body counts as this much larger, so that a step ends within the page that it has prefetched.
+/// The overhead that each message adds to a step's byte count, so that the step ends within the page that it has
+/// prefetched.
 const ROW_BYTES: usize = 256;
 
-/// The claim to a task's next step.
+/// What a node needs for a task's next step: the current stamp, and how long to wait.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn {
     pub stamp: Token,
-    /// Counts from the snapshot of the last step.
+    /// The delay that the task's rate requires, from the snapshot of the last step.
     pub wait_ms: u64,
 }
 
@@ -34,13 +36,14 @@ impl Queue {
         Ok(rows::read(txn, &rows::tasks_key(&self.name)).await?.unwrap_or_default())
     }
 
-    /// Also saves the queue.
+    /// Saves the tasks and the queue's metadata.
     pub fn save_tasks(&self, txn: &mut Txn, tasks: Vec<Task>) -> Result<()> {
         txn.put(rows::tasks_key(&self.name), rows::encode(&tasks), None)?;
         self.save(txn)
     }
 
-    /// Takes a step of a queue's task. Returns `None` if it has ended, is another node's, or must wait for a message.
+    /// Runs one step of a queue's task. Returns `None` if the task has ended, is being run by another node, or is
+    /// blocked by a message that is not visible.
     pub async fn continue_task(
         txn: &mut Txn,
         name: Name,
@@ -74,7 +77,7 @@ impl Queue {
     }
 }
 
-/// One step.
+/// The state of one step of a task.
 struct Move<'a> {
     source: &'a mut Queue,
     task: &'a mut Task,
@@ -99,7 +102,8 @@ impl Move<'_> {
         self.deliver(txn).await
     }
 
-    /// A FIFO queue moves in the order of its bodies. In a standard queue, a body does not lead to its due row.
+    /// The rows that the task has yet to scan. In a FIFO queue these are the bodies, which keeps the order. In a
+    /// standard queue they are the due rows, since a due row's key cannot be derived from a body.
     fn remaining(&self, now_ms: u64) -> Option<Interval> {
         let all = match self.source.name.is_fifo() {
             true => self.source.keys.bodies(Sequence(0), self.task.end.0),
@@ -108,13 +112,14 @@ impl Move<'_> {
         all.intersection(&Interval::new(self.task.cursor.clone(), End::Unbounded).ok()?)
     }
 
-    /// Returns the key at which the next step starts.
+    /// Takes one step's messages from the source. Returns the key at which the next step starts.
     async fn take_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Bytes>> {
-        // The messages of one second take equal steps.
+        // Divide one second's worth of messages into steps of equal size.
         let rate = self.task.rate.map_or(STEP_MESSAGES, |rate| rate.max(1) as usize);
         let limit = rate / rate.div_ceil(STEP_MESSAGES);
         let (keys, rest) = txn.key_page(range, false, STEP_MESSAGES).await?;
-        // A message that has come back meanwhile stays, or the task might never end.
+        // Skip messages that arrived after the task started. Those that fail again and come back could otherwise keep
+        // it running forever.
         let (sequences, keys): (Vec<_>, Vec<_>) =
             sequences(&keys)?.into_iter().zip(keys).filter(|(sequence, _)| *sequence < self.task.end).unzip();
         self.source.prefetch(txn, &sequences[..limit.min(sequences.len())]).await?;
@@ -166,7 +171,8 @@ impl Move<'_> {
         if let Some(index) = self.targets.iter().position(|target| target.name == name) {
             return Ok(Some(index));
         }
-        // Without a destination, the user's grants were checked on the queues whose policy names the source.
+        // Without an explicit destination, the user's grants were checked only on the queues whose redrive policy names
+        // the source. Write to no other.
         let is_checked = |target: &Queue| target.head.settings.dead_letter_queue().as_ref() == Some(&self.source.name);
         let reason = match Queue::find(txn, name).await? {
             Some(target) if self.task.destination.is_some() || is_checked(&target) => {
@@ -180,7 +186,7 @@ impl Move<'_> {
         Ok(None)
     }
 
-    /// Appends the messages as new ones. Deduplication could lose them.
+    /// Appends the messages to their destinations as new ones. It bypasses deduplication, which could drop them.
     async fn deliver(mut self, txn: &mut Txn) -> Result<u64> {
         let count = self.messages.len() as u64;
         if self.source.name.is_fifo() {

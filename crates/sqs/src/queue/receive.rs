@@ -17,9 +17,10 @@ const MAX_BYTES: usize = 4 << 20;
 const MAX_DEAD_LETTERS: usize = 10;
 /// How long a dead letter stays hidden if its target is suspended.
 const POSTPONE_MS: u64 = 20_000;
-/// The most bodies that are fetched for the other receives of a batch.
+/// The most bodies that a receive prefetches for the other receives in the same transaction.
 const READ_AHEAD: u64 = 256;
-/// A receive that finds nothing writes the floor only if that is this far behind.
+/// A receive that finds nothing saves the raised floor only if the stored one lags by this much, which limits the
+/// writes of idle polling.
 const FLOOR_LAG_MS: u64 = 1000;
 
 pub(crate) struct Received {
@@ -78,7 +79,8 @@ impl<'a> Receive<'a> {
         self.messages.len() >= self.wanted || self.bytes >= MAX_BYTES || self.dead_letters >= MAX_DEAD_LETTERS
     }
 
-    /// New messages of a standard queue are mostly due in sequence, so one scan caches the bodies for a whole batch.
+    /// Prefetches bodies. New messages of a standard queue are mostly due in sequence, so one scan serves all receives
+    /// in the transaction.
     async fn read_ahead(&self, txn: &mut Txn, due: &[(Bytes, Row)]) -> Result<()> {
         let keys = &self.queue.keys;
         if let Some((key, row)) = due.first().filter(|_| !self.queue.name.is_fifo())
@@ -93,7 +95,7 @@ impl<'a> Receive<'a> {
     async fn take_group(&mut self, txn: &mut Txn, mut group: Group) -> Result<()> {
         let (now, keys) = (now_ms(txn), self.queue.keys.clone());
         let (members, rest) = txn.page(keys.members(&group), false, MAX_MESSAGES).await?;
-        // The first message that is not taken, and when it can be.
+        // The first message that is not taken, and when it becomes available.
         let mut next = rest.map(|rest| (keys.member_at(&group.id, rest.start()), now));
         let mut earlier = std::mem::take(&mut group.held);
         for (key, row) in members {
@@ -107,7 +109,7 @@ impl<'a> Receive<'a> {
             }
             if let Some(until_ms) = self.take(txn, sequence, true).await? {
                 group.held.push((sequence, until_ms.min(expiry_ms)));
-                // No message passes one that was postponed.
+                // The message was postponed. Stop here, so that no later one overtakes it.
                 if self.messages.last().is_none_or(|last| last.receipt.sequence != sequence) {
                     next = Some((Sequence(sequence.0 + 1), now));
                     break;
@@ -117,7 +119,8 @@ impl<'a> Receive<'a> {
                 group.count = group.count.saturating_sub(1);
             }
         }
-        // The rest of the earlier receive stays with its consumer while any of it is in flight.
+        // Messages of the earlier receive that were not delivered again stay with its consumer, as long as any of them
+        // is in flight.
         earlier.retain(|(held, _)| next.is_some_and(|(next, _)| *held >= next));
         if earlier.iter().any(|(_, until_ms)| *until_ms > now) {
             group.held.extend(earlier);
@@ -151,7 +154,7 @@ impl<'a> Receive<'a> {
             rows::write(txn, keys[1].clone(), &previous.released_at(until_ms), expiry_ms)?;
             return Ok(Some(until_ms));
         }
-        // While the dead-letter queue does not exist, the message stays.
+        // If the dead-letter queue does not exist, the message is delivered again instead.
         if let Some(name) = target
             && let Some(target) = Queue::find(txn, name).await?
         {
@@ -175,7 +178,7 @@ impl<'a> Receive<'a> {
         remainder_ms.or_else(|| target.filter(|target| !self.conditions.try_target(target)).map(|_| POSTPONE_MS))
     }
 
-    /// The target does not deduplicate the message, which could lose it.
+    /// Appends a dead letter to `target`. It bypasses deduplication, which could drop the message.
     async fn move_to(&mut self, txn: &mut Txn, mut target: Queue, mut message: Message) -> Result<()> {
         self.dead_letters += 1;
         message.source = Some(self.queue.name.as_str().into());

@@ -1,7 +1,8 @@
 //! Applies a new retention period to the queued messages, by rewriting the expiry of their rows.
 //!
-//! The request takes the first step, and stores the ranges that remain. The sweeper of any node takes the others. Each
-//! step changes all rows of a message together, and derives the expiry from the head, so it is safe to repeat.
+//! `SetQueueAttributes` takes the first step, and stores the ranges that remain. The sweeper of any node takes the
+//! others. Each step changes all rows of a message together, and derives the expiry from the queue's current setting,
+//! so it is safe to repeat.
 
 use bytes::Bytes;
 use drover_adapter::{Row, Txn, Version};
@@ -17,13 +18,13 @@ pub(super) const STEP_MESSAGES: usize = 256;
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
 impl Queue {
-    /// Replaces any renewal in progress.
+    /// Starts to apply the queue's retention period to its messages. This replaces any such change in progress.
     pub async fn start_renewal(&mut self, txn: &mut Txn) -> Result<()> {
         if !txn.has_version(RENEWAL_SINCE).await? {
             return Ok(());
         }
-        // Only the key of its due row says when a new message is due. A consumer can move that row past the scan, but
-        // then the message has a delivery.
+        // A standard queue is scanned by its due rows, since their keys cannot be derived from the bodies. A consumer
+        // can move a due row out of the scan's way, but the message then has a delivery row, so those are scanned next.
         let ranges = match self.name.is_fifo() {
             true => vec![self.keys.bodies(Sequence(0), self.head.next.0)],
             false => {
@@ -37,7 +38,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Takes a step and saves the queue, if a renewal is in progress. Returns whether it still is.
+    /// Takes a step and saves the queue, if a retention change is in progress. Returns whether it still is.
     pub async fn continue_renewal(&mut self, txn: &mut Txn) -> Result<bool> {
         let Some(ranges) = rows::read::<Ranges>(txn, &self.keys.renewal()).await? else { return Ok(false) };
         let ranges = ranges.into_iter().map(|(start, end)| Interval::new(start, End::Key(end)).ok());
@@ -59,7 +60,7 @@ impl Queue {
         Ok(!remaining.is_empty())
     }
 
-    /// Returns the rest of the range. Each of its keys ends with a sequence number.
+    /// Updates one page of messages, and returns the rest of `range`. Each key in it must end with a sequence number.
     async fn renew_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Interval>> {
         let (keys, rest) = txn.key_page(range.clone(), false, STEP_MESSAGES).await?;
         let sequences = sequences(&keys)?;
@@ -88,13 +89,15 @@ impl Queue {
         Ok(txn.peek_many(&keys).await.map(drop)?)
     }
 
-    /// `found` is the due row's key if the queue is standard and the message has no delivery.
+    /// Rewrites all rows of one message with its new expiry. `found` is the due row's key if the queue is standard and
+    /// the message has no delivery.
     async fn renew(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence, body: Row) -> Result<()> {
         let (message, old_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
         let retention_ms = self.head.settings.retention_s * 1000;
         let mut expiry_ms = message.sent_ms + retention_ms;
         if message.source.is_some() && !self.name.is_fifo() {
-            // A dead letter's period began at its move, whose time is not stored.
+            // A dead letter's retention period began when it was moved. That time is not stored, so use its old expiry,
+            // capped at one new period from now.
             expiry_ms = expiry_ms.max(old_ms.min(now_ms(txn) + retention_ms));
         }
         if expiry_ms == old_ms {

@@ -7,7 +7,8 @@ use drover_keys::{End, Interval};
 use super::{Due, Generation, Group, Head, Sequence, decode};
 use crate::name::Name;
 
-/// With this end, a name is in the memcomparable encoding, because it has no zero byte.
+/// The terminator of a queue's name in a key. A name has no zero byte, so this makes it equal to its memcomparable
+/// encoding.
 const NAME_END: &[u8] = b"\0\x01";
 /// The prefix of every [`moving_key`].
 pub(crate) const MOVING: &[u8] = b"\0\0m";
@@ -113,7 +114,7 @@ impl Keys {
         Interval::new(self.due(start), End::Key(self.due(end))).ok()
     }
 
-    /// The first place at or after a key in a [`Keys::due_range`].
+    /// The first [`Due`] at or after `key`, which may be any key within a [`Keys::due_range`].
     pub fn due_at(&self, key: &[u8]) -> Due {
         let number = round_up(&key[self.0.len() + 1..], 16);
         match ((number >> 64) as u64, number as u64) {
@@ -128,7 +129,8 @@ impl Keys {
     }
 }
 
-/// The lowest number of `width` bytes that is not below `bytes`. A page can end at any key, such as a range's boundary.
+/// The lowest big-endian number of `width` bytes that does not sort below `bytes`. Their length may differ, because a
+/// scan page can end at any key, such as a range's boundary.
 fn round_up(bytes: &[u8], width: usize) -> u128 {
     let padded = bytes.iter().copied().chain(std::iter::repeat(0)).take(width);
     padded.fold(0, |number, byte| number << 8 | u128::from(byte)) + u128::from(bytes.len() > width)

@@ -48,7 +48,8 @@ pub(crate) fn expiry_ms(row: &Row) -> Result<u64> {
     Ok(row.expire_at.ok_or_else(error::damaged)?.physical().unix_ms())
 }
 
-/// Reads a row that the head guards.
+/// Reads a row without adding it to the read set. That is safe because every change to it also rewrites the queue's
+/// metadata row, which is validated.
 pub(crate) async fn read<T: Field>(txn: &mut Txn, key: &Bytes) -> Result<Option<T>> {
     txn.peek(key).await?.map(|row| decode(&row.value)).transpose()
 }

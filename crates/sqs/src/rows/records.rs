@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::codec::{Field, fields};
 
-/// Random, and replaced by a purge.
+/// A random id in the keys of a queue's messages. A purge replaces it, which drops them all at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Generation(pub [u8; 8]);
 fields!(Generation: 0);
@@ -14,12 +14,12 @@ fields!(Generation: 0);
 pub(crate) struct Sequence(pub u64);
 fields!(Sequence: 0);
 
-/// Random, and different for each delivery.
+/// A random id of one delivery, or of one step of a move task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Token(pub [u8; 8]);
 fields!(Token: 0);
 
-/// A place in the index of due rows.
+/// A position in the index of due rows: when a message or group can be received, and a sequence number to break ties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Due {
     pub at_ms: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Due {
 fields!(Due: at_ms, sequence);
 
 impl Due {
-    /// The first place that is not yet due at a time.
+    /// The first position that is not yet due at `at_ms`.
     pub fn after(at_ms: u64) -> Self {
         Self { at_ms: at_ms + 1, sequence: Sequence(0) }
     }
@@ -37,9 +37,9 @@ impl Due {
 pub(crate) struct Head {
     pub generation: Generation,
     pub next: Sequence,
-    /// No due row is before this, so a scan skips the tombstones there.
+    /// A lower bound on the due rows. Scans start here, and so skip the tombstones of received messages.
     pub floor: Due,
-    /// No due row is later. Once the floor has passed it, polling needs no scan and no write.
+    /// An upper bound on the times of the due rows. Once the floor has passed it, polling needs no scan and no write.
     pub ceiling_ms: u64,
     pub created_ms: u64,
     pub modified_ms: u64,
@@ -56,7 +56,7 @@ pub(crate) struct Settings {
     pub visibility_s: u64,
     pub deduplicates_content: bool,
     pub deduplicates_per_group: bool,
-    /// Only reported, because there is no quota.
+    /// `FifoThroughputLimit`. It is only reported, because Drover has no such limit.
     pub throughput_per_group: bool,
     pub redrive: Option<Redrive>,
     pub allowed_sources: Option<Sources>,
@@ -81,7 +81,8 @@ pub(crate) struct Sources {
 }
 fields!(Sources: all, arns);
 
-/// Keys and values. They are not in the head, which every commit writes.
+/// A queue's tags, as keys and values. They have their own row to keep the metadata row small, since every commit
+/// rewrites that.
 pub(crate) type Tags = Vec<(String, String)>;
 
 pub(crate) struct Message {
@@ -118,7 +119,8 @@ pub(crate) struct Delivery {
     pub token: Token,
     pub count: u64,
     pub first_received_ms: u64,
-    /// Equals `until_ms` if no timeout protects a consumer.
+    /// When the message was received. It is set to `until_ms` if no consumer holds the message, as after a timeout of
+    /// zero or a postponement.
     pub received_ms: u64,
     /// When the visibility timeout ends. Release 0.4 stored the expiry if that was earlier.
     pub until_ms: u64,
@@ -133,7 +135,8 @@ impl Delivery {
         self.received_ms < self.until_ms
     }
 
-    /// The same delivery, which ends at `until_ms` of cluster time whatever the clocks say.
+    /// Postpones the message until `until_ms` of cluster time. No consumer holds it then, so the wall clock cannot
+    /// postpone it again.
     pub fn released_at(self, until_ms: u64) -> Self {
         Self { received_ms: until_ms, until_ms, ..self }
     }
@@ -142,19 +145,20 @@ impl Delivery {
 /// A message group of a FIFO queue.
 pub(crate) struct Group {
     pub id: String,
-    /// Its sequence number is that of the message that created the group.
+    /// The position of the group's due row. Its sequence number is that of the message that created the group.
     pub due: Due,
-    /// The bounds of its messages, both included.
+    /// Inclusive bounds on the sequence numbers of its messages.
     pub first: Sequence,
     pub last: Sequence,
-    /// The messages that were not deleted. Some may have expired.
+    /// The number of messages that were not deleted. Some may have expired.
     pub count: u64,
-    /// No message expires before the first time or after the second.
+    /// Lower and upper bounds on the expiries of its messages.
     pub first_expiry_ms: u64,
     pub last_expiry_ms: u64,
-    /// No message's delay ends later.
+    /// An upper bound on the times at which its messages' delays end.
     pub delayed_until_ms: u64,
-    /// The first messages that consumers have, ascending, and when each times out or expires.
+    /// The messages at the front of the group that consumers have received, in order, and when each times out or
+    /// expires.
     pub held: Vec<(Sequence, u64)>,
 }
 fields!(Group: id, due, first, last, count, first_expiry_ms, last_expiry_ms, delayed_until_ms, held);
@@ -172,18 +176,18 @@ pub(crate) type Attempt = Vec<(Sequence, Token)>;
 /// The starts and ends of key ranges.
 pub(crate) type Ranges = Vec<(Bytes, Bytes)>;
 
-/// A message move task, stored with its source.
+/// A message move task. It is stored with its source queue.
 pub(crate) struct Task {
     pub id: [u8; 16],
     pub status: Status,
-    /// Without one, each message returns to the queue that it came from.
+    /// The destination queue. Without one, each message returns to the queue that it came from.
     pub destination: Option<String>,
     /// Messages per second.
     pub rate: Option<u64>,
     pub started_ms: u64,
     pub total: u64,
     pub moved: u64,
-    /// The first message that arrived after the start.
+    /// The queue's next sequence number when the task started. Only earlier messages are moved.
     pub end: Sequence,
     /// The key at which the scan continues.
     pub cursor: Bytes,

@@ -1,4 +1,5 @@
-//! Lets the adapter run a step on the node that leads its queue. A step that fails there runs again on its origin.
+//! Lets the adapter forward a step to the node that leads its queue's rows. A step that fails there runs again on its
+//! *origin*, the node that received the request.
 
 use std::sync::Arc;
 
@@ -42,7 +43,8 @@ struct Output {
     retry_ms: u64,
 }
 
-/// The operations on messages. They keep no progress between steps, and name no endpoint.
+/// Whether an operation can be forwarded. Only those on messages can, since they keep no progress between steps and
+/// return no URL.
 pub(super) fn takes(operation: &Operation) -> bool {
     let name = operation.name.trim_end_matches("Batch");
     matches!(name, "SendMessage" | "ReceiveMessage" | "DeleteMessage" | "ChangeMessageVisibility")

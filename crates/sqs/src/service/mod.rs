@@ -28,7 +28,8 @@ use crate::sweep::Sweep;
 
 /// A receive that has only passed tombstones and dead letters for this long returns nothing. The next one continues.
 const MAX_SKIPPING: Duration = Duration::from_secs(*WAIT_S.end());
-/// All long polls of a queue compete for the same messages.
+/// The wait class of all long polls. They compete for the same messages, so once one finds nothing, the adapter skips
+/// the others.
 const RECEIVERS: Option<u8> = Some(0);
 
 /// Describes SQS to the AWS port.
@@ -80,7 +81,8 @@ impl Driver {
         let Call { operation, mut body, session: user, endpoint, region, stopping, .. } = call;
         let operation = operations::find(operation).expect("the port refuses other operations");
         body.extend(call.trace.map(|trace| (TRACE_MEMBER.to_owned(), trace.into())));
-        // These evaluate the grants themselves, so no refusal would make them notice a new one.
+        // These operations filter by the grants themselves, so they need up-to-date ones. Other operations refresh the
+        // node's cached grants only when a check fails.
         let rights = match operation.name {
             "ListQueues" | "ListDeadLetterSourceQueues" | "StartMessageMoveTask" => {
                 user.caller().listing_permissions().await?
@@ -157,7 +159,7 @@ impl Driver {
         let range = [rows::queue_range(name)];
         let (reads, writes): (&[_], &[_]) = match self.request.operation.grants {
             Grants::Either if (self.request.may_list)(name) => (&[], &[]),
-            // The user's grant may be newer than this node's policy, which a refusal updates.
+            // Try a full check, which refreshes the node's cached grants if it would fail. The user's grant may be new.
             Grants::Either if self.user.check(keyspace, &[], &range, None).await.is_ok() => (&[], &[]),
             Grants::None | Grants::Either | Grants::Read => (&range, &[]),
             Grants::Write => (&[], &range),
@@ -167,7 +169,8 @@ impl Driver {
         result.map_err(|error| Error::from(error).naming(format!("queue {}", name.as_str())))
     }
 
-    /// Runs one step. Those that may write share the batches of the queue's head.
+    /// Runs one step. One that may write declares the queue's metadata row, so the adapter batches it with the queue's
+    /// other writers.
     async fn submit(self: &Arc<Self>, progress: Progress) -> Result<Done<Result<Step>>> {
         self.authorize().await?;
         let (reads, writes) = match (&self.queue, self.request.operation.grants) {
@@ -179,7 +182,8 @@ impl Driver {
         Ok(self.store.run_one(&self.actor, Job::new(reads, writes, Run(Arc::clone(self), progress))).await?)
     }
 
-    /// Lets the batches that change the queue run the receive, until it finds something or the time is up.
+    /// Parks a long poll. Each transaction that changes the queue then also tries the receive, until it finds something
+    /// or the time is up.
     async fn wait(self: &Arc<Self>, after: Timestamp, until: Instant) -> Result<Option<Done<Result<Step>>>> {
         if !self.has_time(until) {
             return Ok(None);
@@ -190,7 +194,8 @@ impl Driver {
     }
 }
 
-/// An error of the cluster fails the job. Any other depends on the rows, so it waits for their validation.
+/// Separates cluster errors, which fail the job at once, from SQS's own. Those depend on the rows that were read, so
+/// they become the job's output, which is returned only after the commit.
 fn separate<T>(result: Result<T>) -> drover_adapter::Result<Result<T>> {
     match result.as_ref().err().and_then(Error::cluster) {
         Some(error) => Err(error.clone()),

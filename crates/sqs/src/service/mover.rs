@@ -60,12 +60,12 @@ async fn drive(store: &Arc<Store>, steps: &Semaphore, name: Name) -> Name {
         drop(permit);
         let (Some(turn), took) = (turn, started.elapsed()) else { return name };
         stamp = Some(turn.stamp);
-        // The rest leaves the queues to their clients half of the time.
+        // Keep to the task's rate, and also pause for about as long as the step took, to leave capacity for clients.
         sleep(Duration::from_millis(turn.wait_ms).saturating_sub(took).max(took.min(MAX_REST))).await;
     }
 }
 
-/// The job declares no write, so no request queues behind a step whose destination is unavailable.
+/// Runs one step. The job declares no write, so no request queues behind a step whose destination is unavailable.
 async fn step(store: &Arc<Store>, name: Name, stamp: Option<Token>) -> drover_aws::Result<Option<Turn>> {
     let job = Job::from_fn(vec![rows::head_key(&name), rows::tasks_key(&name)], Vec::new(), move |txn| {
         let (name, conditions) = (name.clone(), Conditions::new(Suspended::default()));

@@ -1,4 +1,5 @@
-//! Queues as objects, and their messages as entries. Looking at a message does not receive it.
+//! Lists, reads and reverts queues for `drover objects`, `drover revert` and the console. A queue is an object, and its
+//! messages are the entries. Reading a message here does not receive it.
 
 mod backlog;
 mod revert;
@@ -62,7 +63,7 @@ impl View for Queues {
             let mut txn = past(snapshot);
             let Some(queue) = find(&mut txn, &name).await? else { return Ok(None) };
             let (depth, all) = (queue.depth(&mut txn).await?, Interval::prefix(queue.keys.body_prefix()));
-            // An exact count knows how many tombstones to skip.
+            // An exact count has found the first message, so start there and skip the tombstones before it.
             let first = queue.keys.body(if depth.is_exact { depth.first } else { Sequence(0) });
             let start = Some(cursor.unwrap_or(first)).filter(|start| all.contains(start));
             let range = start.and_then(|start| survey::starting_at(&all, start)).ok_or_else(bad_cursor)?;

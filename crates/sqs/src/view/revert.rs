@@ -1,7 +1,8 @@
 //! Returns the messages that a purge or a deletion has removed, or copies old messages into a queue.
 //!
-//! A consumer may delete a returned message at once, so the message cannot show that a step has run. A marker in the
-//! target's generation does. It expires with the old message, which no revert returns after that.
+//! A repeated step must not return a message twice, even if a consumer has already deleted it. So a step also writes a
+//! row for each returned message's id, in the target's generation. That row expires when the old message would have,
+//! after which no revert returns the message anyway.
 
 use bytes::Bytes;
 use drover_adapter::survey::{self, Pairs, Position};
@@ -18,7 +19,7 @@ use crate::name::Name;
 use crate::queue::Queue;
 use crate::rows::{self, Generation, Message, now_ms};
 
-/// The most rows that returning a message writes, with the head.
+/// The most rows that returning a message writes, including the queue's metadata row.
 const MESSAGE_ROWS: usize = 6;
 const NO_QUEUE: &str = "the queue to write does not exist, and a revert creates none; create it with CreateQueue, \
                         and revert again for the messages";
@@ -64,7 +65,8 @@ async fn generation(keyspace: &Snapshot, at: Timestamp, name: &Name) -> Result<O
     Ok(Queue::find(&mut txn, name.clone()).await?.map(|queue| queue.head.generation))
 }
 
-/// The last timestamp of the old generation. A generation never returns, so bisection finds it.
+/// The last timestamp before the queue was purged or deleted. A generation is never reused, so a binary search over
+/// snapshots finds it.
 async fn before_purge(revert: &Revert, old: &Queue) -> Result<Timestamp> {
     let (mut live, mut dead) = (revert.old.at.raw(), revert.target.at.raw());
     while live + 1 < dead {
@@ -81,9 +83,11 @@ struct Batch {
     revert: Revert,
     old: Queue,
     target: Name,
-    /// `None` if the target did not exist then, or the history does not reach that far.
+    /// The target's generation at the cutoff. `None` if the target did not exist then, or the history does not reach
+    /// that far.
     at_cutoff: Option<Generation>,
-    /// Those without a second row had left the queue before any purge.
+    /// Each message's body in the old snapshot and in the later one. A message that the later one lacks had left the
+    /// queue before any purge.
     messages: Pairs,
     is_first: bool,
     next: Option<Bytes>,
@@ -124,7 +128,7 @@ impl Batch {
             groups.extend(message.group.iter().map(|group| queue.keys.group(group)));
             messages.push((suffix, message, rows::expiry_ms(row)?, later.is_none()));
         }
-        // The same request caches the groups.
+        // Prefetch the groups' rows in the same request.
         let found = txn.peek_many(&[keys, groups].concat()).await?;
         for ((suffix, message, old_expiry_ms, had_left), found) in messages.into_iter().zip(found.chunks(2)) {
             if txn.has_writes() && !txn.can_spare(MESSAGE_ROWS, message.bytes()) {
