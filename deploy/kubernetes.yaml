@@ -72,7 +72,7 @@ spec:
                 labelSelector: {matchLabels: {app.kubernetes.io/name: drover}}
       containers:
         - name: drover
-          image: localhost/drover:0.5.0
+          image: localhost/drover:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -177,7 +177,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
-          image: localhost/drover:0.5.0
+          image: localhost/drover:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

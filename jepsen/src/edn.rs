@@ -142,7 +142,7 @@ fn is_keyword(name: &str) -> bool {
 mod tests {
     use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde_json::{Map, json};
 
     use super::*;

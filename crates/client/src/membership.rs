@@ -8,7 +8,7 @@ use drover_wire::proto::v1::{
     ListGroupsRequest, ListNodesRequest, RegisterNodeRequest, RegisteredNode, RemoveNodeRequest, RemoveReplicasRequest,
     SoftwareVersion, compat_response::Outcome,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::Client;
 

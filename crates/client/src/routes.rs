@@ -9,7 +9,7 @@ use drover_wire::proto::v1::{
     GetRouteOwnershipRequest, GetRouteOwnershipResponse, ListRoutesRequest, ListRoutesResponse, Route, RouteEvent,
     SplitRangeRequest, SplitRangeResponse, WatchRoutesRequest, route_event::Event,
 };
-use rand::Rng;
+use rand::RngExt;
 use tonic::Status;
 
 use crate::Client;

@@ -59,7 +59,7 @@ impl Cursor {
         out.extend_from_slice(&self.request.to_be_bytes());
         out.extend_from_slice(&self.read_ts.raw().to_be_bytes());
         out.extend_from_slice(&self.next);
-        let crc = crc32c::crc32c(&out);
+        let crc = crc_fast::crc32_iscsi(&out);
         out.extend_from_slice(&crc.to_be_bytes());
         out.into()
     }
@@ -87,7 +87,7 @@ impl Cursor {
 
     fn parse(token: &Bytes) -> Option<Self> {
         let (body, crc) = token.split_last_chunk::<TRAILER>()?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
+        if crc_fast::crc32_iscsi(body) != u32::from_be_bytes(*crc) {
             return None;
         }
         let (version, rest) = body.split_first()?;
@@ -117,7 +117,7 @@ mod tests {
     fn golden_bytes() {
         let cursor = Cursor { request: 0x0102, read_ts: Timestamp::from_raw(3), next: "k".into() };
         let mut expect = vec![1, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3, b'k'];
-        let crc = crc32c::crc32c(&expect);
+        let crc = crc_fast::crc32_iscsi(&expect);
         expect.extend_from_slice(&crc.to_be_bytes());
         assert_eq!(cursor.encode(), expect);
     }

@@ -10,7 +10,7 @@ use drover_wire::{
     GroupCall, GroupDigest, GroupOp, GroupReply, decode_group_response, encode_group_request, take_newer_routes,
 };
 use futures::{FutureExt, TryFutureExt};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;

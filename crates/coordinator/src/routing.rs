@@ -9,7 +9,7 @@ use drover_kv::{Error, LockInfo, ReadOp, ReadReply, Reason, TxnRef};
 use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 use futures::FutureExt;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError, Dispatcher};

@@ -75,7 +75,7 @@ impl Identity {
         out.extend_from_slice(&self.cluster.0);
         out.extend_from_slice(&self.node.0.to_be_bytes());
         out.extend_from_slice(&self.store.0);
-        let crc = crc32c::crc32c(&out);
+        let crc = crc_fast::crc32_iscsi(&out);
         out.extend_from_slice(&crc.to_be_bytes());
         out
     }
@@ -87,7 +87,7 @@ impl Identity {
     pub fn decode(bytes: &[u8]) -> Result<Self, IdentityError> {
         let damaged = |what| IdentityError::Damaged { what };
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(damaged("too short"))?;
-        if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
+        if crc_fast::crc32_iscsi(body) != u32::from_be_bytes(*crc) {
             return Err(damaged("wrong checksum"));
         }
         let rest = body.strip_prefix(MAGIC).ok_or(damaged("wrong magic"))?;
@@ -162,7 +162,7 @@ mod tests {
         bytes[8] = 2;
         assert_eq!(Identity::decode(&bytes), Err(IdentityError::Damaged { what: "wrong checksum" }));
         bytes.truncate(40);
-        let crc = crc32c::crc32c(&bytes);
+        let crc = crc_fast::crc32_iscsi(&bytes);
         bytes.extend_from_slice(&crc.to_be_bytes());
         assert_eq!(Identity::decode(&bytes), Err(IdentityError::Newer { found: 2, known: 1 }));
     }

@@ -25,7 +25,8 @@ pub fn read(root: &Path) -> io::Result<Keyspaces> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Keyspaces::default()),
         bytes => bytes?,
     };
-    let checked = bytes.split_last_chunk().filter(|(content, crc)| crc32c::crc32c(content).to_be_bytes() == **crc);
+    let checked =
+        bytes.split_last_chunk().filter(|(content, crc)| crc_fast::crc32_iscsi(content).to_be_bytes() == **crc);
     let (content, _) = checked.ok_or_else(|| io::Error::other("its checksum does not match"))?;
     decode_keyspaces(content).map_err(io::Error::other)
 }
@@ -39,7 +40,7 @@ pub fn advance(root: &Path, keyspaces: &Keyspaces) -> io::Result<()> {
         return Ok(());
     }
     let content = encode_keyspaces(keyspaces);
-    durable::write(&root.join(FILE), &[&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat())
+    durable::write(&root.join(FILE), &[&content[..], &crc_fast::crc32_iscsi(&content).to_be_bytes()].concat())
 }
 
 #[cfg(test)]
@@ -57,7 +58,7 @@ mod tests {
         assert!(!path.exists());
         [5, 4].into_iter().for_each(|version| advance(dir.path(), &at(version)).unwrap());
         let mut bytes = fs::read(&path).unwrap();
-        assert_eq!(bytes, [&[8, 5][..], &crc32c::crc32c(&[8, 5]).to_be_bytes()].concat());
+        assert_eq!(bytes, [&[8, 5][..], &crc_fast::crc32_iscsi(&[8, 5]).to_be_bytes()].concat());
         bytes[1] = 6;
         fs::write(&path, bytes).unwrap();
         read(dir.path()).unwrap_err();

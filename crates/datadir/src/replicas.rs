@@ -140,7 +140,7 @@ pub(crate) fn encode(records: &BTreeMap<GroupId, ReplicaRecord>) -> Vec<u8> {
             RecordState::Gone => 4,
         });
     }
-    out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+    out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_be_bytes());
     out
 }
 
@@ -150,7 +150,7 @@ pub(crate) fn encode(records: &BTreeMap<GroupId, ReplicaRecord>) -> Vec<u8> {
 /// A description of why the file is invalid.
 pub(crate) fn decode(bytes: &[u8]) -> Result<BTreeMap<GroupId, ReplicaRecord>, &'static str> {
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or("it is too short")?;
-    if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
+    if crc_fast::crc32_iscsi(body) != u32::from_be_bytes(*crc) {
         return Err("its checksum does not match");
     }
     let rest = body.strip_prefix(MAGIC).ok_or("it does not start with DROVERRP")?;
@@ -202,7 +202,7 @@ mod tests {
         let mut expect = b"DROVERRP\x01\0\0\0\x02".to_vec();
         expect.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 1, 2, 2]);
         expect.extend_from_slice(&[0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 9, 3]);
-        expect.extend_from_slice(&crc32c::crc32c(&expect).to_be_bytes());
+        expect.extend_from_slice(&crc_fast::crc32_iscsi(&expect).to_be_bytes());
         assert_eq!(encode(&records), expect);
         assert_eq!(decode(&expect), Ok(records));
     }

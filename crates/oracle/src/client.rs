@@ -10,7 +10,7 @@ use drover_raftgroup::TimestampSource;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use parking_lot::{Mutex, RwLock};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::Oracle;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::PolicySetting;
 use drover_planner::Step;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use world::{World, spread};
 
 /// Longer than every cooldown.

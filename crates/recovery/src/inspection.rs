@@ -251,7 +251,7 @@ impl Inspection {
     pub fn encode(&self) -> Vec<u8> {
         let body = bincode::serde::encode_to_vec(self, bincode::config::standard()).expect("all lengths are known");
         let mut bytes = [MAGIC, &[FORMAT], &body].concat();
-        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
         bytes
     }
 
@@ -265,7 +265,8 @@ impl Inspection {
         }
         let damaged =
             || refused("the inspect file is damaged or incomplete", "copy it again, or inspect the node again");
-        let checked = bytes.split_last_chunk().filter(|(content, crc)| crc32c::crc32c(content).to_be_bytes() == **crc);
+        let checked =
+            bytes.split_last_chunk().filter(|(content, crc)| crc_fast::crc32_iscsi(content).to_be_bytes() == **crc);
         match checked.and_then(|(content, _)| content.strip_prefix(MAGIC)).ok_or_else(damaged)? {
             [FORMAT, body @ ..] => match bincode::serde::borrow_decode_from_slice(body, bincode::config::standard()) {
                 Ok((inspection, read)) if read == body.len() => Ok(inspection),

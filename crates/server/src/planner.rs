@@ -17,7 +17,7 @@ use drover_planner::{Action, Observations, Step, forecast, is_idle, plan};
 use drover_raftgroup::Group;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 

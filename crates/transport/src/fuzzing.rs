@@ -94,7 +94,7 @@ pub fn snapshot_offers() -> Vec<Vec<u8>> {
 /// If an accepted chunk extends past the end of its file.
 pub fn snapshot_chunk(bytes: &[u8]) -> bool {
     let Ok(chunk) = v1::SnapshotChunk::decode(bytes) else { return false };
-    let corrected = v1::SnapshotChunk { crc: crc32c::crc32c(&chunk.data), ..chunk.clone() };
+    let corrected = v1::SnapshotChunk { crc: crc_fast::crc32_iscsi(&chunk.data), ..chunk.clone() };
     let fits = snapshot::accepts_chunk(offer().files, &corrected);
     let taken = snapshot::accepts_chunk(offer().files, &chunk);
     assert!(fits || !taken);
@@ -104,7 +104,7 @@ pub fn snapshot_chunk(bytes: &[u8]) -> bool {
 /// Seed inputs: chunks of the offered snapshot.
 pub fn snapshot_chunks() -> Vec<Vec<u8>> {
     let chunk = |file, offset, data: &'static [u8]| {
-        let crc = crc32c::crc32c(data);
+        let crc = crc_fast::crc32_iscsi(data);
         v1::SnapshotChunk { group_id: 2, snapshot_id: "s".to_owned(), file, offset, data: data.into(), crc }
     };
     [chunk(0, 0, b"first"), chunk(1, 297, b"end")].iter().map(Message::encode_to_vec).collect()

@@ -156,7 +156,7 @@ pub(crate) fn encode(known: &BTreeMap<NodeId, StoreId>) -> Vec<u8> {
         out.extend_from_slice(&node.0.to_be_bytes());
         out.extend_from_slice(&store.0);
     }
-    out.extend_from_slice(&crc32c::crc32c(&out).to_be_bytes());
+    out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_be_bytes());
     out
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BTreeMap<NodeId, StoreId>, &'static
     if header[4] != VERSION {
         return Err("its version is unknown");
     }
-    if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
+    if crc_fast::crc32_iscsi(body) != u32::from_be_bytes(*crc) {
         return Err("its checksum does not match");
     }
     let count = u32::from_be_bytes([header[5], header[6], header[7], header[8]]) as usize;
@@ -208,7 +208,7 @@ mod tests {
         golden.extend_from_slice(&[0xaa; 16]);
         golden.extend_from_slice(&[0, 0, 0, 0, 0, 0, 1, 2]);
         golden.extend_from_slice(&[0xbb; 16]);
-        golden.extend_from_slice(&crc32c::crc32c(&golden).to_be_bytes());
+        golden.extend_from_slice(&crc_fast::crc32_iscsi(&golden).to_be_bytes());
         assert_eq!(encode(&known), golden);
         assert_eq!(golden[57..], [0xf6, 0x85, 0xae, 0x08]);
         assert_eq!(decode(&golden), Ok(known));
@@ -220,7 +220,7 @@ mod tests {
         for (second, ascends) in [(0, false), (1, false), (2, true)] {
             let mut file = good[..good.len() - CRC].to_vec();
             file[HEADER + ENTRY + 7] = second;
-            file.extend_from_slice(&crc32c::crc32c(&file).to_be_bytes());
+            file.extend_from_slice(&crc_fast::crc32_iscsi(&file).to_be_bytes());
             assert_eq!(decode(&file).is_ok(), ascends, "1, then {second}");
         }
     }

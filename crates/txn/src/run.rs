@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_kv::{Error, Reason, Reservation};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::commit::RunOutcome;

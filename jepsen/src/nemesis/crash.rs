@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use drover_client::{GroupId, JobAction, JobId, JobPhase, MoveRequest, NodeId, has_ended};
 use drover_guards::{CRASH_MESSAGE, CrashPoint, HOLD, JobMark, Moment, MoveEntry, Place, TxnEntry};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use drover_client::{Client, GroupId, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJob, has_ended};
 use drover_testkit::moves::{random_move, route_of};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use drover_client::{GroupId, JobAction, JobId, NodeId, has_ended};
 use drover_guards::{CrashPoint, HOLD_MESSAGE, JobMark, Moment, Place, TxnEntry};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;

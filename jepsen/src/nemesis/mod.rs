@@ -38,7 +38,7 @@ use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
 use drover_testkit::preload::Clock;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::RwLock;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use drover_client::GroupId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ impl Nemesis {
                 }
                 leaders.sort_unstable();
                 leaders.dedup();
-                match leaders.choose_multiple(rng, 2).copied().collect::<Vec<u64>>()[..] {
+                match leaders.sample(rng, 2).copied().collect::<Vec<u64>>()[..] {
                     [one, other] => (halves(&[one], &[other]), json!([one, other])),
                     _ => return Ok(Attempt::skipped("one node leads all groups")),
                 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use drover_client::{GroupId, JobFilter};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 

@@ -12,7 +12,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use rand::Rng;
+use rand::RngExt;
 
 /// The number of the queue.
 pub const QUEUE: u16 = 0;

@@ -8,7 +8,7 @@ use drover_checkers::register::{Action, Expect, Reply, Seen};
 use drover_workloads::choose_expectation;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::Kind;

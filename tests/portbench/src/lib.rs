@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

@@ -15,7 +15,7 @@ use drover_server::datadir::DataDir;
 use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
 use drover_server::node::{Environment, Stopped, run_in};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::machine::now;
 use crate::queue::Queue;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_keys::NodeId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::node::NODES;
 use crate::steps::Step;

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use drover_keys::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::node::NODES;
 use crate::plan::{ALL_HEALED, FAULTS_START, Fault, Planned};

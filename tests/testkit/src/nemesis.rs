@@ -3,7 +3,7 @@
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_keys::GroupId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Cluster, ClusterError, TIMEOUT};
 use crate::wait::{WaitError, wait_until};

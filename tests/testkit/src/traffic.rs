@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use drover_client::Client;
 use hdrhistogram::Histogram;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use tokio_util::sync::CancellationToken;
 
 /// The parameters of the workload.

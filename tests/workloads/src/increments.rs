@@ -14,7 +14,7 @@ use drover_wire::proto::v1 as pb;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::{encode_txn_id, status_to_error};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};

@@ -6,7 +6,7 @@ use drover_checkers::history::{ClientInfo, Recorder};
 use drover_checkers::register::{Action, Expect, Reply, Seen};
 use drover_kv::Error;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -10,7 +10,7 @@ use drover_keys::NodeId;
 use drover_kv::Error;
 use drover_testkit::ledger::{Outcome, outcome_of};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

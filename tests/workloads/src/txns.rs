@@ -10,7 +10,7 @@ use drover_checkers::isolation::{self, Datatype};
 use drover_checkers::timestamps;
 use drover_kv::Error;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 use rand_distr::Zipf;
 
 /// The first key after all benchmark keys.
@@ -51,7 +51,7 @@ impl Keys {
     }
 
     /// Draws the number of a key that has been written.
-    pub fn draw(&self, random: &mut impl Rng) -> u64 {
+    pub fn draw(&self, random: &mut impl RngExt) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.random_range(0..self.prefilled),
             Distribution::Zipfian => (u128::from(self.rank(random)) * SCATTER % u128::from(self.prefilled)) as u64,
@@ -76,7 +76,7 @@ impl Keys {
     }
 
     /// A popularity rank, from 1.
-    fn rank(&self, random: &mut impl Rng) -> u64 {
+    fn rank(&self, random: &mut impl RngExt) -> u64 {
         (random.sample(self.ranks) as u64).clamp(1, self.prefilled)
     }
 

@@ -1,7 +1,7 @@
 //! The workloads, as shares of request types.
 
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 
 use super::keys::Distribution;
 use super::report::Kind;
@@ -60,7 +60,7 @@ impl Mix {
     }
 
     /// Draws the type of the next request.
-    pub(super) fn draw(self, random: &mut impl Rng) -> Kind {
+    pub(super) fn draw(self, random: &mut impl RngExt) -> Kind {
         let mut either = |share, this, other| if random.random_bool(share) { this } else { other };
         match self {
             Mix::Put => Kind::Put,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use drover_client::{Client, Error, GroupId, Transaction};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::keys::{Keys, key};

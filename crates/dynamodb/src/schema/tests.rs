@@ -7,7 +7,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::Interval;
 use futures::FutureExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::change::Attempt;

@@ -5,7 +5,7 @@ use drover_keys::NodeId;
 use drover_planner::{Step, is_idle, plan};
 use rand::rngs::StdRng;
 use rand::seq::index::sample;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::world::{GIB, KEYS, Key, MINUTE, World};
 

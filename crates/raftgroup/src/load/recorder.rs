@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_keys::Interval;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::reservoir::Reservoir;
 

@@ -1,7 +1,7 @@
 //! A uniform sample of a stream, by Li's Algorithm L: it draws the number of items to skip, so a skipped item needs no
 //! random number.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Open01;
 use rand::rngs::SmallRng;
 

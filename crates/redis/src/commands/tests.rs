@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_adapter::Txn;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::testing::{golden, run, words};
 use crate::{Context, Db, Reply, dispatch};

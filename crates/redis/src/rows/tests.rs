@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use drover_adapter::Txn;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::head::Elements;
 use super::nested::owner;

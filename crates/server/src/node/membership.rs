@@ -11,7 +11,7 @@ use drover_raftgroup::ReplicaPlan;
 use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 
 use crate::status::topology::TopologyCache;

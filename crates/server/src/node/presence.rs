@@ -16,7 +16,7 @@ use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -15,7 +15,7 @@ use drover_keys::{CatalogVersion, GroupId, RouteId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, advance_merge_response::State, merge_server::Merge};
 use drover_wire::{catalog_refusal_to_error, encode_job};
-use rand::Rng;
+use rand::RngExt;
 use tonic::Request;
 
 use super::call::{Reply, respond};

@@ -249,7 +249,7 @@ pub(super) fn locate_chunk(files: &[ManifestFile], chunk: &v1::SnapshotChunk) ->
 
 /// Refuses a chunk that was corrupted in transit.
 pub(super) fn verify_chunk(chunk: &v1::SnapshotChunk) -> Result<(), Error> {
-    if crc32c::crc32c(&chunk.data) == chunk.crc {
+    if crc_fast::crc32_iscsi(&chunk.data) == chunk.crc {
         Ok(())
     } else {
         Err(invalid("the checksum of a chunk does not match"))

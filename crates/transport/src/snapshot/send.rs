@@ -210,7 +210,7 @@ impl Transfer<'_> {
                 let (file, offset, data) = piece.map_err(|e| self.error("read", e))?;
                 self.pool.snapshot_rate.pass(data.len()).await;
                 let bytes = data.len() as u64;
-                let crc = crc32c::crc32c(&data);
+                let crc = crc_fast::crc32_iscsi(&data);
                 let (group_id, snapshot_id) = (self.group.0, self.id.clone());
                 let chunk = v1::SnapshotChunk { group_id, snapshot_id, file, offset, data, crc };
                 match timeout(stall, out.send(chunk)).await {

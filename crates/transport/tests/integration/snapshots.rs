@@ -287,7 +287,7 @@ fn offer(names: &[&str], content: &[u8]) -> v1::OfferSnapshotRequest {
 }
 
 fn chunk(offset: u64, data: &'static [u8]) -> v1::SnapshotChunk {
-    let crc = crc32c::crc32c(data);
+    let crc = crc_fast::crc32_iscsi(data);
     let (group_id, snapshot_id) = (GROUP.0, "it".to_owned());
     v1::SnapshotChunk { group_id, snapshot_id, file: 0, offset, data: Bytes::from_static(data), crc }
 }

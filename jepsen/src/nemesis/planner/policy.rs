@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use drover_client::Client;
 use drover_wire::proto::v1::group_replica::State;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::{ACTOR, POLL_INTERVAL, assist_jobs};
 use crate::cluster::READY_TIMEOUT;

@@ -9,7 +9,7 @@ use drover_client::{
     MoveRequest, MoveWhat, Update, WriteKind, WriteOptions,
 };
 use drover_guards::KEEP;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

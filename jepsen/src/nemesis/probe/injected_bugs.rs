@@ -8,7 +8,7 @@ use drover_client::{GroupId, JobAction, JobPhase, MoveRequest, RouteId, TxnId};
 use drover_guards::{BUG_MESSAGE, INJECT, InjectedBug};
 use drover_testkit::moves::route_of;
 use drover_wire::proto::v1::txn_client::TxnClient;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use drover_testkit::moves::route_of;
 use drover_wire::proto::v1::TxnCommitRequest;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::status_to_error;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use drover_client::{GroupId, GroupInfo, NewNode, NodeId, Reason};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 

@@ -24,7 +24,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
 use drover_guards::{CrashPoint, HOLD_MESSAGE, InjectedBug};
 use drover_testkit::moves::route_of;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
@@ -593,7 +593,7 @@ impl Nemesis {
     /// Picks two distinct nodes.
     fn two_nodes(&self, rng: &mut StdRng) -> Result<(u64, u64)> {
         let nodes = self.cluster.nodes();
-        match nodes.choose_multiple(rng, 2).copied().collect::<Vec<_>>()[..] {
+        match nodes.sample(rng, 2).copied().collect::<Vec<_>>()[..] {
             [one, other] => Ok((one, other)),
             _ => bail!("needs two nodes"),
         }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use drover_client::{Client, CompatAction, GroupId, Reason};
 use drover_testkit::preload::Clock;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -107,7 +107,7 @@ fn without(group: GroupId, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut next = head[..HEAD].to_vec();
     next.extend_from_slice(&u32::try_from(others.len())?.to_be_bytes());
     others.into_iter().for_each(|record| next.extend_from_slice(record));
-    next.extend_from_slice(&crc32c::crc32c(&next).to_be_bytes());
+    next.extend_from_slice(&crc_fast::crc32_iscsi(&next).to_be_bytes());
     Ok(next)
 }
 
@@ -362,7 +362,7 @@ mod tests {
             let count = u32::try_from(groups.len()).unwrap().to_be_bytes();
             let records: Vec<u8> = groups.iter().flat_map(|group| record(*group)).collect();
             let body = [&b"DROVERRP\x01"[..], &count, &records].concat();
-            [&body[..], &crc32c::crc32c(&body).to_be_bytes()].concat()
+            [&body[..], &crc_fast::crc32_iscsi(&body).to_be_bytes()].concat()
         };
         assert_eq!(without(GroupId(2), &file(&[1, 2, 4])).unwrap(), file(&[1, 4]));
         assert!(without(GroupId(3), &file(&[1, 2, 4])).is_err() && without(GroupId(3), b"short").is_err());

@@ -9,7 +9,7 @@ use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::proto::v1::{self, ScanRequest, TxnCommitRequest};
 use drover_wire::{encode_key_range, encode_txn_id};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{PREFIXES, ProbeResult, REQUEST_TIMEOUT, required};
@@ -31,7 +31,7 @@ fn ahead(token: &[u8]) -> Result<Bytes> {
     let snapshot = forged.get_mut(SNAPSHOT).context("the token is too short")?;
     let read_ts = u64::from_be_bytes(snapshot.try_into()?) + AHEAD;
     snapshot.copy_from_slice(&read_ts.to_be_bytes());
-    let checksum = crc32c::crc32c(&forged);
+    let checksum = crc_fast::crc32_iscsi(&forged);
     forged.extend_from_slice(&checksum.to_be_bytes());
     Ok(forged.into())
 }
@@ -149,11 +149,11 @@ mod tests {
         token.extend_from_slice(&[7; 8]);
         token.extend_from_slice(&(5u64 << 16).to_be_bytes());
         token.extend_from_slice(b"next");
-        let checksum = crc32c::crc32c(&token);
+        let checksum = crc_fast::crc32_iscsi(&token);
         token.extend_from_slice(&checksum.to_be_bytes());
         let forged = ahead(&token).unwrap();
         let (body, checksum) = forged.split_last_chunk::<4>().unwrap();
-        assert_eq!(u32::from_be_bytes(*checksum), crc32c::crc32c(body));
+        assert_eq!(u32::from_be_bytes(*checksum), crc_fast::crc32_iscsi(body));
         assert_eq!(body[SNAPSHOT], (10_005u64 << 16).to_be_bytes());
         assert_eq!((&body[..9], &body[17..]), (&token[..9], &b"next"[..]));
         assert!(ahead(b"short").is_err());

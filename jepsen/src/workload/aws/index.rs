@@ -94,7 +94,7 @@ async fn write(client: &AwsClient, f: &str, request: &Value) -> Result<Value, Er
 
 /// An item in the history: its key, its index key and its checksum.
 fn summary(item: &Value) -> Value {
-    json!([item["pk"]["S"], item["newest"]["N"], crc32c::crc32c(item.to_string().as_bytes())])
+    json!([item["pk"]["S"], item["newest"]["N"], crc_fast::crc32_iscsi(item.to_string().as_bytes())])
 }
 
 async fn audit(client: &AwsClient) -> Result<(Vec<Value>, Vec<Vec<Value>>), Error> {

@@ -222,7 +222,7 @@ impl Watcher {
         expire_at: Option<Timestamp>,
     ) -> Result<Version, Error> {
         let value = value.map(|value| match value.len() > MAX_VALUE_BYTES {
-            true => format!("checksum {:08x}", crc32c::crc32c(value)),
+            true => format!("checksum {:08x}", crc_fast::crc32_iscsi(value)),
             false => value.escape_ascii().to_string(),
         });
         let expire_at = expire_at.map(Timestamp::raw);

@@ -171,7 +171,7 @@ const fn same(mut one: &[u8], mut other: &[u8]) -> bool {
 /// would almost never pass the check.
 fn checksummed(bytes: &[u8], read: fn(&[u8]) -> bool) -> bool {
     if let Some((content, _)) = bytes.split_last_chunk::<4>() {
-        read(&[content, &crc32c::crc32c(content).to_be_bytes()].concat());
+        read(&[content, &crc_fast::crc32_iscsi(content).to_be_bytes()].concat());
     }
     read(bytes)
 }

@@ -18,7 +18,7 @@ use drover_wire::status_to_error;
 use futures::stream;
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 

@@ -76,7 +76,7 @@ async fn a_data_directory_of_a_newer_format_is_refused_unchanged() {
         // magic (8), version (1), directory format (4, BE) ... checksum (4, BE)
         bytes[12] += 1;
         let body = bytes.len() - 4;
-        let checksum = crc32c::crc32c(&bytes[..body]).to_be_bytes();
+        let checksum = crc_fast::crc32_iscsi(&bytes[..body]).to_be_bytes();
         bytes[body..].copy_from_slice(&checksum);
         bytes
     };

@@ -7,7 +7,7 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Configures a cluster that retains almost no log.
 fn with_short_log() -> ClusterBuilder {

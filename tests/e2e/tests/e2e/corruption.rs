@@ -9,7 +9,7 @@ use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1::replica_status::Role;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Lists the files in a directory, recursively.
 fn files(directory: &Path) -> Vec<PathBuf> {

@@ -9,7 +9,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -19,7 +19,7 @@ use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use futures::StreamExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 const ACTOR: &str = "test";

@@ -11,7 +11,7 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const INSTALLED: &str = "snapshot installed";
 

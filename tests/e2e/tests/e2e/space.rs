@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Keeps the default flush interval. With a short one, the light writer's many files would trigger compactions.
 #[tokio::test(flavor = "multi_thread")]

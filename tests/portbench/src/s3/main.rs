@@ -17,7 +17,7 @@ use drover_port_bench::{TIMEOUT, join, report};
 use http_body_util::BodyExt;
 use hyper::Method;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::time::timeout;
 
 /// The offsets at which an object's content may start.

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use drover_client::Error;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, outcome};
 use crate::history::EventKind;

@@ -5,7 +5,7 @@ use drover_client::{
     GroupId, Interval, JobAction, JobId, MoveRequest, MoveWhat, NodeId, ReplicaState, RouteId, ServedOptions,
 };
 use drover_keys::End;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Worker;
 use crate::history::EventKind;

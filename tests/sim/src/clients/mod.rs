@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use drover_client::{Client, Error};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::history::{EventKind, History, Outcome};
 use crate::machine::now;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use drover_client::{BatchGot, Error, Interval, ScanQuery, Settled, Timestamp, WriteAnswer, WriteKind, WriteOptions};
 use drover_keys::End;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Worker;
 use crate::history::{EventKind, Outcome};

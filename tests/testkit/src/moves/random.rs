@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use drover_client::{Client, End, GroupId, Interval, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, Routes};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use super::{Pace, route_of, running_jobs, wait_ended};

@@ -41,7 +41,7 @@ use drover_wire::atomic::AtomicOp;
 use drover_wire::{CommitRequest, GroupOp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;

@@ -17,7 +17,7 @@ use drover_kv::{
 use drover_wire::{CommitRequest, ReadOptions, Request, ScanPageRequest};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::adoption::*;
 use crate::support::soon;

@@ -4,7 +4,7 @@ use drover_catalog::job::{HandoverTerms, JobEvent, JobPhase, SplitJob};
 use drover_catalog::{CatalogCommandKind as Kind, GroupDescriptor, PolicySetting, ReplicaState};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, NodeId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{MINUTE, World};
 

@@ -6,7 +6,7 @@ use drover_catalog::{ReplicaRole, Route};
 use drover_keys::{GroupId, NodeId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::replica_status::Role;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{GIB, Key, World, key};
 

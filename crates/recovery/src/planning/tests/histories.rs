@@ -7,7 +7,7 @@ use std::ops::Range;
 use drover_keys::{End, Interval, RouteId};
 use drover_kv::TxnId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::inspection::{AttemptName, Locks, Owned, Rows};

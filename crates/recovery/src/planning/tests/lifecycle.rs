@@ -6,7 +6,7 @@ use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dr
 use drover_catalog::keyspace::Keyspaces;
 use drover_keys::{End, Interval, KeyspaceId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::keyspaces::{map, marker};
 use super::*;

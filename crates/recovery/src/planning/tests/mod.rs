@@ -157,6 +157,6 @@ fn an_inspect_file_detects_truncation_and_other_formats() {
     bytes.truncate(bytes.len() - 4);
     assert_refused(Inspection::decode(&bytes), "damaged or incomplete");
     bytes[8] += 1;
-    bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+    bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
     assert_refused(Inspection::decode(&bytes), "another release");
 }

@@ -6,7 +6,7 @@ use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_keys::{GroupId, Interval};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 use super::copy_time::likely_copy_ms;
 use super::space::check_space;

@@ -12,7 +12,7 @@ use drover_raftgroup::LoadRecorder;
 use drover_wire::proto::v1::{GroupStatistics, RouteStatistics};
 use prost::Message;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::selection::MAX_ROUTES;
 use super::size::Sizes;

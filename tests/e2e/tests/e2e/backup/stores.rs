@@ -4,7 +4,7 @@ use drover_ca::{Authority, Existing, Holder, valid_for};
 use drover_minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
 use object_store::aws::AmazonS3Builder;
 use object_store::{ObjectStore, ObjectStoreExt};
-use rand::RngCore;
+use rand::Rng;
 
 use super::*;
 use crate::disk_full::SmallDisk;

@@ -9,7 +9,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{RESERVE_MEGABYTES, Small};
 use crate::redis::{call, show, text};

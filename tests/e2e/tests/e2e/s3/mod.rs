@@ -47,7 +47,7 @@ impl S3 {
 /// Incompressible bytes that depend only on `seed`.
 pub fn content(seed: u64, bytes: usize) -> Vec<u8> {
     let mut content = vec![0; bytes];
-    rand::RngCore::fill_bytes(&mut <rand::rngs::SmallRng as rand::SeedableRng>::seed_from_u64(seed), &mut content);
+    rand::Rng::fill_bytes(&mut <rand::rngs::SmallRng as rand::SeedableRng>::seed_from_u64(seed), &mut content);
     content
 }
 

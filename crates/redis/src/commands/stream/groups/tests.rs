@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drover_adapter::Txn;
 use drover_hlc::{PhysicalMs, Timestamp};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::testing::{NOW_MS, run};
 use crate::{Context, Db};

@@ -7,7 +7,7 @@ use drover_etcdtypes::pb;
 use drover_etcdtypes::pb::compare::TargetUnion;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::message::Request;
 use super::tolerated;

@@ -7,7 +7,7 @@ use drover_resp::{Client, Reply};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::valkey::ReferenceValkey;
 use futures::future::try_join_all;
-use rand::Rng;
+use rand::RngExt;
 
 use super::equal::equal;
 use super::generate::{Command, Generator, padding};
