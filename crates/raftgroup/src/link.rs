@@ -10,8 +10,8 @@ use futures::{FutureExt, StreamExt, stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::{Notify, watch};
@@ -36,7 +36,7 @@ impl AnyLink {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         if self.contact.is_withdrawn() {
             return Err(unreachable("the leader's disk is stalled"));
         }
@@ -46,14 +46,14 @@ impl AnyLink {
             self.contact.record_response(self.target);
             // A probe grants no lease, so it must never be reported as a success.
             return match response.vote > request.vote {
-                true => Ok(AppendEntriesResponse::HigherVote(response.vote)),
+                true => Ok(Err(AppendError::HigherVote(response.vote))),
                 false => Err(unreachable("the leader has no quorum")),
             };
         }
         let sent = Instant::now();
         match self.link.append_entries(request, option).await? {
             // A heartbeat names only an entry that the follower has acknowledged.
-            AppendEntriesResponse::Conflict => Err(reverted()),
+            Err(AppendError::Conflict { .. }) => Err(reverted()),
             response => {
                 self.contact.record_response(self.target);
                 self.contact.round_trips.lock().record(NodeId(self.target), sent, Instant::now());
@@ -88,7 +88,7 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         match self.for_heartbeats {
             true => self.heartbeat(request, option).await,
             false => self.link.append_entries(request, option).await,
@@ -120,7 +120,9 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);
         Box::pin(async move {
             let responses = responses.await?.map(move |response| match response {
-                Ok(Err(StreamAppendError::Conflict(at))) if contact.has_acknowledged(target, at) => Err(reverted()),
+                Ok(Err(AppendError::Conflict { log_id: at, .. })) if contact.has_acknowledged(target, at) => {
+                    Err(reverted())
+                }
                 Ok(Ok(Some(matched))) => {
                     acknowledge.send_replace(matched.index);
                     Ok(Ok(Some(matched)))

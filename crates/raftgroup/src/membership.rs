@@ -124,7 +124,7 @@ impl Group {
         let set = |ids: &BTreeSet<u64>| ids.iter().copied().map(NodeId).collect();
         RaftMembership {
             voters: membership.get_joint_config().iter().map(set).collect(),
-            learners: membership.learner_ids().map(|node| (NodeId(node), lag(node))).collect(),
+            learners: membership.non_write_voter_ids().map(|node| (NodeId(node), lag(node))).collect(),
         }
     }
 

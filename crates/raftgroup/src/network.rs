@@ -11,8 +11,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use crate::contact::Contact;
 use crate::link::AnyLink;
 
 pub(crate) type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
-pub(crate) type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+pub(crate) type AppendResponses<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 pub(crate) type LeaseCheck = Box<dyn Fn(Duration) -> bool + Send + Sync>;
 
 /// A dyn-compatible [`RaftNetworkFactory`].
@@ -38,7 +38,7 @@ pub(crate) trait Link: Send + Sync {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcFuture<'_, AppendEntriesResponse<TypeConfig>>;
+    ) -> RpcFuture<'_, AppendResult<TypeConfig>>;
     fn stream_append(
         &mut self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
@@ -92,7 +92,7 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcFuture<'_, AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcFuture<'_, AppendResult<TypeConfig>> {
         Box::pin(RaftNetworkV2::append_entries(self, request, option))
     }
 

@@ -498,7 +498,10 @@ pub(crate) fn committed(
 }
 
 /// Binds a proposal to `leadership`, so that Raft appends it only in that term.
-fn bind_to_term<'a>(proposal: WriteRequest<'a, TypeConfig>, leadership: &Leadership) -> WriteRequest<'a, TypeConfig> {
+fn bind_to_term<'a, F>(
+    proposal: WriteRequest<'a, TypeConfig, F>,
+    leadership: &Leadership,
+) -> WriteRequest<'a, TypeConfig, F> {
     match guards::on(Guard::BoundToLeadership) {
         true => proposal.with_leader(committed(leadership.leader_id)),
         false => proposal,

@@ -61,6 +61,9 @@ pub fn decode_membership(message: &pb::Membership) -> Result<Membership, CodecEr
     if message.configs.is_empty() && message.members.is_empty() {
         return Ok(Membership::default());
     }
+    if message.configs.iter().any(|set| set.node_ids.is_empty()) {
+        return Err(CodecError::Membership("a set of voters is empty".to_owned()));
+    }
     let configs: Vec<BTreeSet<u64>> =
         message.configs.iter().map(|set| set.node_ids.iter().copied().collect()).collect();
     let members: BTreeMap<u64, Node> =
@@ -192,12 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_is_not_a_member_is_rejected() {
+    fn a_voter_that_is_not_a_member_and_an_empty_set_of_voters_are_rejected() {
         let bad = pb::Membership {
             configs: vec![pb::NodeSet { node_ids: vec![5] }],
             members: vec![pb::Member { node_id: 1, ..pb::Member::default() }],
         };
         assert!(matches!(decode_membership(&bad), Err(CodecError::Membership(_))));
+        let empty = pb::Membership { configs: vec![pb::NodeSet::default()], ..bad };
+        assert!(matches!(decode_membership(&empty), Err(CodecError::Membership(_))));
         assert!(matches!(decode_entry(pb::RaftEntry::default()), Err(CodecError::Missing(_))));
     }
 

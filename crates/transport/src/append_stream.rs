@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ use crate::version::VersionFloor;
 pub(crate) const MAX_WINDOW: usize = 1_024;
 
 /// A response, or the error that ends the stream.
-pub(crate) type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type Item = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// A request that has not been sent yet.
 struct Outgoing {
@@ -212,7 +212,7 @@ where
                 ControlFlow::Continue(None)
             }
             Ok(Ok(acknowledged)) => ControlFlow::Continue(Some(acknowledged)),
-            Ok(Err(refusal)) => ControlFlow::Break(Ok(Err(refusal))),
+            Ok(Err(refusal)) => ControlFlow::Break(Ok(Err(refusal.into()))),
             Err(error) => ControlFlow::Break(Err(refused(&error))),
         }
     }

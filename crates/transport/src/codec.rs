@@ -9,8 +9,8 @@ use drover_rafttypes::{
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::proto::v1;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 /// Why a peer's message cannot be used. Nothing was changed.
@@ -153,17 +153,14 @@ pub(crate) fn encode_stream_result(result: &StreamAppendResult<TypeConfig>) -> v
     }
 }
 
-pub(crate) fn encode_append_response(response: &AppendEntriesResponse<TypeConfig>) -> v1::AppendResponse {
+/// Encodes the response to a single append. It names a log id only if the request does not imply it.
+pub(crate) fn encode_append_response(result: &StreamAppendResult<TypeConfig>, span: AppendSpan) -> v1::AppendResponse {
     use v1::append_response::Kind;
-    match response {
-        AppendEntriesResponse::Success => append_response(Kind::Success),
-        AppendEntriesResponse::PartialSuccess(log_id) => {
-            v1::AppendResponse { log_id: log_id.as_ref().map(encode_log_id), ..append_response(Kind::PartialSuccess) }
-        }
-        AppendEntriesResponse::Conflict => append_response(Kind::Conflict),
-        AppendEntriesResponse::HigherVote(vote) => {
-            v1::AppendResponse { vote: Some(encode_vote(vote)), ..append_response(Kind::HigherVote) }
-        }
+    match result {
+        Ok(log_id) if *log_id == span.last => append_response(Kind::Success),
+        Ok(_) => v1::AppendResponse { kind: Kind::PartialSuccess.into(), ..encode_stream_result(result) },
+        Err(StreamAppendError::Conflict(_)) => append_response(Kind::Conflict),
+        Err(StreamAppendError::HigherVote(_)) => encode_stream_result(result),
     }
 }
 
@@ -195,10 +192,11 @@ pub(crate) fn decode_stream_result(
 pub(crate) fn decode_append_response(
     response: &v1::AppendResponse,
     span: AppendSpan,
-) -> Result<AppendEntriesResponse<TypeConfig>, MessageError> {
+) -> Result<StreamAppendResult<TypeConfig>, MessageError> {
     match (response.kind(), decode_stream_result(response, span)?) {
-        (v1::append_response::Kind::PartialSuccess, Ok(log_id)) => Ok(AppendEntriesResponse::PartialSuccess(log_id)),
-        (_, result) => Ok(result.into()),
+        (v1::append_response::Kind::Success, _) => Ok(Ok(span.last)),
+        (_, Ok(log_id)) if log_id < span.prev => Err(Inconsistent("the peer acknowledges less than it must have had")),
+        (_, result) => Ok(result),
     }
 }
 
@@ -206,17 +204,22 @@ pub(crate) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::Vote
     v1::VoteRequest {
         vote: Some(encode_vote(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(encode_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// The message does not name the leader that authorized a transfer, but its term is always the one before the
+/// candidate's. The decoded vote of that leader has node id 0, which [`crate::RaftEndpoint::vote`] resolves.
 pub(crate) fn decode_vote_request(request: &v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, MessageError> {
     let vote = vote_of(request.vote.as_ref())?;
     if vote.committed {
         return Err(Inconsistent("a candidate's vote must not be committed"));
     }
     let mut decoded = VoteRequest::new(vote, request.last_log_id.as_ref().map(decode_log_id));
-    decoded.leadership_transfer = request.leadership_transfer;
+    if request.leadership_transfer {
+        let term = vote.leader_id.term.checked_sub(1).ok_or(Inconsistent("no leader precedes the first term"))?;
+        decoded.leadership_transfer_from = Some(Vote::new_committed(term, 0));
+    }
     Ok(decoded)
 }
 
@@ -359,9 +362,26 @@ mod tests {
     }
 
     #[test]
+    fn responses_to_a_single_append_round_trip_and_keep_their_bytes() {
+        let span = AppendSpan { prev: Some(log_id(1, 4)), last: Some(log_id(1, 6)) };
+        let golden: [(StreamAppendResult<TypeConfig>, &[u8]); 4] = [
+            (Ok(span.last), &[8, 1]),
+            (Ok(Some(log_id(1, 5))), &[8, 5, 0x12, 4, 8, 1, 16, 5]),
+            (Err(StreamAppendError::Conflict(log_id(1, 4))), &[8, 2]),
+            (Err(StreamAppendError::HigherVote(vote(9, false))), &[8, 3, 0x1a, 4, 8, 9, 16, 7]),
+        ];
+        for (result, bytes) in golden {
+            let response = encode_append_response(&result, span);
+            assert_eq!(response.encode_to_vec(), bytes);
+            assert_eq!(decode_append_response(&response, span), Ok(result));
+        }
+        decode_append_response(&encode_append_response(&Ok(Some(log_id(1, 3))), span), span).unwrap_err();
+    }
+
+    #[test]
     fn votes_and_transfers_round_trip() {
         let mut vote_request = VoteRequest::new(vote(4, false), Some(log_id(3, 8)));
-        vote_request.leadership_transfer = true;
+        vote_request.leadership_transfer_from = Some(Vote::new_committed(3, 0));
         assert_eq!(decode_vote_request(&encode_vote_request(&vote_request)), Ok(vote_request));
         let elected = VoteRequest::new(vote(4, true), None);
         assert!(decode_vote_request(&encode_vote_request(&elected)).is_err());
@@ -428,7 +448,8 @@ mod tests {
             let last = last.map(|(term, index)| log_id(term, index));
             let vote = |committed| Vote { leader_id: LeaderId { term, voted_for: node }, committed };
             let mut vote_request = VoteRequest::new(vote(false), last);
-            vote_request.leadership_transfer = leadership_transfer;
+            vote_request.leadership_transfer_from =
+                term.checked_sub(1).filter(|_| leadership_transfer).map(|term| Vote::new_committed(term, 0));
             let bytes = encode_vote_request(&vote_request).encode_to_vec();
             prop_assert_eq!(decode_vote_request(&v1::VoteRequest::decode(&bytes[..]).unwrap()), Ok(vote_request));
             let response = VoteResponse::new(vote(granted), last, granted);

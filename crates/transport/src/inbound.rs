@@ -275,8 +275,9 @@ async fn try_raft_call(raft: &dyn RaftEndpoint, request: v1::RaftRequest) -> Res
     match request.body.ok_or_else(|| text(&MessageError::Inconsistent("the request has no body")))? {
         RequestBody::Append(request) => {
             let request = codec::decode_append(request).map_err(|e| text(&e))?;
+            let span = codec::AppendSpan::of(&request);
             let response = raft.append(request).await.map_err(|e| text(&e))?;
-            Ok(ResponseBody::Append(codec::encode_append_response(&response)))
+            Ok(ResponseBody::Append(codec::encode_append_response(&response, span)))
         }
         RequestBody::Vote(request) => {
             let response = raft.vote(decode_vote(&request)?).await.map_err(|e| text(&e))?;

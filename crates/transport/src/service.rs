@@ -8,9 +8,10 @@ use drover_wire::proto::v1;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::storage::RaftStateMachine;
 
@@ -105,9 +106,9 @@ pub trait RaftEndpoint: Send + Sync + 'static {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError>;
+    ) -> Result<StreamAppendResult<TypeConfig>, EndpointError>;
 
-    /// Handles a vote request.
+    /// Handles a vote request. In a leadership transfer, only the term of the authorizing leader is known.
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError>;
 
     /// Reports how this replica would vote, without changing its state.
@@ -136,17 +137,23 @@ where
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, EndpointError>> {
-        openraft::Raft::stream_append(self, requests).map(|result| result.map_err(EndpointError::new)).boxed()
+        let results = openraft::Raft::stream_append(self, requests);
+        results.map(|result| Ok(result.map_err(EndpointError::new)?.map_err(Into::into))).boxed()
     }
 
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
-        self.append_entries(request).await.map_err(EndpointError::new)
+    ) -> Result<StreamAppendResult<TypeConfig>, EndpointError> {
+        Ok(self.append_entries(request).await.map_err(EndpointError::new)?.map_err(Into::into))
     }
 
-    async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
+    async fn vote(&self, mut request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
+        // A term has one leader. If this replica follows a leader of the authorizing term, it is that one.
+        let followed = self.server_metrics().borrow_watched().vote;
+        let is_followed = |from: Vote| followed.committed && followed.leader_id.term == from.leader_id.term;
+        request.leadership_transfer_from =
+            request.leadership_transfer_from.is_some_and(is_followed).then_some(followed);
         openraft::Raft::vote(self, request).await.map_err(EndpointError::new)
     }
 

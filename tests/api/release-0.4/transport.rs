@@ -14,7 +14,7 @@ use drover_wire::proto::v1::{ExportRangeVersionsRequest, ExportRangeVersionsResp
     ImportRangeVersionsRequest, ImportRangeVersionsResponse, ReadTableRequest, ReadTableResponse, WriteTableRequest,
     WriteTableResponse};
 use futures::stream::{BoxStream};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use std::path::{PathBuf};
 use std::pin::{Pin};
@@ -71,7 +71,7 @@ members!(PeerStatsSnapshot: counters);
 { fn f<This>(a: &This, b: BoxStream<'static, AppendEntriesRequest<TypeConfig>>) -> BoxStream<'static,
     Result<StreamAppendResult<TypeConfig>, EndpointError>> where This: RaftEndpoint { This::stream_append(a, b) } }
 { fn f<'life0, 'async_trait, This>(a: &'life0 This, b: AppendEntriesRequest<TypeConfig>) -> Pin<Box<dyn Future<Output =
-    Result<AppendEntriesResponse<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:
+    Result<StreamAppendResult<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:
     'async_trait, 'life0: 'async_trait { This::append(a, b) } }
 { fn f<'life0, 'async_trait, This>(a: &'life0 This, b: VoteRequest<TypeConfig>) -> Pin<Box<dyn Future<Output =
     Result<VoteResponse<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:

@@ -229,7 +229,7 @@ async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
     plan.add(4);
     let learners = |cluster: &Cluster| -> Vec<u64> {
         let metrics = cluster.group(leader).raft().metrics().borrow_watched().clone();
-        metrics.membership_config.membership().learner_ids().collect()
+        metrics.membership_config.membership().non_write_voter_ids().collect()
     };
     while learners(&cluster) != [4] {
         tokio::time::sleep(Duration::from_millis(5)).await;

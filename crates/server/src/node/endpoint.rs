@@ -21,8 +21,8 @@ use drover_transport::{EndpointError, PeerPool, RaftEndpoint, Snapshot};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -161,17 +161,17 @@ impl RaftEndpoint for GuardedRaft {
     async fn append(
         &self,
         mut request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
+    ) -> Result<StreamAppendResult<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
         admit(&mut request, &self.disk, &self.tables).await?;
         // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
-        if let (AppendEntriesResponse::Conflict, Some(lost)) = (&response, acknowledged) {
+        if let (Err(StreamAppendError::Conflict(_)), Some(lost)) = (&response, acknowledged) {
             self.reversion.report(self.group.id(), lost.index);
             return Err(reverted());
         }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
             self.group.heard_from_leader();
         }
         Ok(response)

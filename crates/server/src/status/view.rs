@@ -255,7 +255,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         flushed_index: sample.flushed_index,
         purged_index: sample.purged_index,
         voters: metrics.membership_config.membership().voter_ids().collect(),
-        learners: metrics.membership_config.membership().learner_ids().collect(),
+        learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
         state_bytes: sample.state_bytes,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
         follower_silence_ms: silences.map(|(node, time)| (node.0, time.as_millis() as u64)).collect(),

@@ -95,13 +95,13 @@ impl RaftEndpoint for Recorder {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
+    ) -> Result<StreamAppendResult<TypeConfig>, EndpointError> {
         self.note(format!("append {:?}", request.prev_log_id.map(|id| id.index)));
-        Ok(AppendEntriesResponse::Success)
+        Ok(Ok(request.last_log_id()))
     }
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
-        self.note(format!("vote {} {}", request.vote.leader_id.term, request.leadership_transfer));
+        self.note(format!("vote {} {}", request.vote.leader_id.term, request.leadership_transfer_from.is_some()));
         if request.vote.leader_id.term == HANGING_TERM {
             std::future::pending::<()>().await;
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_rafttypes::{CommandBytes, Entry, Payload, TypeConfig};
+use drover_rafttypes::{CommandBytes, Entry, Payload, TypeConfig, Vote};
 use drover_transport::{GroupNetwork, Tuning};
 use futures::{StreamExt, stream};
 use openraft::errors::RPCError;
@@ -41,7 +41,7 @@ async fn network(from: &TestNode, address: &str) -> GroupNetwork {
     from.pool.raft_network(GROUP).new_client(2, &node).await
 }
 
-type Responses = Vec<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Responses = Vec<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 async fn run(network: &mut GroupNetwork, requests: Vec<AppendEntriesRequest<TypeConfig>>) -> Responses {
     network.stream_append(stream::iter(requests), option()).await.unwrap().collect().await
@@ -111,7 +111,10 @@ async fn a_conflict_ends_only_its_stream() {
     for _ in 0..3 {
         let responses = run(&mut network, (1..=20).map(|n| request(n, 10)).collect()).await;
         assert_eq!(responses.len(), 3);
-        assert!(matches!(&responses[2], Ok(Err(StreamAppendError::Conflict(at))) if at.index == 2), "{responses:?}");
+        assert!(
+            matches!(&responses[2], Ok(Err(AppendError::Conflict { log_id: at, .. })) if at.index == 2),
+            "{responses:?}"
+        );
     }
     assert_eq!(b.stats_of(a.id).protocol_errors, 0, "requests in flight are not protocol errors");
 }
@@ -204,7 +207,7 @@ async fn votes_pre_votes_and_transfers_reach_their_handlers() {
     candidate.committed = false;
     let mut call = VoteRequest::new(candidate, Some(log_id(3, 3)));
     assert!(!network.pre_vote(call.clone(), option()).await.unwrap().vote_granted, "a refusal is not a grant");
-    call.leadership_transfer = true;
+    call.leadership_transfer_from = Some(Vote::new_committed(call.vote.leader_id.term - 1, 2));
     assert!(network.vote(call, option()).await.unwrap().vote_granted);
     let transfer = TransferLeaderRequest::new(leader_vote(4), 2, None);
     let stopped = network.transfer_leader(transfer, option()).await.unwrap_err();
@@ -220,7 +223,7 @@ async fn an_unresponsive_replica_does_not_exhaust_the_call_limit() {
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
     let mut network = network(&a, &b.address).await;
     let call = |term| {
-        let candidate = drover_rafttypes::Vote { committed: false, ..leader_vote(term) };
+        let candidate = Vote { committed: false, ..leader_vote(term) };
         VoteRequest::new(candidate, None)
     };
     for _ in 0..3 {
