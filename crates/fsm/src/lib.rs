@@ -57,6 +57,7 @@ mod handle;
 mod join;
 mod machine;
 pub mod moving;
+mod omitted;
 mod ownership;
 mod read;
 mod released;

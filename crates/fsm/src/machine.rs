@@ -10,8 +10,8 @@ use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_keys::{GroupId, JobId};
 use drover_mvcc::{CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
-use futures::{FutureExt, Stream, StreamExt};
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
+use openraft::storage::{RaftLogReader, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::watch;
 
@@ -27,6 +27,7 @@ use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
 use crate::group_dir::{GroupDir, StoreHome, TABLES};
 use crate::handle::{FsmHandle, Shared, blocking, gc_rules};
+use crate::omitted::OmittedCommands;
 use crate::ownership::log_writes;
 use crate::state::GroupState;
 
@@ -41,6 +42,7 @@ const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
 /// only writes to memory and does not sync. A long batch runs on a blocking thread, so that it delays no heartbeat.
 pub struct FsmStateMachine {
     shared: Arc<Shared>,
+    omitted: OmittedCommands,
 }
 
 impl FsmStateMachine {
@@ -65,7 +67,12 @@ impl FsmStateMachine {
             failure: watch::Sender::new(None),
             cell: StateCell::new(current),
         });
-        Ok((Self { shared: Arc::clone(&shared) }, FsmHandle { shared }))
+        Ok((Self { shared: Arc::clone(&shared), omitted: OmittedCommands::default() }, FsmHandle { shared }))
+    }
+
+    /// Makes apply read an entry from `log` if it arrives with an empty command.
+    pub fn read_omitted_commands_from(&mut self, log: impl RaftLogReader<TypeConfig> + Clone) {
+        self.omitted = OmittedCommands::in_log(log);
     }
 
     /// Applies one batch of entries and replies to their proposers.
@@ -109,7 +116,7 @@ impl FsmStateMachine {
     }
 
     /// Applies entries in batches until the stream ends.
-    async fn apply_all<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply_all<S>(&self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
@@ -213,7 +220,10 @@ impl RaftStateMachine<TypeConfig> for FsmStateMachine {
     where
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
-        let applied = self.apply_all(entries).await;
+        let omitted = &self.omitted;
+        let whole =
+            entries.and_then(|(entry, responder)| async move { Ok((omitted.restore(entry).await?, responder)) });
+        let applied = self.apply_all(std::pin::pin!(whole)).await;
         self.shared.report_if_failed(applied)
     }
 

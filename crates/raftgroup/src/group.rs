@@ -123,6 +123,8 @@ impl Group {
         let (sending, streams) = (parts.network.sending(), parts.network.streams());
         let (contact, lease_check) = (parts.network.contact(), parts.network.lease_check.take());
         let log = parts.log.get_log_reader().await;
+        parts.log.omit_large_commands();
+        parts.state_machine.read_omitted_commands_from(log.clone());
         let raft = Raft::build(parts.node.0, config, parts.network, parts.log, parts.state_machine)
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;

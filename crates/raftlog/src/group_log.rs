@@ -33,6 +33,12 @@ impl GroupLog {
         self.reader.cell.id
     }
 
+    /// Bounds the memory of the entries that openraft reads ahead of apply: in readers created from now on,
+    /// `entries_stream` replaces large commands with empty ones. The state machine must read those entries itself.
+    pub fn omit_large_commands(&mut self) {
+        self.reader.omits_commands = true;
+    }
+
     /// Applies `change` and queues the work it returns under one lock, so the queue order matches the order of state
     /// changes.
     fn change(&self, change: impl FnOnce(&mut GroupState) -> Result<Option<Work>, LogError>) -> Result<(), LogError> {

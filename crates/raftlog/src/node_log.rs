@@ -110,7 +110,7 @@ impl NodeLog {
     pub fn group(&self, id: GroupId) -> GroupLog {
         let mut cells = self.shared.cells.lock();
         let cell = cells.entry(id).or_insert_with(|| new_cell(id, &Recovered::default(), &self.shared.options));
-        GroupLog::new(GroupLogReader { shared: self.shared.clone(), cell: cell.clone() })
+        GroupLog::new(GroupLogReader { shared: self.shared.clone(), cell: cell.clone(), omits_commands: false })
     }
 
     /// Sets whether the log frees the files of purged entries even within [`LogOptions::reclaim_bytes`]. Each call with

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
-use drover_rafttypes::{Entry, TypeConfig, Vote};
+use drover_rafttypes::{Entry, Payload, TypeConfig, Vote};
 use drover_seams::blocking;
 use futures::Stream;
 use openraft::OptionalSend;
@@ -16,11 +16,16 @@ use crate::group_state::GroupCell;
 use crate::node_log::Shared;
 use crate::stats::add;
 
+/// A command above this many bytes counts as large. The 2,048 entries that openraft reads ahead then hold 32 MiB at most.
+const LARGE_COMMAND: usize = 16 << 10;
+
 /// Reads one group's log and vote. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct GroupLogReader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) cell: Arc<GroupCell>,
+    /// See [`crate::GroupLog::omit_large_commands`].
+    pub(crate) omits_commands: bool,
 }
 
 /// The result of one read step under the group's state lock.
@@ -141,6 +146,14 @@ impl GroupLogReader {
     }
 }
 
+fn omit_large_command(entry: &mut Entry) {
+    if let Payload::Normal(command) = &mut entry.payload
+        && command.0.len() > LARGE_COMMAND
+    {
+        command.0 = bytes::Bytes::new();
+    }
+}
+
 /// Converts any range to the form `start..end`.
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
@@ -164,13 +177,16 @@ impl RaftLogReader<TypeConfig> for GroupLogReader {
         Ok(self.read(bounds(&range), usize::MAX).await?)
     }
 
-    /// Streams in chunks of [`crate::LogOptions::read_bytes`], so a log replayed at startup need not fit in memory.
+    /// Streams in chunks of [`crate::LogOptions::read_bytes`], so omitted commands are never all in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let chunks = futures::stream::try_unfold((self.clone(), bounds(&range)), |(reader, rest)| async move {
-            let chunk = reader.read(rest.clone(), reader.shared.options.read_bytes).await?;
+            let mut chunk = reader.read(rest.clone(), reader.shared.options.read_bytes).await?;
+            if reader.omits_commands {
+                chunk.iter_mut().for_each(omit_large_command);
+            }
             let Some(last) = chunk.last() else { return Ok::<_, io::Error>(None) };
             let rest = last.log_id.index + 1..rest.end;
             Ok(Some((futures::stream::iter(chunk.into_iter().map(Ok)), (reader, rest))))
