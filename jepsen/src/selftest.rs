@@ -101,7 +101,7 @@ const PLANNED: Mutant = Mutant {
 /// test and the others mask it. The first row is the exception: it disables all read validation together.
 ///
 /// - Mutants without a probe depend on chance, and some probes depend on timing. A starved machine can miss
-///   `OwnerGate`, `TxnRefreshAtCommitTimestamp` and `LateAnswersAreOld`. It can also fail the control runs of
+///   `OwnerGate` and `TxnRefreshAtCommitTimestamp`. It can also fail the control runs of
 ///   `JobsDisjoint` (moves need longer pauses), `WritersTakeTurns` (throttling starts too late) and
 ///   `CaughtUpBeforeFence` (commits are slower than the copy).
 /// - The eleven guards from `AbsentVersion` on reject what no correct node does, so their probes inject a bug.
@@ -255,14 +255,6 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 45, ..PROBED },
     Mutant { guards: "DestroyOnlyDropped", probes: &["just-added"], expected: "wrong-answer", tries: 3, ..PROBED },
     Mutant { guards: "GoneStaysGone", probes: &["just-removed"], expected: "wrong-answer", tries: 3, ..PROBED },
-    Mutant {
-        guards: "StoredVoteLeadsNothing",
-        workload: Kind::Register,
-        nemeses: &[Fault::Kill],
-        targets: &["all"],
-        expected: "led-twice",
-        ..BASE
-    },
     Mutant { guards: "UnboundedIsAbove", expected: "unserved", ..BASE },
     Mutant { guards: "CaughtUpBeforeFence", probes: &["left-behind"], expected: "wrong-answer", ..PROBED },
     Mutant {
@@ -282,23 +274,6 @@ pub const MUTANTS: &[Mutant] = &[
         probes: &["dead-rows"],
         settings: &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s"],
         time_s: 25,
-        ..PROBED
-    },
-    Mutant {
-        guards: "SilentAfterRestart",
-        probes: &["old-leader"],
-        settings: &["raft.election_min_ms=200ms", "raft.election_max_ms=4s", "raft.lease_margin_ms=400ms"],
-        time_s: 25,
-        ..PROBED
-    },
-    Mutant {
-        guards: "LateAnswersAreOld",
-        probes: &["late-answers"],
-        settings: &["raft.election_min_ms=200ms", "raft.election_max_ms=1200ms"],
-        // Proxies deliver held data as soon as the link heals, without waiting for a retransmission.
-        net: Some("loopback"),
-        time_s: 45,
-        tries: 3,
         ..PROBED
     },
     Mutant {
@@ -376,17 +351,6 @@ pub const MUTANTS: &[Mutant] = &[
         nemeses: &[Fault::Leader, Fault::Leader],
         settings: &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s", "storage.flush_interval_ms=300ms"],
         time_s: 20,
-        ..BASE
-    },
-    Mutant {
-        guards: "SilentAfterRestart,NoLeaderResume",
-        masking: "SilentAfterRestart",
-        expected: "stuck",
-        workload: Kind::Register,
-        nemeses: &[Fault::Kill],
-        targets: &["all"],
-        settings: &["raft.election_min_ms=2s", "raft.election_max_ms=4s"],
-        time_s: 25,
         ..BASE
     },
     Mutant { guards: "FinishingIsExempt", workload: Kind::Bank, ..BASE },
@@ -678,6 +642,8 @@ mod tests {
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
     const WITHOUT_MUTANT: &[Guard] = &[
+        // No probe restarts a voter with shorter timers while an isolated leader holds its lease.
+        Guard::SilentAfterRestart,
         // No mutant uses an old release, a revert, or more of a port than S3's conditions.
         Guard::PeerVersionChecked,
         Guard::BodyVerified,

@@ -233,9 +233,6 @@ guards! {
     /// H2: a read would check the pending writes of one term but accept a leadership proof from a later term.
     ProofOfThisTerm:
         "drover-raftgroup::integration" "reads_and_writes::a_proof_of_another_leadership_does_not_count";
-    /// H2: a late response would renew the lease of a leader that has since been replaced.
-    LateAnswersAreOld:
-        "drover-transport::integration" "raft::late_responses_do_not_renew_a_partitioned_leaders_lease";
     /// H43: a leader would trust its lease for the full duration, although its voters' clocks may run faster.
     LeaseMargin:
         "drover-raftgroup" "options::tests::the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension",
@@ -247,15 +244,9 @@ guards! {
     SuspendWatch:
         "drover-raftgroup" "options::tests::the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension",
         "drover-raftgroup::integration" "leases::a_read_after_a_suspension_contacts_a_quorum";
-    /// H43: a restarted voter would vote during a lease that it granted before the restart.
+    /// H43: a voter that restarts with shorter timers would vote during a lease that it granted before.
     SilentAfterRestart:
-        "drover-raftgroup::integration" "leases::a_voter_that_restarts_does_not_break_the_lease_it_gave";
-    /// H43: a restarted leader would resume its term without that term's pending writes.
-    NoLeaderResume:
-        "drover-raftgroup::integration" "leases::a_leader_that_restarts_wins_a_new_term_before_it_leads";
-    /// H43: a restarted leader would treat its stored vote as current leadership.
-    StoredVoteLeadsNothing:
-        "drover-raftgroup::integration" "leases::a_leader_that_restarts_wins_a_new_term_before_it_leads";
+        "drover-raftgroup::integration" "leases::a_voter_that_restarts_with_shorter_timers_does_not_break_the_lease_it_gave";
     /// H43: a replica that lost its votes would vote a second time in a term.
     VotesNotLost:
         "drover-raftgroup::integration" "reads_and_writes::a_replica_that_lost_its_log_and_votes_does_not_open";

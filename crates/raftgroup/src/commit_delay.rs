@@ -3,10 +3,8 @@
 //! openraft announces each commit in a message of its own unless an entry is ready, which doubles the messages of a
 //! write. Clients wait only for the leader's apply, so the announcement can wait briefly. Entries are never delayed.
 //!
-//! The announcement also waits until the follower has acknowledged the last entry. openraft cannot tell the two
-//! responses apart, so the transport would withhold the first until the second arrives, and delay that entry's commit.
-//! Dropping the announcement is no remedy, because openraft dates the lease from when it creates a request.
-//! One can still slip out between the append of an entry and its release to the streams, which costs only time.
+//! The announcement also waits until the follower has acknowledged the last entry. On a long link, one announcement
+//! then covers all the entries that were in flight.
 
 use std::sync::OnceLock;
 use std::time::Duration;

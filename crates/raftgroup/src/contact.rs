@@ -80,37 +80,28 @@ impl Contact {
 impl Group {
     /// Triggers heartbeats whenever this replica leads, until it stops or is dropped.
     pub(crate) fn start_heartbeats(self: &Arc<Self>) {
-        let (group, mut metrics) = (Arc::downgrade(self), self.raft.server_metrics());
+        let (group, metrics) = (Arc::downgrade(self), self.raft.server_metrics());
         let interval = Duration::from_millis(self.options.heartbeat_ms);
         tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
+            let mut leading = None;
+            // Poll, because a follower's metrics change with every message from its leader.
             loop {
+                tokio::time::sleep(interval).await;
+                let Some(group) = group.upgrade() else { return };
                 let (state, vote) = {
-                    let seen = metrics.borrow_and_update();
+                    let seen = metrics.borrow_watched();
                     (seen.state, seen.vote)
                 };
                 if state != ServerState::Leader {
-                    if metrics.changed().await.is_err() {
-                        return;
-                    }
+                    group.contact.probing.store(false, Ordering::Relaxed);
                     continue;
                 }
-                let elected = Instant::now();
-                loop {
-                    tokio::time::sleep(interval).await;
-                    let Some(group) = group.upgrade() else { return };
-                    let leads = {
-                        let seen = metrics.borrow_watched();
-                        (seen.state, seen.vote) == (state, vote)
-                    };
-                    if !leads {
-                        group.contact.probing.store(false, Ordering::Relaxed);
-                        break;
-                    }
-                    group.check_quorum(elected);
-                    group.measure_round_trip();
-                    if group.raft.trigger().heartbeat().await.is_err() {
-                        return;
-                    }
+                leading.take_if(|(led, _)| *led != vote);
+                let (_, elected) = *leading.get_or_insert((vote, Instant::now()));
+                group.check_quorum(elected);
+                group.measure_round_trip();
+                if group.raft.trigger().heartbeat().await.is_err() {
+                    return;
                 }
             }
         }));

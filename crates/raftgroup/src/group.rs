@@ -88,8 +88,7 @@ pub struct Group {
     proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
     lease_check: Option<LeaseCheck>,
-    /// The term of the last vote before this start; `None` if the replica had neither voted nor logged anything.
-    history: Option<u64>,
+    has_history: bool,
     /// Term that this replica leads in, set after `leadership`.
     led: watch::Sender<Option<u64>>,
     /// Tracks leadership changes until it is dropped.
@@ -114,9 +113,9 @@ impl Group {
     async fn open_now(mut parts: GroupParts) -> Result<Arc<Self>, OpenError> {
         use openraft::storage::RaftLogStorage;
         let config = Arc::new(raft_config(parts.group, &parts.options)?);
-        let history = history(&mut parts.log).await.map_err(OpenError::Log)?;
+        let has_history = has_history(&mut parts.log).await.map_err(OpenError::Log)?;
         let applied = parts.fsm.applied_log_id().borrow().map_or(0, |log_id| log_id.index);
-        if history.is_none() && applied > 0 && guards::on(Guard::VotesNotLost) {
+        if !has_history && applied > 0 && guards::on(Guard::VotesNotLost) {
             return Err(OpenError::LogMissing { applied });
         }
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
@@ -169,7 +168,7 @@ impl Group {
             proofs: SharedProof::new(),
             suspend,
             lease_check,
-            history,
+            has_history,
             led: watch::Sender::new(None),
             watch: Mutex::new(None),
             last_leader_message: Mutex::new(None),
@@ -180,29 +179,23 @@ impl Group {
 
     /// Starts participating in the group, and returns once the replica does.
     ///
-    /// A restarted voter has forgotten any lease that it granted, so a replica with a history first stays silent for a
-    /// lease plus the margin. The caller must not deliver messages to the replica before this returns.
+    /// A restarted voter may have granted a lease. openraft honours it for `election_max_ms` from the moment that it
+    /// runs, so a replica with a history first waits for the rest of [`GroupOptions::silence_after_restart`]. The caller
+    /// must not deliver messages to the replica before this returns.
     pub async fn run(self: &Arc<Self>) {
-        if self.has_history() && guards::on(Guard::SilentAfterRestart) {
-            tokio::time::sleep(self.options.silence_after_restart()).await;
+        if self.has_history && guards::on(Guard::SilentAfterRestart) {
+            let honoured = Duration::from_millis(self.options.election_max_ms);
+            tokio::time::sleep(self.options.silence_after_restart() - honoured).await;
         }
         let (began, ended) = (Arc::clone(&self.leadership), Arc::clone(&self.leadership));
         let (led, left) = (self.led.clone(), self.led.clone());
         let (group, load_window) = (self.id, self.options.load_window);
-        // A restarted leader's stored vote still names it as leader, but it must not lead until it wins a new term.
-        let before_start = self.history;
         self.raft.run();
         self.start_heartbeats();
-        // Raft awaits the end of one leadership before the start of the next, so both callbacks must do all their work
-        // inside the futures that they return.
         let watch = self.raft.on_leader_change(
             move |leader| {
                 let (began, led) = (Arc::clone(&began), led.clone());
                 async move {
-                    let is_stored = before_start.is_some_and(|term| leader.term <= term);
-                    if is_stored && guards::on(Guard::StoredVoteLeadsNothing) {
-                        return;
-                    }
                     tracing::info!(%group, term = leader.term, "this replica leads the group");
                     // A request admitted under the old leadership must see it end before it can see the new one.
                     if let Some(before) = began.swap(None) {
@@ -242,7 +235,7 @@ impl Group {
 
     /// Whether the replica had voted or logged anything before this start.
     pub fn has_history(&self) -> bool {
-        self.history.is_some()
+        self.has_history
     }
 
     /// The group's id.
@@ -530,12 +523,12 @@ pub enum OpenError {
     Raft(String),
 }
 
-/// The term of the last vote, or `None` if the log has neither vote nor entries.
-async fn history(log: &mut GroupLog) -> std::io::Result<Option<u64>> {
+/// Whether the log has a vote or an entry.
+async fn has_history(log: &mut GroupLog) -> std::io::Result<bool> {
     use openraft::storage::{RaftLogReader, RaftLogStorage};
     let state = log.get_log_state().await?;
     let vote = log.get_log_reader().await.read_vote().await?;
-    Ok(vote.map(|vote| vote.leader_id.term).or_else(|| state.last_log_id.map(|log_id| *log_id.leader_id)))
+    Ok(vote.is_some() || state.last_log_id.is_some())
 }
 
 /// Maximum number of commit notifications waiting for apply.
@@ -553,8 +546,8 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         election_timeout_min: options.election_min_ms,
         election_timeout_max: options.election_max_ms,
         enable_pre_vote: Some(true),
-        // A restarted leader has lost its registry of pending writes, so it must win a new term.
-        enable_leader_restore: Some(!guards::on(Guard::NoLeaderResume)),
+        // A restarted leader would otherwise campaign at once, without a pre-vote and even while it holds back.
+        enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
         // The log is purged by `Group::purge`.
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -13,7 +13,7 @@
 //!   entry, or it is certain that nothing was or will be proposed.
 //! - Entries whose timestamps this leader requested are in the log in timestamp order.
 //! - No in-memory state outlives the leadership that created it. A proof for another term is invalid.
-//! - A replica with a history stays silent for a lease plus the margin after it starts, and a restarted leader does not
+//! - A restarted follower helps to elect no other leader for a lease plus the margin, and a restarted leader does not
 //!   resume its term.
 //! - A leader without a quorum or with a stalled disk sends no heartbeats, so it cannot prevent an election.
 //! - Membership changes only towards the current catalog, one voter at a time.

@@ -21,7 +21,7 @@ pub struct GroupOptions {
     /// See `election_min_ms`.
     pub election_max_ms: u64,
     /// Margin for clock rate drift, in milliseconds. The leader's lease is this much shorter than the voters' promise,
-    /// and a restarted voter stays silent this much longer.
+    /// and a restarted voter waits this much longer before it votes.
     pub lease_margin_ms: u64,
     /// The largest `election_max_ms` under which this replica may have granted a lease before this start. Matters only
     /// if it exceeds the current value.
@@ -95,8 +95,8 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// How long a replica with a history stays silent after it starts, because it has forgotten any lease that it
-    /// granted.
+    /// How long a replica with a history helps to elect no other leader after it starts, because it may have granted a
+    /// lease.
     pub fn silence_after_restart(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.max(self.promised_ms).saturating_add(self.lease_margin_ms))
     }

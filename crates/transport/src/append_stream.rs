@@ -1,18 +1,14 @@
 //! The sending side of one replication stream.
 //!
-//! Requests are pipelined, with a limit on their number per stream and on their bytes per peer. The stream polls its
-//! first request before it gets a connection: openraft's backoff sleeps inside the request stream, so a stream that
-//! failed without polling it would be retried in a tight loop.
+//! Requests are pipelined, with a limit on their number per stream and on their bytes per peer.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::Version;
-use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, ReplicaId};
-use drover_rafttypes::{LogId, TypeConfig};
+use drover_rafttypes::TypeConfig;
 use drover_wire::proto::v1;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -74,20 +70,16 @@ pub(crate) fn stream_append<S>(
     to: (GroupId, ReplicaId),
     floor: VersionFloor,
     tuning: Tuning,
-    mut requests: S,
+    requests: S,
     connect: Duration,
 ) -> BoxStream<'static, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let start = async move {
-        let Some(first) = requests.next().await else { return stream::empty().boxed() };
         match Flow::open(peer, to, floor, tuning, requests, connect).await {
             Err(error) => stream::once(async { Err(error) }).boxed(),
-            Ok(mut flow) => {
-                flow.enqueue(first);
-                stream::unfold(Some(flow), |flow| async move { flow?.next().await }).boxed()
-            }
+            Ok(flow) => stream::unfold(Some(flow), |flow| async move { flow?.next().await }).boxed(),
         }
     };
     stream::once(start).flatten().boxed()
@@ -149,11 +141,11 @@ where
             let oldest = self.in_flight.front().map(|request| request.since);
             tokio::select! {
                 biased;
-                response = self.stream.response() => match self.handle_response(response) {
-                    ControlFlow::Continue(Some(acknowledged)) => return Some((Ok(Ok(acknowledged)), Some(self))),
-                    ControlFlow::Continue(None) => {}
-                    ControlFlow::Break(last) => return Some((last, None)),
-                },
+                response = self.stream.response() => {
+                    let item = self.handle_response(response);
+                    let continues = matches!(item, Ok(Ok(_)));
+                    return Some((item, continues.then_some(self)));
+                }
                 () = tokio::time::sleep_until(oldest.unwrap_or_else(Instant::now) + stall(&self.tuning)),
                     if oldest.is_some() => return Some((Err(unreachable("an append timed out")), None)),
                 capacity = wait(&mut self.reserving), if self.reserving.is_some() => {
@@ -200,33 +192,13 @@ where
         }
     }
 
-    /// Handles the response to the oldest request. If the stream continues, returns the peer's matched log id, or
-    /// `None` if the next response will acknowledge the same id.
-    fn handle_response(&mut self, response: Option<v1::AppendResponse>) -> ControlFlow<Item, Option<Option<LogId>>> {
-        let Some(response) = response else { return ControlFlow::Break(Err(lost())) };
+    /// Handles the response to the oldest request.
+    fn handle_response(&mut self, response: Option<v1::AppendResponse>) -> Item {
+        let response = response.ok_or_else(lost)?;
         let Some(request) = self.in_flight.pop_front() else {
-            return ControlFlow::Break(Err(refused(&MessageError::Remote(response.error))));
+            return Err(refused(&MessageError::Remote(response.error)));
         };
-        match decode_stream_result(&response, request.span) {
-            Ok(Ok(acknowledged)) if self.next_request_ends_at(acknowledged) && guards::on(Guard::LateAnswersAreOld) => {
-                ControlFlow::Continue(None)
-            }
-            Ok(Ok(acknowledged)) => ControlFlow::Continue(Some(acknowledged)),
-            Ok(Err(refusal)) => ControlFlow::Break(Ok(Err(refusal.into()))),
-            Err(error) => ControlFlow::Break(Err(refused(&error))),
-        }
-    }
-
-    /// Whether the next request ends at the log id that this response acknowledges, as a request that only carries the
-    /// commit index does.
-    ///
-    /// openraft matches responses by log id alone. It would count this response for the next request too, and start the
-    /// lease when that request was created. After a partition, delayed responses from two followers could then renew
-    /// the lease of a deposed leader.
-    fn next_request_ends_at(&self, acknowledged: Option<LogId>) -> bool {
-        let in_flight = self.in_flight.front().map(|request| request.span);
-        let next = in_flight.or_else(|| self.outgoing.front().map(|request| request.span));
-        next.is_some_and(|next| next.last <= acknowledged)
+        Ok(decode_stream_result(&response, request.span).map_err(|error| refused(&error))?.map_err(Into::into))
     }
 }
 

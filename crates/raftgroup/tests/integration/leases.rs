@@ -23,6 +23,19 @@ fn ms(ms: u64) -> Duration {
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_restarts_does_not_break_the_lease_it_gave() {
+    assert_the_lease_survives_a_restart_with(long_timeouts()).await;
+}
+
+/// openraft knows only the current timers.
+///
+/// Hazard H43.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_that_restarts_with_shorter_timers_does_not_break_the_lease_it_gave() {
+    let promised_ms = long_timeouts().election_max_ms;
+    assert_the_lease_survives_a_restart_with(GroupOptions { promised_ms, ..GroupOptions::default() }).await;
+}
+
+async fn assert_the_lease_survives_a_restart_with(options: GroupOptions) {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [old, voter, other] = cluster.roles();
@@ -34,6 +47,7 @@ async fn a_voter_that_restarts_does_not_break_the_lease_it_gave() {
 
     cluster.stop(voter).await;
     cluster.cut(old, voter);
+    cluster.options = GroupOptions { housekeeping_interval: cluster.options.housekeeping_interval, ..options };
     cluster.start(voter).await;
     cluster.elected(other, &[other, voter], "k", "new").await;
     let mut stale = 0;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_rafttypes::Node;
-use drover_rafttypes::{CommandBytes, TypeConfig};
+use drover_rafttypes::{CommandBytes, TypeConfig, Vote};
 use drover_transport::Tuning;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
@@ -165,6 +165,38 @@ async fn a_node_that_is_cut_off_keeps_its_term_and_catches_up_when_it_is_back() 
     }
     eventually("the node has caught up", || isolated.machine.commands() == leader.machine.commands()).await;
     assert_eq!(leader.leader(), Some(leader.node.id.0), "the leader is unchanged");
+}
+
+/// The stream fails before it polls its first request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_to_a_dead_peer_is_not_retried_in_a_tight_loop() {
+    let replicas = group().await;
+    let leader = leader_of(&replicas);
+    let dead = replicas.iter().find(|replica| replica.node.id != leader.node.id).unwrap().node.id;
+    let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    leader.node.pool.set_address(dead, &nowhere);
+    let began = std::time::Instant::now();
+    leader.write("one".into()).await;
+    eventually("the leader has retried", || leader.node.stats_of(dead).calls_not_sent >= 30).await;
+    assert!(began.elapsed() > Duration::from_millis(500), "30 attempts took {:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_transfer_by_the_current_leader_overrides_its_lease() {
+    let replicas = group().await;
+    let leader = leader_of(&replicas);
+    leader.write("one".into()).await;
+    let others: Vec<&Replica> = replicas.iter().filter(|replica| replica.node.id != leader.node.id).collect();
+    let (candidate, voter, term) = (&others[0].node, &others[1].node, leader.term());
+    let mut network =
+        candidate.pool.raft_network(GROUP).new_client(voter.id.0, &Node::new(&voter.address, REPLICA)).await;
+    let last = Some(crate::endpoint::log_id(term, 1_000));
+    for (authorizing_term, is_granted) in [(term + 1, false), (term, true)] {
+        let mut request = VoteRequest::new(Vote::new(authorizing_term + 1, candidate.id.0), last);
+        request.leadership_transfer_from = Some(Vote::new_committed(authorizing_term, leader.node.id.0));
+        let response = network.vote(request, RPCOption::new(Duration::from_secs(30))).await.unwrap();
+        assert_eq!(response.vote_granted, is_granted, "{response}");
+    }
 }
 
 /// Both followers' responses to the last entry arrive long after a new leader took over. The first response commits the

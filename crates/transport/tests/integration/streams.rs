@@ -133,22 +133,6 @@ async fn a_lost_connection_ends_the_stream_with_an_error() {
 }
 
 #[tokio::test]
-async fn a_stream_to_a_dead_peer_polls_its_input_before_it_fails() {
-    let a = TestNode::start(1).await;
-    let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mut network = network(&a, &dead).await;
-    let (calls, mut polled) = tokio::sync::mpsc::unbounded_channel();
-    let requests = stream::iter(1..=3).map(move |n| {
-        calls.send(n).unwrap();
-        request(n, 10)
-    });
-    let responses: Responses = network.stream_append(requests, option()).await.unwrap().collect().await;
-    assert!(matches!(&responses[..], [Err(RPCError::Unreachable(_))]), "{responses:?}");
-    assert_eq!(polled.try_recv(), Ok(1));
-    assert!(polled.try_recv().is_err(), "only the first request is polled");
-}
-
-#[tokio::test]
 async fn a_removed_peer_ends_its_streams_and_a_new_address_brings_it_back() {
     let (a, b, _) = pair(Appends::AfterAll(2), tuning()).await;
     let mut network = network(&a, &b.address).await;

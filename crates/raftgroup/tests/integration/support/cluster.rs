@@ -159,7 +159,8 @@ struct Replica {
 pub struct Cluster {
     pub script: Arc<Script>,
     dir: PathBuf,
-    options: GroupOptions,
+    /// The options of replicas that start from now on.
+    pub options: GroupOptions,
     links: Arc<Links>,
     replicas: BTreeMap<u64, Replica>,
     /// Total simulated suspension time, in milliseconds.

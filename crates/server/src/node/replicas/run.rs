@@ -139,15 +139,15 @@ impl Replicas {
 
     /// Stops this replica, and no other, if Raft exits after a log or apply failure or a read finds corruption.
     async fn watch(&self, group: &Arc<Group>, stop: &CancellationToken) {
-        // The full metrics change with every entry. The server metrics rarely do, and close when Raft exits.
-        let (metrics, mut server) = (group.raft().metrics(), group.raft().server_metrics());
+        // The metrics change with every entry. The vote rarely does, and its watch closes when Raft exits.
+        let (metrics, mut vote) = (group.raft().metrics(), group.raft().watch_vote_progress());
         let mut store = group.fsm().failure();
         loop {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
                 Ok(()) => tokio::select! {
                     () = stop.cancelled() => return,
-                    changed = server.changed() => match changed {
+                    changed = vote.changed() => match changed {
                         Ok(()) => continue,
                         Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
                         Err(_) => "its Raft task exited".to_owned(),
