@@ -10,7 +10,7 @@ use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_keys::{GroupId, JobId};
 use drover_mvcc::{CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
-use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{RaftLogReader, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::watch;
@@ -220,10 +220,7 @@ impl RaftStateMachine<TypeConfig> for FsmStateMachine {
     where
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
-        let omitted = &self.omitted;
-        let whole =
-            entries.and_then(|(entry, responder)| async move { Ok((omitted.restore(entry).await?, responder)) });
-        let applied = self.apply_all(std::pin::pin!(whole)).await;
+        let applied = self.apply_all(std::pin::pin!(self.omitted.restore(entries))).await;
         self.shared.report_if_failed(applied)
     }
 

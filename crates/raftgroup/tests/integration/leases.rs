@@ -221,6 +221,27 @@ async fn a_replica_with_stalled_apply_still_appends_entries() {
     cluster.close().await;
 }
 
+/// The log omits large commands from the entries that wait for apply.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_of_large_and_small_entries_is_applied_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let [leader, follower, _] = cluster.roles();
+    let value = |n: usize| format!("{n:03}").repeat(if n.is_multiple_of(3) { 1 } else { 10_000 });
+    cluster.cut(leader, follower);
+    for n in 0..100 {
+        cluster.put(leader, &n.to_string(), &value(n)).await.unwrap();
+    }
+    cluster.heal();
+    cluster.caught_up(leader).await;
+    cluster.group(leader).transfer_leader(drover_keys::NodeId(follower), soon()).await.unwrap();
+    cluster.written_by_leader(&[follower], "led", "").await;
+    for n in 0..100 {
+        assert_eq!(cluster.get(follower, &n.to_string(), ms(5_000)).await.unwrap(), Some(value(n)));
+    }
+    cluster.close().await;
+}
+
 fn assert_not_leader(error: &Error) {
     assert_eq!(reason(error), (Reason::NotLeader, false), "{error}");
     assert!(error.is_transient(), "{error}");

@@ -5,6 +5,7 @@
 mod crash;
 mod damage;
 mod model;
+mod omitted;
 mod openraft_suite;
 mod support;
 mod syncs;
