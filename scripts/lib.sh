@@ -122,7 +122,8 @@ conda_install() {
 # programs go to DIRECTORY/debug, apart from those of the tests.
 #   cargo_quick DIRECTORY [options of cargo build]
 cargo_quick() {
-    CARGO_BUILD_BUILD_DIR="$(target_dir)" \
+    # rustc allocates with jemalloc, and takes about 5% less CPU time on huge pages.
+    MALLOC_CONF="${MALLOC_CONF-thp:always,metadata_thp:always}" CARGO_BUILD_BUILD_DIR="$(target_dir)" \
         cargo build --locked --profile test --config 'profile.test.inherits="quick"' --target-dir "$@"
 }
 
