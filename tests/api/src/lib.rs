@@ -1,10 +1,20 @@
 //! The Rust API of the releases since 0.3. Nothing here runs: the crate stops compiling if a released item changes.
 //!
 //! `record.py` wrote each `release-*/` from its rustdoc output, one file per crate. Never edit those files to make
-//! them compile. They name every public path, method, field and variant, except for test tooling and generated protobuf
-//! code. For the crates that applications call, they also pin types, common traits, and that futures are `Send`.
+//! them compile, except to follow a change in openraft's own types. They omit test tooling, and the contents of
+//! generated protobuf code, which the descriptor sets pin.
+//!
+//! - From 0.5, they pin all that `docs/using/rust.md` promises: paths, signatures, field types, struct literals,
+//!   exhaustive matches, trait implementations, the required members of traits, and that non-generic futures are `Send`.
+//!   A field of an internal type has the type `_`.
+//! - Those of 0.3 and 0.4 name every export, but pin the types of only seven crates. `promise.py` reads them to tell
+//!   promised exports from internal ones.
+//!
+//! All pins are unreachable, so the compiler checks them and generates no code.
 
 #![allow(unused, irrefutable_let_patterns, clippy::all, reason = "generated, and checked by the compiler alone")]
+
+mod settings;
 
 /// Names a type's methods and constants.
 macro_rules! members {
@@ -19,7 +29,8 @@ macro_rules! named {
     };
 }
 
-/// Like `named!`, with the fields' types. Additions are allowed only after `; ..` or `; _`.
+/// Like `named!`, with the fields' types. Additions are allowed only after `; ..` or `; _`. A pattern without `..`
+/// compiles exactly when a literal with the same fields does.
 macro_rules! typed {
     ($value:expr, $type:ident { $($field:tt: $field_type:ty),* $(; $rest:tt)? }) => {
         let $type { $($field: _,)* $($rest)? } = $value;
@@ -39,6 +50,13 @@ macro_rules! typed {
 
 macro_rules! implements {
     ($type:ty: $($trait:path),*) => {{ fn f() where $($type: $trait),* {} }};
+}
+
+/// Requires two types to be identical.
+macro_rules! same {
+    ($left:ty, $right:ty) => {
+        let _: std::marker::PhantomData<*mut $left> = std::marker::PhantomData::<*mut $right>;
+    };
 }
 
 fn any<T>() -> T {
@@ -63,6 +81,13 @@ release! {
 
 release! {
     "0.4":
+    adapter aws awsclient backup bench ca catalog client config coordinator datadir dynamodb dynamotypes etcd etcdtypes
+    front fsm hlc journal keys kv lua metrics migrator mvcc oracle planner raftgroup raftlog rafttypes records recovery
+    redis report resp seams server socket sqs tls transport txn wire
+}
+
+release! {
+    "0.5":
     adapter aws awsclient backup bench ca catalog client config coordinator datadir dynamodb dynamotypes etcd etcdtypes
     front fsm hlc journal keys kv lua metrics migrator mvcc oracle planner raftgroup raftlog rafttypes records recovery
     redis report resp seams server socket sqs tls transport txn wire
