@@ -16,7 +16,7 @@ use drover_wire::proto::v1::{ExportRangeVersionsRequest, ExportRangeVersionsResp
     SnapshotProgress, WriteTableRequest, WriteTableResponse};
 use drover_wire::proto::v1::internal_server::{Internal};
 use futures::stream::{BoxStream, Stream};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Display};
@@ -135,7 +135,7 @@ typed!(any::<PeerStatsSnapshot>(), PeerStatsSnapshot { frames_sent: u64, message
 { fn f<This>(a: &This, b: BoxStream<'static, AppendEntriesRequest<TypeConfig>>) -> BoxStream<'static,
     Result<StreamAppendResult<TypeConfig>, EndpointError>> where This: RaftEndpoint { This::stream_append(a, b) } }
 { fn f<'life0, 'async_trait, This>(a: &'life0 This, b: AppendEntriesRequest<TypeConfig>) -> Pin<Box<dyn Future<Output =
-    Result<AppendEntriesResponse<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:
+    Result<StreamAppendResult<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:
     'async_trait, 'life0: 'async_trait { This::append(a, b) } }
 { fn f<'life0, 'async_trait, This>(a: &'life0 This, b: VoteRequest<TypeConfig>) -> Pin<Box<dyn Future<Output =
     Result<VoteResponse<TypeConfig>, EndpointError>> + Send + 'async_trait>> where This: RaftEndpoint, This:
@@ -153,7 +153,7 @@ let _: &dyn RaftEndpoint;
 { struct Implementor<This>(This); impl<This> RaftEndpoint for Implementor<This> where Self: Send + Sync + 'static { fn
     stream_append(self: &Self, _: BoxStream<'static, AppendEntriesRequest<TypeConfig>>) -> BoxStream<'static,
     Result<StreamAppendResult<TypeConfig>, EndpointError>> { any() } fn append<'life0, 'async_trait>(self: &'life0 Self,
-    _: AppendEntriesRequest<TypeConfig>) -> Pin<Box<dyn Future<Output = Result<AppendEntriesResponse<TypeConfig>,
+    _: AppendEntriesRequest<TypeConfig>) -> Pin<Box<dyn Future<Output = Result<StreamAppendResult<TypeConfig>,
     EndpointError>> + Send + 'async_trait>> where Self: 'async_trait, 'life0: 'async_trait { any() } fn vote<'life0,
     'async_trait>(self: &'life0 Self, _: VoteRequest<TypeConfig>) -> Pin<Box<dyn Future<Output =
     Result<VoteResponse<TypeConfig>, EndpointError>> + Send + 'async_trait>> where Self: 'async_trait, 'life0:
