@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::cost::Stopwatch;
 use crate::job::{Committed, Pipeline};
-use crate::large::LONGEST;
+use crate::large::MAX_LARGE_TIME;
 use crate::queue::{Keys, Ready};
 use crate::wait::Woken;
 use crate::{Result, Store, Txn};
@@ -118,7 +118,9 @@ impl Batch {
         let is_late = self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now);
         if is_late && ((self.needs_large && self.large.is_none()) || self.store.has_large().await) {
             let extended = now + self.store.attachment().default_timeout();
-            self.pipelines.iter_mut().for_each(|pipeline| pipeline.deadline = extended.min(pipeline.arrived + LONGEST));
+            self.pipelines
+                .iter_mut()
+                .for_each(|pipeline| pipeline.deadline = extended.min(pipeline.arrived + MAX_LARGE_TIME));
         }
         while self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now || pipeline.is_withdrawn()) {
             let late = self.pipelines.pop_front().expect("there is a first pipeline");
@@ -130,7 +132,8 @@ impl Batch {
     }
 
     async fn become_large(&mut self) -> Result<()> {
-        let large = tokio::time::timeout_at(self.pipelines[0].arrived + LONGEST, self.store.attachment().large());
+        let large =
+            tokio::time::timeout_at(self.pipelines[0].arrived + MAX_LARGE_TIME, self.store.attachment().large());
         let large = self.large.insert(Arc::new(large.await.map_err(|_| timed_out())??));
         let expiring = std::mem::take(&mut self.expiring);
         if large.may_delay_others() && !expiring.is_empty() {
@@ -162,18 +165,19 @@ impl Batch {
     async fn run(&mut self, id: TxnId) {
         let started = Instant::now();
         let max_jobs = if self.needs_large { 1 } else { self.max_jobs };
-        let steps = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).take(max_jobs);
-        let jobs = steps.clone().count();
-        let declared = steps.flat_map(|step| step.writes.iter().chain(&step.reads)).cloned().collect();
-        let (begun, took) = (Txn::begin(&self.store, id, declared, jobs, self.large.clone()).await, started.elapsed());
-        self.pipelines.iter_mut().take(jobs).for_each(|pipeline| pipeline.cost.reads += took);
+        let jobs = self.pipelines.iter().flat_map(|pipeline| &pipeline.jobs).take(max_jobs);
+        let job_count = jobs.clone().count();
+        let declared = jobs.flat_map(|job| job.writes.iter().chain(&job.reads)).cloned().collect();
+        let (begun, took) =
+            (Txn::begin(&self.store, id, declared, job_count, self.large.clone()).await, started.elapsed());
+        self.pipelines.iter_mut().take(job_count).for_each(|pipeline| pipeline.cost.reads += took);
         let mut txn = match begun {
             Ok(txn) => txn,
             Err(error) if self.store.is_delayed_by_large(&error, started).await => return,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
         };
         let mut woken = Woken::new(&self.store);
-        let (jobs, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
+        let (job_count, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
         if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn)
             || woken.is_withdrawn()
             || self.needs_large != txn.is_large()
@@ -184,7 +188,7 @@ impl Batch {
         if self.conflicts > 0 || pipelines > 1 || txn.has_read_undeclared() {
             self.store.note_busy(&self.keys);
         }
-        let size = jobs + woken.count();
+        let size = job_count + woken.count();
         let committing = Instant::now();
         let (committed, took) = (txn.commit().await, committing.elapsed());
         self.pipelines.iter_mut().take(pipelines).for_each(|pipeline| pipeline.cost.commit += took);
@@ -203,18 +207,18 @@ impl Batch {
             result => result.map(|()| txn.into_committed()),
         };
         woken.finish(Some(&outcome));
-        self.answer(jobs, &outcome);
+        self.answer(job_count, &outcome);
     }
 
     /// Clears the timeout errors of jobs whose reads were delayed by a large transaction, so that they run again.
     /// Returns whether it cleared any.
     async fn forget_timeouts(&mut self, started: Instant) -> bool {
         let is_timeout = |error: &Error| error.reason == Reason::Timeout;
-        let mut failures = self.pipelines.iter().flat_map(|pipeline| &pipeline.steps).flat_map(|step| &step.failure);
+        let mut failures = self.pipelines.iter().flat_map(|pipeline| &pipeline.jobs).flat_map(|job| &job.failure);
         let Some(error) = failures.find(|error| is_timeout(error)).cloned() else { return false };
         let was_delayed = self.store.is_delayed_by_large(&error, started).await;
-        for step in self.pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.steps) {
-            step.failure.take_if(|error| was_delayed && is_timeout(error));
+        for job in self.pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.jobs) {
+            job.failure.take_if(|error| was_delayed && is_timeout(error));
         }
         was_delayed
     }
@@ -222,7 +226,7 @@ impl Batch {
     /// Runs jobs in order, and the waiters that they wake, until the transaction is full. Returns how many jobs ran, and
     /// of how many pipelines.
     async fn run_jobs(&mut self, txn: &mut Txn, woken: &mut Woken) -> (usize, usize) {
-        let (started, mut jobs, mut pipelines) = (Instant::now(), 0, 0);
+        let (started, mut job_count, mut pipelines) = (Instant::now(), 0, 0);
         // The prefetched rows do not count, or each transaction could fetch them all and run one job.
         let max_bytes = txn.memory_bytes() + MAX_BYTES;
         let is_spent = |txn: &Txn| txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN;
@@ -231,18 +235,18 @@ impl Batch {
         // Waiters run first: they arrived before the jobs, and another node may have written their rows.
         woken.note(self.keys.iter());
         woken.serve(txn, 0, &is_full).await;
-        for (index, Pipeline { session, steps, cost, .. }) in self.pipelines.iter_mut().enumerate() {
-            for (place, step) in steps.iter_mut().enumerate() {
-                let size = jobs + woken.count();
+        for (index, Pipeline { session, jobs, cost, .. }) in self.pipelines.iter_mut().enumerate() {
+            for (place, job) in jobs.iter_mut().enumerate() {
+                let size = job_count + woken.count();
                 if size > 0 && is_full(txn, size) {
-                    return (jobs, pipelines);
+                    return (job_count, pipelines);
                 }
                 cost.attempts += u32::from(place == 0);
-                if step.failure.is_none() {
+                if job.failure.is_none() {
                     txn.act_for(session.clone());
                     let savepoint = txn.savepoint();
                     let stopwatch = Stopwatch::start(txn);
-                    let result = step.call.run(txn).await;
+                    let result = job.call.run(txn).await;
                     // If a job other than a pipeline's first does not fit, the caller resubmits it. For the jobs before
                     // it, its run then counts as waiting time.
                     if place == 0 || !result.as_ref().is_err_and(|error| error.reason == Reason::BatchTooLarge) {
@@ -254,24 +258,24 @@ impl Batch {
                         Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
                             (self.needs_large, self.expiring) = (size == 0, txn.take_expiring());
                             self.footprint.extend(txn.reads_below(&self.keys));
-                            return (jobs, pipelines);
+                            return (job_count, pipelines);
                         }
-                        result => step.failure = result.err(),
+                        result => job.failure = result.err(),
                     }
                 }
-                (jobs, pipelines) = (jobs + 1, index + 1);
-                woken.serve(txn, jobs, &is_full).await;
+                (job_count, pipelines) = (job_count + 1, index + 1);
+                woken.serve(txn, job_count, &is_full).await;
             }
         }
-        (jobs, pipelines)
+        (job_count, pipelines)
     }
 
-    /// Answers the pipelines of the first `jobs` jobs.
-    fn answer(&mut self, mut jobs: usize, outcome: &Result<Committed>) {
-        while let Some(pipeline) = self.pipelines.pop_front_if(|_| jobs > 0) {
-            let count = jobs.min(pipeline.steps.len());
+    /// Answers the pipelines of the first `job_count` jobs.
+    fn answer(&mut self, mut job_count: usize, outcome: &Result<Committed>) {
+        while let Some(pipeline) = self.pipelines.pop_front_if(|_| job_count > 0) {
+            let count = job_count.min(pipeline.jobs.len());
             pipeline.answer(count, outcome);
-            jobs -= count;
+            job_count -= count;
         }
         (self.max_jobs, self.conflicts, self.needs_large, self.large) = (MAX_JOBS, 0, false, None);
         self.footprint.clear();

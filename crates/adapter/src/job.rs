@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::cost::Cost;
 use crate::forward::malformed;
-use crate::{Portable, Result, Txn};
+use crate::{Forwardable, Result, Txn};
 
 /// A function of a transaction. It may run several times, so it must have no other effect.
 pub trait Command<T>: Send + Sync + 'static {
@@ -22,7 +22,7 @@ pub trait Command<T>: Send + Sync + 'static {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<T>>;
 
     /// The command in a form that another node can run. By default it is never forwarded.
-    fn portable(&self) -> Option<&dyn Portable> {
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
         None
     }
 
@@ -96,12 +96,12 @@ pub(crate) struct Pipeline {
     pub arrived: Instant,
     /// No run starts after this time. It is extended while a large transaction delays the pipeline.
     pub deadline: Instant,
-    pub steps: Vec<Step>,
+    pub jobs: Vec<ErasedJob>,
     pub cost: Cost,
 }
 
 /// A [`Job`] whose output type is erased, so that jobs of different types can share a batch.
-pub(crate) struct Step {
+pub(crate) struct ErasedJob {
     pub reads: Vec<Bytes>,
     pub writes: Vec<Bytes>,
     /// Set once the command has failed. It does not run again.
@@ -115,7 +115,7 @@ pub(crate) trait Call: Send + Sync {
     /// Delivers the output or an error. `None` says that the job did not run.
     fn answer(self: Box<Self>, outcome: Option<Result<Committed>>, cost: Cost);
     fn is_withdrawn(&self) -> bool;
-    fn portable(&self) -> Option<&dyn Portable>;
+    fn forwardable(&self) -> Option<&dyn Forwardable>;
     /// Keeps the output of a run on another node.
     fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
@@ -145,8 +145,8 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
         self.client.is_closed()
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
-        self.command.portable()
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
+        self.command.forwardable()
     }
 
     fn read_output(&mut self, output: Bytes) -> Result<()> {
@@ -155,7 +155,7 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
     }
 }
 
-impl Step {
+impl ErasedJob {
     pub fn new<T: Send + Sync + 'static>(job: Job<T>) -> (Self, oneshot::Receiver<Response<T>>) {
         let (Job { reads, writes, command }, (client, response)) = (job, oneshot::channel());
         (Self { reads, writes, failure: None, call: Box::new(TypedCall { command, output: None, client }) }, response)
@@ -164,15 +164,15 @@ impl Step {
 
 impl Pipeline {
     pub fn is_withdrawn(&self) -> bool {
-        self.steps.first().is_none_or(|step| step.call.is_withdrawn())
+        self.jobs.first().is_none_or(|job| job.call.is_withdrawn())
     }
 
     /// Sends the first `count` jobs their results. The others are reported as not run, and the caller resubmits them.
     pub fn answer(mut self, count: usize, outcome: &Result<Committed>) {
         // The caller awaits the jobs in order, so answering in reverse wakes it only once.
-        for (index, step) in self.steps.into_iter().enumerate().rev() {
-            let outcome = (index < count).then(|| step.failure.map_or_else(|| outcome.clone(), Err));
-            step.call.answer(outcome, std::mem::take(&mut self.cost));
+        for (index, job) in self.jobs.into_iter().enumerate().rev() {
+            let outcome = (index < count).then(|| job.failure.map_or_else(|| outcome.clone(), Err));
+            job.call.answer(outcome, std::mem::take(&mut self.cost));
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{Store, Txn};
 
 /// The longest that a job waits behind a large transaction, and that a large transaction may spend on reads.
-pub(crate) const LONGEST: Duration = Duration::from_secs(300);
+pub(crate) const MAX_LARGE_TIME: Duration = Duration::from_secs(300);
 const NOTICE_KEY: Bytes = Bytes::from_static(b"\0\0l");
 const NOTICE_TTL: Duration = Duration::from_secs(10);
 /// The timeout for reading the notice. It is short, because it delays every job's error while the cluster is
@@ -82,7 +82,7 @@ impl Store {
     pub(crate) async fn is_delayed_by_large(&self, error: &Error, arrived: Instant) -> bool {
         let is_late = !error.is_unknown() && (error.reason == Reason::Timeout || is_conflict(error.reason));
         // An early error has another cause, and retrying it would spin.
-        let waited = self.attachment().default_timeout() / 2..LONGEST;
+        let waited = self.attachment().default_timeout() / 2..MAX_LARGE_TIME;
         is_late && waited.contains(&arrived.elapsed()) && self.has_large().await
     }
 }

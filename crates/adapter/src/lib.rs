@@ -13,7 +13,7 @@
 //!
 //! A command that finds nothing can [`Store::wait`] for a row. The batch that writes the row then runs it too.
 //!
-//! A [`Portable`] job on a busy row goes to the node that leads the row (`forward`), and joins the batches there.
+//! A [`Forwardable`] job on a busy row goes to the node that leads the row (`forward`), and joins the batches there.
 //!
 //! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction.
 //!
@@ -26,7 +26,7 @@
 //! - Every access, cached or not, is authorized with the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
-//! This crate knows no wire protocol and no row layout, except that `survey` expects rows to start with a name.
+//! This crate knows no wire protocol and no row layout, except that `object_scan` expects rows to start with a name.
 
 mod batch;
 mod commit;
@@ -34,16 +34,16 @@ mod cost;
 mod forward;
 mod job;
 mod large;
+pub mod object_scan;
 mod queue;
 mod store;
-pub mod survey;
 mod sweep;
 mod txn;
 mod wait;
 
 pub use drover_catalog::Version;
 use drover_kv::{Error, Reason};
-pub use forward::{Arrived, Portable};
+pub use forward::{Forwardable, ForwardedCommand};
 pub use job::{Command, Done, Job};
 pub use store::Store;
 pub use sweep::Layout;

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use crate::batch::{self, Contention};
 use crate::cost::Cost;
 use crate::forward::Origin;
-use crate::job::{Pipeline, Step};
+use crate::job::{ErasedJob, Pipeline};
 use crate::queue::Queue;
-use crate::wait::{Attempt, Lines};
+use crate::wait::{Attempt, WaitQueues};
 use crate::{Done, Job, Result, Row, commit};
 
 /// The capacity of the queue of *hints*: discarded ranges that the sweeper should visit at once. Further hints are
@@ -37,7 +37,7 @@ pub struct Store {
     pub(crate) queue: Mutex<Queue<Pipeline>>,
     pub(crate) contention: Mutex<Contention>,
     pub(crate) origin: Mutex<Origin>,
-    pub(crate) lines: Mutex<Lines<Box<dyn Attempt>>>,
+    pub(crate) wait_queues: Mutex<WaitQueues<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     pub(crate) discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
     /// When a large transaction was last known to run in the keyspace.
@@ -56,7 +56,7 @@ impl Store {
             queue: Mutex::default(),
             contention: Mutex::default(),
             origin: Mutex::default(),
-            lines: Mutex::default(),
+            wait_queues: Mutex::default(),
             hints,
             discarded: discarded.into(),
             large_seen: Mutex::default(),
@@ -88,8 +88,8 @@ impl Store {
         jobs: Vec<Job<T>>,
     ) -> (Vec<Result<Done<T>>>, usize) {
         let (waiting, mut cost) = (trace::span(Phase::Queue), Cost::default());
-        let (steps, responses): (Vec<_>, Vec<_>) = jobs.into_iter().map(Step::new).unzip();
-        self.submit(session, steps);
+        let (jobs, responses): (Vec<_>, Vec<_>) = jobs.into_iter().map(ErasedJob::new).unzip();
+        self.submit(session, jobs);
         let mut results = Vec::with_capacity(responses.len());
         for response in responses {
             match response.await {
@@ -120,10 +120,10 @@ impl Store {
         self.run(session, vec![job]).await.pop().expect("the first job always gets a result")
     }
 
-    fn submit(self: &Arc<Self>, session: &Session, steps: Vec<Step>) {
+    fn submit(self: &Arc<Self>, session: &Session, jobs: Vec<ErasedJob>) {
         let (session, arrived) = (self.attachment.bind(session), Instant::now());
         let deadline = arrived + self.attachment.default_timeout();
-        let pipeline = Pipeline { session, arrived, deadline, steps, cost: Cost::default() };
+        let pipeline = Pipeline { session, arrived, deadline, jobs, cost: Cost::default() };
         match self.anchor_of(&pipeline) {
             Some(anchor) => self.forward(anchor, pipeline),
             None => self.run_here(pipeline),
@@ -132,7 +132,7 @@ impl Store {
 
     pub(crate) fn run_here(self: &Arc<Self>, pipeline: Pipeline) {
         // A user must not be able to delay the writers of rows that it may not write.
-        let declared = pipeline.steps.iter().flat_map(|step| &step.writes);
+        let declared = pipeline.jobs.iter().flat_map(|job| &job.writes);
         let keys = declared.filter(|key| self.may_write(&pipeline.session, key)).cloned().collect();
         let ready = self.queue.lock().arrive(keys, pipeline);
         if let Some(ready) = ready {

@@ -29,7 +29,7 @@ use drover_wire::{ScanPageRequest, WriteOptions};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
-use crate::forward::RECEIPT_MARK;
+use crate::forward::REPLY_RECORD_MARK;
 use crate::{Result, Store, unexpected};
 
 /// The row that stores where the next turn starts. Its value is empty during the pause between two walks.
@@ -41,7 +41,7 @@ const PAGE_ROWS: u64 = 1024;
 const TURN_PAGES: usize = 32;
 /// The mean time between a node's turns.
 const TURN_INTERVAL: Duration = Duration::from_secs(60);
-const REST_MS: u64 = 600_000;
+const WALK_PAUSE_MS: u64 = 600_000;
 /// The time between turns while the keyspace is over its quota. Dead rows count against the quota, so there is also no
 /// pause between walks.
 const URGENT_INTERVAL: Duration = Duration::from_secs(5);
@@ -60,17 +60,17 @@ pub trait Layout: Sync {
 
     /// Whether a metadata row with this value references the generation. Must be true if the value cannot be decoded,
     /// so that damage never causes a deletion.
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool;
+    fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool;
 
     /// The key of the object's *draft*: a second row that keeps a generation alive while it is being filled. The
     /// protocol must move the reference from the draft to the metadata row in one transaction.
-    fn draft(&self, _head_key: &Bytes) -> Option<Bytes> {
+    fn draft(&self, _meta_key: &Bytes) -> Option<Bytes> {
         None
     }
 
     /// Does deferred clean-up in a live generation, such as deleting trimmed rows. The given value of the metadata row
     /// may be stale.
-    fn maintain(&self, _head_key: Bytes, _head: Bytes) -> BoxFuture<'_, Result<()>> {
+    fn maintain(&self, _meta_key: Bytes, _meta: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 }
@@ -149,7 +149,7 @@ impl Sweeper<'_> {
         let (value, ttl_ms) = match self.sweep(range, TURN_PAGES).await? {
             Some(rest) => (rest.start().clone(), None),
             None if start == FIRST_KEY => return Ok(()),
-            None => (Bytes::new(), Some(REST_MS)),
+            None => (Bytes::new(), Some(WALK_PAUSE_MS)),
         };
         let kind = WriteKind::Put { key: POSITION_KEY, value, ttl_ms };
         self.write(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
@@ -161,12 +161,12 @@ impl Sweeper<'_> {
             let (entries, at, is_last) = self.page(&range).await?;
             let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
             generations.dedup();
-            generations.retain(|(_, prefix)| !prefix.ends_with(RECEIPT_MARK));
+            generations.retain(|(_, prefix)| !prefix.ends_with(REPLY_RECORD_MARK));
             let (mut dead, mut live) = (Vec::new(), Vec::new());
             // Read all metadata rows before deleting, which may take so long that the snapshot is garbage-collected.
             for (key, prefix) in generations {
                 match self.get(key.clone(), Some(at)).await? {
-                    Some(head) if self.layout.is_live(&prefix, head.value.clone()) => live.push((key, head.value)),
+                    Some(meta) if self.layout.is_live(&prefix, meta.value.clone()) => live.push((key, meta.value)),
                     _ if self.is_drafted(&key, &prefix, at).await? => {}
                     _ => dead.push(prefix),
                 }
@@ -174,8 +174,8 @@ impl Sweeper<'_> {
             for prefixes in dead.chunks(PARALLEL) {
                 try_join_all(prefixes.iter().map(|prefix| self.delete(prefix))).await?;
             }
-            for (key, head) in live {
-                if let Err(error) = paced(|| self.layout.maintain(key.clone(), head.clone()), |_| false).await {
+            for (key, meta) in live {
+                if let Err(error) = paced(|| self.layout.maintain(key.clone(), meta.clone()), |_| false).await {
                     tracing::debug!(%error, "failed to maintain a generation; leaving it to the next walk");
                 }
             }
@@ -188,8 +188,8 @@ impl Sweeper<'_> {
         Ok(Some(range))
     }
 
-    async fn is_drafted(&self, head_key: &Bytes, prefix: &[u8], at: Timestamp) -> Result<bool> {
-        let Some(key) = self.layout.draft(head_key) else { return Ok(false) };
+    async fn is_drafted(&self, meta_key: &Bytes, prefix: &[u8], at: Timestamp) -> Result<bool> {
+        let Some(key) = self.layout.draft(meta_key) else { return Ok(false) };
         Ok(self.get(key, Some(at)).await?.is_some_and(|draft| self.layout.is_live(prefix, draft.value)))
     }
 

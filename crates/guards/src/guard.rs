@@ -811,7 +811,7 @@ guards! {
         "drover-etcd" "lease::reaper::tests::a_long_outage_restarts_a_short_ttl_and_adds_a_minute_to_a_long_one";
     /// H83: the sweeper would delete the elements of a live Redis collection.
     SweepSparesLive:
-        "drover-redis" "rows::tests::only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported",
+        "drover-redis" "rows::tests::only_the_referenced_generation_is_live_and_a_lost_row_is_reported",
         "drover-e2e::e2e" "redis::collections::the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_being_restored";
     /// H84: a DynamoDB index would keep the row of an item's old key.
     IndexFollowsItem:
@@ -825,7 +825,7 @@ guards! {
         "drover-e2e::e2e" "etcd::forwarding::a_txn_applies_once_and_gets_its_response_if_its_executor_stalls";
     /// H86: a delayed request would run after its origin had given up on it.
     LateForwardRefused:
-        "drover-adapter" "forward::receipt::tests::a_request_that_was_settled_or_overtaken_never_runs";
+        "drover-adapter" "forward::reply_record::tests::a_request_that_was_settled_or_overtaken_never_runs";
 
     // The S3 port.
 

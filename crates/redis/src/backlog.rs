@@ -80,7 +80,7 @@ impl Sampler<'_> {
 /// Scans some more keys for queues that match `pattern`. Starts from the beginning if the last search has finished.
 async fn search(db: &mut Db<'_>, pattern: &[u8], rest: &mut Option<Interval>) -> Result<Vec<String>> {
     let mut range = rest.take().or_else(|| match glob::literal_prefix(pattern) {
-        name if name == pattern => Some(Interval::point(rows::head_key(&name))),
+        name if name == pattern => Some(Interval::point(rows::meta_key(&name))),
         prefix => Some(rows::with_prefix(&prefix)),
     });
     let mut matches = Vec::new();
@@ -91,14 +91,14 @@ async fn search(db: &mut Db<'_>, pattern: &[u8], rest: &mut Option<Interval>) ->
         range = later;
     }
     *rest = range;
-    let kinds = db.outlines(&matches, false).await?.into_iter().map(|outline| outline?.kind);
+    let kinds = db.summaries(&matches, false).await?.into_iter().map(|summary| summary?.kind);
     let queues =
         kinds.zip(matches).filter(|(kind, _)| matches!(kind, Some(Kind::List | Kind::SortedSet | Kind::Stream)));
     Ok(queues.filter_map(|(_, name)| String::from_utf8(name.into()).ok()).collect())
 }
 
 async fn measure(db: &mut Db<'_>, name: &[u8]) -> Result<Option<Backlog>> {
-    let command: &[u8] = match db.head(name).await?.map(|head| head.kind()) {
+    let command: &[u8] = match db.meta(name).await?.map(|meta| meta.kind()) {
         Some(Kind::List) => b"LLEN",
         Some(Kind::SortedSet) => b"ZCARD",
         Some(Kind::Stream) => return measure_stream(db, name).await.map(Some),

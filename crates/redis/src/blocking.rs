@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Job, Portable, Store, Txn};
+use drover_adapter::{Command, Forwardable, Job, Store, Txn};
 use drover_front::Session;
 use drover_front::trace::{self, Phase};
 use drover_hlc::Timestamp;
@@ -23,7 +23,7 @@ use crate::commands::stream::ReadOptions;
 use crate::db::Blocked;
 use crate::dispatch::Admission;
 use crate::forward::{self, Unit, Waiter};
-use crate::rows::{Head, Kind, head_key, head_keys};
+use crate::rows::{KeyMeta, Kind, meta_key, meta_keys};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, table};
 
 /// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
@@ -40,18 +40,18 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
 
 async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
-    let first = First { command, context: client.context(), left: client.left.clone(), admission: Arc::default() };
+    let first = FirstRun { command, context: client.context(), left: client.left.clone(), admission: Arc::default() };
     let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
     let Some(blocked) = blocked else { return Ok(reply) };
     let deadline = blocked.timeout.and_then(|timeout| started.checked_add(timeout));
-    let again = Again { retry: Retry::new(first.command.clone(), blocked)?, first };
+    let waiter = BlockedCommand { retry: Retry::new(first.command.clone(), blocked)?, first };
     let mut reply = Reply::NullArray;
     let stop = async { reply = stopped(client, deadline).await };
-    Ok(wait(client, store, snapshot, again, stop).await?.unwrap_or(reply))
+    Ok(wait(client, store, snapshot, waiter, stop).await?.unwrap_or(reply))
 }
 
 /// Runs the command once, without waiting. Returns the database if it exists, the result, and the snapshot's timestamp.
-async fn try_once(client: &Client, first: &First) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
+async fn try_once(client: &Client, first: &FirstRun) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
     let session = client.session()?;
     let Some(store) = client.node.databases.existing(client.db).await? else {
         let mut txn = Txn::empty(session.timestamp(None).await?);
@@ -66,7 +66,7 @@ async fn wait(
     client: &Client,
     store: Option<Arc<Store>>,
     mut after: Timestamp,
-    again: Again,
+    waiter: BlockedCommand,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Reply>> {
     let mut stop = pin!(stop);
@@ -78,21 +78,21 @@ async fn wait(
             store = created(client) => store,
         },
     };
-    let rows: Vec<_> = again.retry.blocked.names.iter().flat_map(|name| head_keys(name)).collect();
+    let rows: Vec<_> = waiter.retry.blocked.names.iter().flat_map(|name| meta_keys(name)).collect();
     // Pops compete for elements. Readers of a stream do so only within a group.
-    let class = again.retry.blocked.read.is_none().then_some(again.retry.kind as u8);
+    let class = waiter.retry.blocked.read.is_none().then_some(waiter.retry.kind as u8);
     let session = client.session()?;
     loop {
-        let waiting = match &again.retry.group {
-            Some(group) => store.wait_in_group(session, rows.clone(), after, group, again.clone()),
-            None => store.wait(session, rows.clone(), after, class, again.clone()),
+        let waiting = match &waiter.retry.group {
+            Some(group) => store.wait_in_group(session, rows.clone(), after, group, waiter.clone()),
+            None => store.wait(session, rows.clone(), after, class, waiter.clone()),
         };
         let done = match waiting?.until(&mut stop).await {
             // A waiter runs in an ordinary transaction. Submit the command as a job, which can use the large
             // transaction.
             Err(error) if error.reason == Reason::BatchTooLarge => {
-                let (reads, writes) = table::resolve(&again.first.command)?.rows(&again.first.command);
-                store.run_one(session, Job::new(reads, writes, again.clone())).await?
+                let (reads, writes) = table::resolve(&waiter.first.command)?.rows(&waiter.first.command);
+                store.run_one(session, Job::new(reads, writes, waiter.clone())).await?
             }
             result => return Ok(result?.map(|done| done.output)),
         };
@@ -136,14 +136,14 @@ async fn stopped(client: &Client, deadline: Option<Instant>) -> Reply {
 type Attempt = (Reply, Option<Blocked>);
 
 #[derive(Clone)]
-struct First {
+struct FirstRun {
     command: Vec<Bytes>,
     context: Context,
     left: CancellationToken,
     admission: Arc<Admission>,
 }
 
-impl Command<Attempt> for First {
+impl Command<Attempt> for FirstRun {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Attempt>> {
         Box::pin(async move {
             // Check for a disconnection here, instead of dropping the job's future. A stopping node also cancels
@@ -160,7 +160,7 @@ impl Command<Attempt> for First {
     }
 
     /// Only commands that write are forwarded, which excludes `XREAD`.
-    fn portable(&self) -> Option<&dyn Portable> {
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
         table::resolve(&self.command).is_ok_and(|spec| spec.is_write()).then_some(self)
     }
 
@@ -169,7 +169,7 @@ impl Command<Attempt> for First {
     }
 }
 
-impl Portable for First {
+impl Forwardable for FirstRun {
     fn user(&self) -> &Session {
         self.context.user()
     }
@@ -185,8 +185,8 @@ impl Portable for First {
 
 /// A command that waits.
 #[derive(Clone)]
-struct Again {
-    first: First,
+struct BlockedCommand {
+    first: FirstRun,
     retry: Retry,
 }
 
@@ -218,21 +218,21 @@ impl Retry {
 
     pub async fn attempt(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
         let names = &self.blocked.names;
-        let heads = db.heads(names).await?;
+        let metas = db.metas(names).await?;
         if let Some(read) = &self.blocked.read {
-            let rows: Vec<_> = names.iter().map(|name| Interval::point(head_key(name))).collect();
+            let rows: Vec<_> = names.iter().map(|name| Interval::point(meta_key(name))).collect();
             db.txn.check(&rows, &[]).await?;
             return read.poll(db, names).await;
         }
-        let has_kind = |head: &Option<Head>| head.as_ref().is_some_and(|head| head.kind() == self.kind);
+        let has_kind = |meta: &Option<KeyMeta>| meta.as_ref().is_some_and(|meta| meta.kind() == self.kind);
         if self.group.is_some() {
-            if !heads.iter().all(has_kind) {
+            if !metas.iter().all(has_kind) {
                 return Err(Error::fixed("UNBLOCKED the stream key no longer exists"));
             }
             let reply = dispatch::call(db, &self.command).await?;
             return Ok(db.blocked.take().is_none().then_some(reply));
         }
-        let Some(ready) = heads.iter().position(has_kind) else { return Ok(None) };
+        let Some(ready) = metas.iter().position(has_kind) else { return Ok(None) };
         // Move the ready key to the front. The pop uses the first key that exists, which might have another type.
         let mut command = self.command.clone();
         command.swap(self.keys_at, self.keys_at + ready);
@@ -240,10 +240,10 @@ impl Retry {
     }
 }
 
-impl Command<Option<Reply>> for Again {
+impl Command<Option<Reply>> for BlockedCommand {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Reply>>> {
         Box::pin(async move {
-            let First { context, admission, .. } = &self.first;
+            let FirstRun { context, admission, .. } = &self.first;
             admission.begin(context);
             let reply =
                 self.retry.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
@@ -252,8 +252,8 @@ impl Command<Option<Reply>> for Again {
         })
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
-        self.first.portable().and(Some(self))
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
+        self.first.forwardable().and(Some(self))
     }
 
     fn read_output(&self, output: Bytes) -> Option<Option<Reply>> {
@@ -261,14 +261,14 @@ impl Command<Option<Reply>> for Again {
     }
 }
 
-impl Portable for Again {
+impl Forwardable for BlockedCommand {
     fn user(&self) -> &Session {
         self.first.user()
     }
 
     fn encode(&self, _: bool) -> Bytes {
         let waiter = Waiter { command: self.retry.command.clone(), names: self.retry.blocked.names.clone() };
-        forward::encode(&self.first.context, Unit::Again(waiter))
+        forward::encode(&self.first.context, Unit::Retry(waiter))
     }
 
     fn is_abandoned(&self) -> bool {

@@ -132,10 +132,10 @@ impl Client {
     }
 
     /// Lists the client as blocked until the result is dropped.
-    pub fn blocked(&self) -> Blocked {
+    pub fn blocked(&self) -> BlockedGuard {
         let (unblock, unblocked) = oneshot::channel();
         self.entry.status.lock().unblock = Some(unblock);
-        Blocked { entry: Arc::clone(&self.entry), unblocked }
+        BlockedGuard { entry: Arc::clone(&self.entry), unblocked }
     }
 }
 
@@ -147,19 +147,19 @@ impl Drop for Client {
 }
 
 /// Marks a client as blocked in the registry until it is dropped.
-pub(crate) struct Blocked {
+pub(crate) struct BlockedGuard {
     entry: Arc<Entry>,
     unblocked: oneshot::Receiver<Option<Reply>>,
 }
 
-impl Blocked {
+impl BlockedGuard {
     /// Completes once, on `CLIENT UNBLOCK`. `None` stands for the reply after a timeout.
     pub async fn unblocked(&mut self) -> Option<Reply> {
         (&mut self.unblocked).await.ok().flatten()
     }
 }
 
-impl Drop for Blocked {
+impl Drop for BlockedGuard {
     fn drop(&mut self) {
         self.entry.status.lock().unblock = None;
     }

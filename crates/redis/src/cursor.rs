@@ -13,7 +13,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::memcomparable;
 
-use crate::rows::{Kind, Map, Span, common_bytes, head_key};
+use crate::rows::{Kind, Map, Span, common_bytes, meta_key};
 use crate::{Args, Db, Error, Reply, Result, glob};
 
 /// The range of cursor numbers. JavaScript and Lua can parse and print these without losing digits.
@@ -93,7 +93,7 @@ impl Cursor {
         let user = db.context.session.as_ref().and_then(|session| session.caller().name());
         let mut owner = Vec::new();
         memcomparable::encode_into(user.unwrap_or_default().as_bytes(), &mut owner);
-        memcomparable::encode_into(&name.map(head_key).unwrap_or_default(), &mut owner);
+        memcomparable::encode_into(&name.map(meta_key).unwrap_or_default(), &mut owner);
         Ok(Self { id: id.ok_or(Error::fixed("ERR invalid cursor"))?, owner })
     }
 
@@ -166,7 +166,7 @@ pub(crate) async fn scan_map(
     // Only the last page adds the key to the read set. The others write a cursor, so their commit would conflict with
     // every change to the key.
     if next.is_none() {
-        db.head(name).await?;
+        db.meta(name).await?;
     }
     cursor.reply(db, next.as_ref(), items).await
 }

@@ -14,7 +14,7 @@
 //! # Invariants
 //!
 //! - A data command has no effect outside its [`Db`], because it runs again after a conflict.
-//! - Every change to a key rewrites its metadata row, so validating the metadata row validates the whole collection.
+//! - Every change to a key rewrites its metadata row, so validating that row validates the whole collection.
 //! - An error reply means that the command changed nothing. As in Redis, a script that raises an error keeps its earlier
 //!   writes. An unknown outcome closes the connection.
 

@@ -18,7 +18,7 @@ use crate::pubsub::{self, PubSub};
 use crate::registry::Registry;
 use crate::script::Scripts;
 use crate::sentinel::{self, Sentinel};
-use crate::server::Census;
+use crate::server::KeyCounts;
 use crate::statistics::Statistics;
 
 /// What the port needs from the node that hosts it.
@@ -66,7 +66,7 @@ pub(crate) struct Node {
     pub draws: SpareDraws,
     pub pubsub: PubSub,
     pub sentinel: Sentinel,
-    pub census: Census,
+    pub key_counts: KeyCounts,
     pub clients: Registry,
     pub statistics: Statistics,
     pub config: Config,
@@ -84,7 +84,7 @@ impl Node {
             draws: SpareDraws::default(),
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),
-            census: Census::default(),
+            key_counts: KeyCounts::default(),
             clients: Registry::new(config.node.id),
             statistics: Statistics::new(metrics),
             config: config.clone(),
@@ -103,7 +103,7 @@ impl Node {
         tokio::join!(
             closing,
             sentinel::run(&self),
-            self.census.run(&self),
+            self.key_counts.run(&self),
             self.contact.run(&self),
             self.databases.run(&self),
             pubsub::run(Arc::clone(&self))

@@ -15,13 +15,13 @@ use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::messages::{Commands, Outcome, Request, Response};
-use super::receipt::Ticket;
-use super::{Portable, malformed};
+use super::reply_record::Ticket;
+use super::{Forwardable, malformed};
 use crate::batch::MAX_JOBS;
 use crate::job::Committed;
 use crate::{Command, Job, Purpose, Result, Store, Txn, Version};
 
-const RECEIPTS_SINCE: Version = Version::new(0, 5);
+const FORWARDING_SINCE: Version = Version::new(0, 5);
 /// A larger command runs on its origin.
 const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// How long the origin waits for a response, in default timeouts. The executor may need one each to wait for a batch,
@@ -34,7 +34,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// A command, and the rows that it declares.
 pub(crate) struct Outgoing<'a> {
-    pub command: &'a dyn Portable,
+    pub command: &'a dyn Forwardable,
     pub reads: &'a [Bytes],
     pub writes: &'a [Bytes],
 }
@@ -54,8 +54,8 @@ impl Store {
     ) -> (Vec<Outcome>, Result<Committed>) {
         let mut sent = 0;
         let mut response = Ok(Response::default());
-        for is_whole in [false, true] {
-            let request = self.pack(pipelines, is_whole);
+        for is_self_contained in [false, true] {
+            let request = self.pack(pipelines, is_self_contained);
             sent = request.pipelines.len().max(1).min(pipelines.len());
             response = self.send(anchor, request, pipelines, is_abandoned).await;
             if !response.as_ref().is_ok_and(|response| response.is_unreadable) {
@@ -78,12 +78,12 @@ impl Store {
     }
 
     /// Takes the first commands that fit a request.
-    fn pack(&self, pipelines: &[Vec<Outgoing<'_>>], is_whole: bool) -> Request {
+    fn pack(&self, pipelines: &[Vec<Outgoing<'_>>], is_self_contained: bool) -> Request {
         let (mut reads, mut writes, mut packed) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         let (mut bytes, mut jobs) = (0, 0);
         'full: for (index, pipeline) in pipelines.iter().enumerate() {
             for outgoing in pipeline {
-                let command = outgoing.command.encode(is_whole);
+                let command = outgoing.command.encode(is_self_contained);
                 (bytes, jobs) = (bytes + command.len(), jobs + 1);
                 if bytes > MAX_REQUEST_BYTES || jobs > MAX_JOBS {
                     break 'full;
@@ -149,7 +149,7 @@ impl Store {
     async fn ticket(&self, node: NodeId, anchor: &Bytes, lifetime: Duration) -> Option<Ticket> {
         if !self.origin.lock().has_clock() {
             let version =
-                tokio::time::timeout(self.forwarding_timeout(), self.attachment().has_version(RECEIPTS_SINCE));
+                tokio::time::timeout(self.forwarding_timeout(), self.attachment().has_version(FORWARDING_SINCE));
             if version.await != Ok(Ok(true)) {
                 self.origin.lock().pause(node, Instant::now());
                 return None;

@@ -13,8 +13,8 @@ use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
 use super::messages::{Commands, Outcome, Request, Response, Time};
-use super::receipt::Ticket;
-use super::{Arrived, malformed};
+use super::reply_record::Ticket;
+use super::{ForwardedCommand, malformed};
 use crate::batch::{MAX_BYTES, MAX_RUN};
 use crate::cost::Stopwatch;
 use crate::{Command, Job, Result, Store, Txn};
@@ -25,10 +25,10 @@ const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// The run time of a faster command is not reported, to keep the reply record small.
 const MIN_REPORTED: Duration = Duration::from_millis(1);
 
-type Open = dyn Fn(&Session, Bytes) -> Option<Arrived> + Send + Sync;
+type Open = dyn Fn(&Session, Bytes) -> Option<ForwardedCommand> + Send + Sync;
 
 impl Store {
-    /// Runs other nodes' [forwardable](crate::Portable) commands until the future is dropped.
+    /// Runs other nodes' [forwardable](crate::Forwardable) commands until the future is dropped.
     ///
     /// `open` decodes one command for the given user. If it returns `None`, the origin resends the commands in their
     /// self-contained form. If that fails too, the origin runs them itself.
@@ -64,7 +64,7 @@ async fn execute(store: Arc<Store>, open: Arc<Open>, users: Vec<Session>, reques
 
 struct Execution {
     ticket: Ticket,
-    pipelines: Vec<Vec<Arrived>>,
+    pipelines: Vec<Vec<ForwardedCommand>>,
     node: Session,
     /// A run that starts later has no effect.
     deadline: Instant,
@@ -106,10 +106,10 @@ impl Execution {
         let capacity = MAX_OUTPUT_BYTES.min(txn.limits().value_bytes / 2);
         let mut free = capacity;
         for (index, pipeline) in self.pipelines.iter().enumerate() {
-            for (place, arrived) in (0..).zip(pipeline) {
+            for (place, forwarded) in (0..).zip(pipeline) {
                 outcomes.resize_with(index + 1, Outcome::default);
                 let stopwatch = Stopwatch::start(txn);
-                let result = run_command(txn, arrived, free).await;
+                let result = run_command(txn, forwarded, free).await;
                 let (run, reads) = stopwatch.stop(txn);
                 let time = Time { index: place, run_us: run.as_micros() as u64, reads_us: reads.as_micros() as u64 };
                 outcomes[index].times.extend((run + reads >= MIN_REPORTED).then_some(time));
@@ -131,14 +131,14 @@ impl Execution {
 }
 
 /// Runs one command. Its writes are rolled back unless it returns an output of at most `max_bytes`.
-async fn run_command(txn: &mut Txn, arrived: &Arrived, max_bytes: usize) -> Result<Option<Bytes>> {
-    txn.act_for(arrived.actor.clone());
+async fn run_command(txn: &mut Txn, forwarded: &ForwardedCommand, max_bytes: usize) -> Result<Option<Bytes>> {
+    txn.act_for(forwarded.actor.clone());
     let savepoint = txn.savepoint();
-    let result = match arrived.command.run(txn).await {
+    let result = match forwarded.command.run(txn).await {
         Ok(Some(output)) if output.len() <= max_bytes => {
             return txn.end_job(savepoint, Ok(())).await.map(|()| Some(output));
         }
-        Ok(Some(_)) => Err(Error::definite(Reason::ValueTooLarge, "the output does not fit a receipt")),
+        Ok(Some(_)) => Err(Error::definite(Reason::ValueTooLarge, "the output does not fit a reply record")),
         result => result,
     };
     txn.rollback(savepoint);

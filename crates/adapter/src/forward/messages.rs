@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::receipt::Ticket;
+use super::reply_record::Ticket;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Request {

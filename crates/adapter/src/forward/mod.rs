@@ -26,7 +26,7 @@ mod exchange;
 mod executor;
 mod messages;
 mod origin;
-mod receipt;
+mod reply_record;
 mod sender;
 
 use bytes::Bytes;
@@ -35,7 +35,7 @@ use drover_kv::{Error, Reason};
 pub(crate) use exchange::Outgoing;
 pub(crate) use messages::Outcome;
 pub(crate) use origin::Origin;
-pub(crate) use receipt::RECEIPT_MARK;
+pub(crate) use reply_record::REPLY_RECORD_MARK;
 
 use crate::Command;
 
@@ -43,13 +43,13 @@ use crate::Command;
 ///
 /// A reply record may be stored under any row that it declares. The protocol must therefore ignore keys that consist of
 /// such a row, `00 "receipt"` and a suffix.
-pub trait Portable: Sync {
+pub trait Forwardable: Sync {
     /// The client, whose grants the executor checks.
     fn user(&self) -> &Session;
 
-    /// Encodes the command for the executor. Unless `is_whole` is set, it may omit what the executor has probably
-    /// cached, such as a script's source.
-    fn encode(&self, is_whole: bool) -> Bytes;
+    /// Encodes the command for the executor. Unless `is_self_contained` is set, it may omit what the executor has
+    /// probably cached, such as a script's source.
+    fn encode(&self, is_self_contained: bool) -> Bytes;
 
     /// Whether the command may read rows that it has not declared, as a script does. Each such read would cost a round
     /// trip, so the command is forwarded even if its rows are not busy.
@@ -65,12 +65,12 @@ pub trait Portable: Sync {
 }
 
 /// A forwarded command on its executor.
-pub struct Arrived {
+pub struct ForwardedCommand {
     actor: Session,
     command: Box<dyn Command<Option<Bytes>>>,
 }
 
-impl Arrived {
+impl ForwardedCommand {
     /// `command` runs with the rights of the bound session `actor`, and its output goes to [`Command::read_output`]. It
     /// returns `None` if it is a waiter that finds nothing. After any error, the origin runs the command itself.
     pub fn new(actor: Session, command: impl Command<Option<Bytes>>) -> Self {

@@ -9,7 +9,7 @@ use drover_keys::NodeId;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
-use super::receipt::{self, Ticket};
+use super::reply_record::{self, Ticket};
 use crate::Store;
 use crate::job::Pipeline;
 use crate::queue::Keys;
@@ -84,7 +84,7 @@ impl Origin {
     pub(super) fn issue(&mut self, anchor: &Bytes, me: NodeId, now: Instant, lifetime: Duration) -> Option<Ticket> {
         let (time, seen) = self.clock.filter(|_| self.slots.len() < MAX_REQUESTS)?;
         let row =
-            (0..=u8::MAX).map(|slot| receipt::row(anchor, me, slot)).find(|row| self.slots.insert(row.clone()))?;
+            (0..=u8::MAX).map(|slot| reply_record::row(anchor, me, slot)).find(|row| self.slots.insert(row.clone()))?;
         let not_after =
             Timestamp::new(time.physical().saturating_add_ms((now - seen + lifetime).as_millis() as u64), 0);
         self.note_busy(anchor, now);
@@ -114,10 +114,10 @@ impl Store {
     /// Chooses the row to whose leader the pipeline is forwarded, or returns `None` if it should run here. On a row
     /// that is not busy, forwarding would save only one round trip, and cost the write of a reply record.
     pub(crate) fn anchor_of(&self, pipeline: &Pipeline) -> Option<Bytes> {
-        let mut steps = pipeline.steps.iter().map_while(|step| Some((step, step.call.portable()?)));
-        let anchor = steps.find_map(|(step, command)| match command.has_undeclared_reads() {
-            true => step.writes.first().or(step.reads.first()),
-            false => step.writes.iter().find(|row| self.origin.lock().is_busy(row, pipeline.arrived)),
+        let mut jobs = pipeline.jobs.iter().map_while(|job| Some((job, job.call.forwardable()?)));
+        let anchor = jobs.find_map(|(job, command)| match command.has_undeclared_reads() {
+            true => job.writes.first().or(job.reads.first()),
+            false => job.writes.iter().find(|row| self.origin.lock().is_busy(row, pipeline.arrived)),
         })?;
         (self.executor_of(anchor).is_some() && self.may_write(&pipeline.session, anchor)).then(|| anchor.clone())
     }
@@ -126,7 +126,7 @@ impl Store {
     pub(super) fn executor_of(&self, anchor: &Bytes) -> Option<NodeId> {
         let attachment = self.attachment();
         let leader = attachment.remote_leader(anchor)?;
-        attachment.limits().check_key(&receipt::row(anchor, attachment.node(), 0)).ok()?;
+        attachment.limits().check_key(&reply_record::row(anchor, attachment.node(), 0)).ok()?;
         self.background.check_space(attachment.id(), [anchor].into_iter(), 0).ok()?;
         self.origin.lock().paused.get(&leader).is_none_or(|until| *until <= Instant::now()).then_some(leader)
     }

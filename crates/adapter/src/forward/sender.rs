@@ -80,8 +80,8 @@ async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) 
     for (mut pipeline, outcome) in pipelines.into_iter().zip(outcomes) {
         add_cost(&mut pipeline, &outcome, took);
         let count = if committed.is_ok() { outcome.outputs.len() } else { usize::MAX };
-        for (step, output) in pipeline.steps.iter_mut().zip(outcome.outputs) {
-            step.failure = step.call.read_output(output).err();
+        for (job, output) in pipeline.jobs.iter_mut().zip(outcome.outputs) {
+            job.failure = job.call.read_output(output).err();
         }
         if count == 0 { store.run_here(pipeline) } else { pipeline.answer(count, &committed) }
     }
@@ -100,12 +100,11 @@ fn add_cost(Pipeline { cost, .. }: &mut Pipeline, outcome: &Outcome, mut took: D
 }
 
 fn outgoing(pipeline: &Pipeline) -> Vec<Outgoing<'_>> {
-    let steps = pipeline.steps.iter();
-    steps
-        .map_while(|step| Some(Outgoing { command: step.call.portable()?, reads: &step.reads, writes: &step.writes }))
+    let jobs = pipeline.jobs.iter();
+    jobs.map_while(|job| Some(Outgoing { command: job.call.forwardable()?, reads: &job.reads, writes: &job.writes }))
         .collect()
 }
 
 fn is_abandoned(pipeline: &Pipeline) -> bool {
-    pipeline.is_withdrawn() || pipeline.steps[0].call.portable().is_some_and(|command| command.is_abandoned())
+    pipeline.is_withdrawn() || pipeline.jobs[0].call.forwardable().is_some_and(|command| command.is_abandoned())
 }

@@ -121,7 +121,7 @@ pub struct Txn {
     discarded: Vec<Interval>,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
     purpose: Option<Purpose>,
-    /// The rows that the running job has read and that expire soon. `None` until it calls [`Txn::outlast_expiries`].
+    /// The rows that the running job has read and that expire soon. `None` until it calls [`Txn::postpone_expiries`].
     expiring: Option<Vec<Bytes>>,
     /// The memory that the commands hold.
     held: usize,

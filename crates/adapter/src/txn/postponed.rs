@@ -58,7 +58,7 @@ impl Txn {
     /// Tracks the expiring rows that the running job reads from now on. If the job must run again as the large
     /// transaction, their expiry is postponed first. That rewrites them, so make any [`Txn::changed_since`] call before
     /// this one.
-    pub fn outlast_expiries(&mut self) {
+    pub fn postpone_expiries(&mut self) {
         self.expiring.get_or_insert_default();
     }
 

@@ -43,10 +43,10 @@ impl Txn {
     pub fn peek_many<'a>(&'a mut self, keys: &'a [Bytes]) -> BoxFuture<'a, Result<Vec<Option<Row>>>> {
         Box::pin(async move {
             tokio::task::consume_budget().await;
-            let doubtful: Vec<_> =
+            let unchecked: Vec<_> =
                 keys.iter().filter(|key| !self.may_write(key)).cloned().map(Interval::point).collect();
-            if !doubtful.is_empty() {
-                self.check(&doubtful, &[]).await?;
+            if !unchecked.is_empty() {
+                self.check(&unchecked, &[]).await?;
             }
             if self.is_large() && keys.len() <= FEW_KEYS {
                 for key in keys {

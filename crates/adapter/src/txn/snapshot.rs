@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::Row;
 use super::writes::Rows;
-use crate::large::LONGEST;
+use crate::large::MAX_LARGE_TIME;
 use crate::{Result, Store, unexpected};
 
 /// The most rows that one request reads.
@@ -49,7 +49,7 @@ impl Drop for ReadTimer<'_> {
 
 impl Snapshot {
     pub fn new(store: &Arc<Store>, at: Timestamp, is_large: bool) -> Self {
-        let lifetime = if is_large { LONGEST } else { store.attachment().default_timeout() / 2 };
+        let lifetime = if is_large { MAX_LARGE_TIME } else { store.attachment().default_timeout() / 2 };
         let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
         Self {
             store: Arc::clone(store),

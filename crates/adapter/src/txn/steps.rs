@@ -82,9 +82,9 @@ impl Txn {
     /// Keeps a job's writes if it succeeded, its user may make them, and the disks admit them.
     pub(crate) async fn end_job(&mut self, savepoint: Savepoint, mut result: Result<()>) -> Result<()> {
         if result.is_ok() && guards::on(Guard::JobWritesAuthorized) {
-            let doubtful = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
-            let doubtful: Vec<_> = doubtful.cloned().map(Interval::point).collect();
-            result = self.check(&[], &doubtful).await;
+            let unchecked = self.writes.since(savepoint.depth).filter(|key| !self.may_write(key));
+            let unchecked: Vec<_> = unchecked.cloned().map(Interval::point).collect();
+            result = self.check(&[], &unchecked).await;
         }
         result = result.and_then(|()| self.admit_job());
         match result {

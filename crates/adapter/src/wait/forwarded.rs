@@ -50,23 +50,23 @@ impl Attempts {
     /// enables then share a commit.
     pub fn after<'a>(store: &Arc<Store>, writes: impl Iterator<Item = &'a Bytes>) -> Self {
         let (mut attempts, mut counts) = (Self { store: Arc::clone(store), claimed: Vec::new() }, BTreeMap::new());
-        for row in writes.filter(|row| store.lines.lock().has_waiters(row)) {
+        for row in writes.filter(|row| store.wait_queues.lock().has_waiters(row)) {
             *counts.entry(row).or_default() += 1;
         }
-        counts.into_iter().for_each(|(row, count)| attempts.claim(row, WaiterId::COMPETITORS, count));
+        counts.into_iter().for_each(|(row, count)| attempts.claim(row, WaiterId::BEFORE_CLASSES, count));
         attempts
     }
 
     fn claim(&mut self, row: &Bytes, mut place: WaiterId, count: usize) {
-        let mut lines = self.store.lines.lock();
+        let mut wait_queues = self.store.wait_queues.lock();
         // The executor's snapshot will be later than any that a waiter has seen.
-        let free = std::iter::from_fn(|| lines.claim(row, place, Timestamp::MAX).inspect(|(id, _)| place = *id));
+        let free = std::iter::from_fn(|| wait_queues.claim(row, place, Timestamp::MAX).inspect(|(id, _)| place = *id));
         self.claimed.extend(free.take(count).map(|(id, attempt)| (row.clone(), id, attempt)));
     }
 
     pub fn outgoing(&self) -> Vec<Vec<Outgoing<'_>>> {
         let commands =
-            self.claimed.iter().map_while(|(row, _, attempt)| Some((slice::from_ref(row), attempt.portable()?)));
+            self.claimed.iter().map_while(|(row, _, attempt)| Some((slice::from_ref(row), attempt.forwardable()?)));
         commands.map(|(writes, command)| vec![Outgoing { command, reads: &[], writes }]).collect()
     }
 
@@ -79,7 +79,7 @@ impl Attempts {
     pub fn finish(self, outcomes: Vec<Outcome>, committed: &Result<Committed>) -> Option<WaiterId> {
         let last =
             self.claimed.iter().zip(&outcomes).next_back().filter(|_| !outcomes.iter().any(Outcome::is_returned));
-        let place = last.map(|((_, id, _), outcome)| if outcome.found_nothing { id.past_competitors() } else { *id });
+        let place = last.map(|((_, id, _), outcome)| if outcome.found_nothing { id.end_of_class() } else { *id });
         let mut outcomes = outcomes.into_iter();
         for (_, id, mut attempt) in self.claimed {
             match outcomes.next().map(|mut outcome| outcome.outputs.pop()) {

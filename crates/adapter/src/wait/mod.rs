@@ -17,7 +17,7 @@
 //! - The waiters of one row and class succeed in order of arrival. There is no order among nodes.
 
 mod forwarded;
-mod lines;
+mod queues;
 mod watch;
 mod woken;
 
@@ -32,14 +32,14 @@ use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 pub(crate) use forwarded::Attempts;
 use futures::future::BoxFuture;
-pub(crate) use lines::Lines;
-use lines::{GROUP_CLASSES, WaiterId};
+pub(crate) use queues::WaitQueues;
+use queues::{GROUP_CLASSES, WaiterId};
 use tokio::sync::oneshot;
 pub(crate) use woken::Woken;
 
 use crate::forward::malformed;
 use crate::job::Committed;
-use crate::{Command, Done, Portable, Result, Store, Txn};
+use crate::{Command, Done, Forwardable, Result, Store, Txn};
 
 type Response<T> = Option<Result<Done<T>>>;
 
@@ -100,7 +100,7 @@ impl Store {
         rows.retain(|row| row.len() <= self.attachment().limits().key_bytes);
         let (session, (client, response)) = (self.attachment().bind(session), oneshot::channel());
         let attempt = Box::new(TypedAttempt { session, command: Box::new(command), output: None, client });
-        let (id, opened) = self.lines.lock().park(rows, after, class, attempt)?;
+        let (id, opened) = self.wait_queues.lock().park(rows, after, class, attempt)?;
         for (row, due) in opened {
             tokio::spawn(watch::run(Arc::clone(self), row, after, due));
         }
@@ -108,12 +108,12 @@ impl Store {
     }
 
     fn answer_waiter(&self, id: WaiterId, attempt: Box<dyn Attempt>, outcome: Result<Committed>) {
-        self.lines.lock().remove(id);
+        self.wait_queues.lock().remove(id);
         attempt.answer(Some(outcome));
     }
 
     fn put_back(&self, id: WaiterId, attempt: Box<dyn Attempt>) {
-        let stopped = self.lines.lock().put_back(id, attempt);
+        let stopped = self.wait_queues.lock().put_back(id, attempt);
         if let Some(attempt) = stopped {
             attempt.answer(None);
         }
@@ -138,7 +138,7 @@ impl<T> Waiting<T> {
                 Err(error)
             }
         };
-        let parked = self.store.lines.lock().remove(self.id);
+        let parked = self.store.wait_queues.lock().remove(self.id);
         if parked.is_some() || !guards::on(Guard::WaiterAwaitsCommit) {
             return stopped;
         }
@@ -148,7 +148,7 @@ impl<T> Waiting<T> {
 
 impl<T> Drop for Waiting<T> {
     fn drop(&mut self) {
-        let _attempt = self.store.lines.lock().remove(self.id);
+        let _attempt = self.store.wait_queues.lock().remove(self.id);
     }
 }
 
@@ -174,7 +174,7 @@ pub(crate) trait Attempt: Send + Sync {
     fn answer(self: Box<Self>, outcome: Option<Result<Committed>>);
     /// Whether the client has left. A waiter that has only timed out is not abandoned, and can still receive a result.
     fn is_abandoned(&self) -> bool;
-    fn portable(&self) -> Option<&dyn Portable>;
+    fn forwardable(&self) -> Option<&dyn Forwardable>;
     /// Keeps the output of a run on another node.
     fn read_output(&mut self, output: Bytes) -> Result<()>;
 }
@@ -202,11 +202,11 @@ impl<T: Send + Sync + 'static> Attempt for TypedAttempt<T> {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.client.is_closed() || self.portable().is_some_and(Portable::is_abandoned)
+        self.client.is_closed() || self.forwardable().is_some_and(Forwardable::is_abandoned)
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
-        self.command.portable()
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
+        self.command.forwardable()
     }
 
     fn read_output(&mut self, output: Bytes) -> Result<()> {

@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use futures::TryStreamExt;
 use tokio::time::sleep;
 
-use super::lines::Due;
+use super::queues::Due;
 use super::{closed, forwarded};
 use crate::{Job, Result, Store};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(store: Arc<Store>, row: Bytes, after: Timestamp, due: Du
 }
 
 async fn idle(store: &Store, row: &Bytes) {
-    while !store.lines.lock().close_if_idle(row) {
+    while !store.wait_queues.lock().close_if_idle(row) {
         sleep(LINGER).await;
     }
 }
@@ -55,9 +55,9 @@ async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<(
     while let Some((update, _charge)) = updates.try_next().await? {
         let written = update.events.last().filter(|event| event.version.is_some()).map(|event| event.position.ts);
         if let Some(at) = written.max(std::mem::take(&mut has_gap).then_some(update.resolved)) {
-            store.lines.lock().changed(row, at);
+            store.wait_queues.lock().changed(row, at);
         } else if let Some(event) = update.events.last() {
-            store.lines.lock().deleted(row, event.position.ts);
+            store.wait_queues.lock().deleted(row, event.position.ts);
         }
     }
     Ok(())
@@ -66,7 +66,7 @@ async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<(
 async fn serve(store: &Arc<Store>, row: &Bytes, due: &Due) {
     loop {
         due.notified().await;
-        while store.lines.lock().has_waiters(row) {
+        while store.wait_queues.lock().has_waiters(row) {
             if store.is_forwarded(row) && forwarded::serve(store, row).await {
                 break;
             }

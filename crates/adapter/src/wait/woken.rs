@@ -45,8 +45,8 @@ impl Woken {
 
     /// Records rows that may have new data, so that [`Woken::serve`] runs their waiters.
     pub fn note<'a>(&mut self, rows: impl Iterator<Item = &'a Bytes>) {
-        let lines = self.store.lines.lock();
-        self.rows.extend(rows.filter(|row| lines.has_waiters(row)).cloned());
+        let wait_queues = self.store.wait_queues.lock();
+        self.rows.extend(rows.filter(|row| wait_queues.has_waiters(row)).cloned());
     }
 
     /// Runs the waiters of the noted rows, and of the rows that those write. `jobs` have run before, and `is_full` gets
@@ -55,18 +55,18 @@ impl Woken {
     pub async fn serve(&mut self, txn: &mut Txn, jobs: usize, is_full: &(impl Fn(&Txn, usize) -> bool + Sync)) {
         while let Some(row) = self.rows.pop_front() {
             let mut place = WaiterId::default();
-            while !txn.is_known_absent(&row) || self.store.lines.lock().has_members(&row) {
+            while !txn.is_known_absent(&row) || self.store.wait_queues.lock().has_group_members(&row) {
                 if txn.is_known_absent(&row) {
-                    place = place.max(WaiterId::MEMBERS);
+                    place = place.max(WaiterId::BEFORE_GROUPS);
                 }
                 if is_full(txn, jobs + self.count()) {
-                    self.store.lines.lock().retry(&row);
+                    self.store.wait_queues.lock().retry(&row);
                     break;
                 }
-                let Some((id, attempt)) = self.store.lines.lock().claim(&row, place, txn.now()) else { break };
-                if txn.known_commit(&row).is_some_and(|written| self.store.lines.lock().has_seen(id, written)) {
+                let Some((id, attempt)) = self.store.wait_queues.lock().claim(&row, place, txn.now()) else { break };
+                if txn.known_commit(&row).is_some_and(|written| self.store.wait_queues.lock().has_seen(id, written)) {
                     self.store.put_back(id, attempt);
-                    place = id.past_competitors();
+                    place = id.end_of_class();
                     continue;
                 }
                 place = Box::pin(self.run(txn, id, attempt, jobs + self.count() == 0)).await;
@@ -82,7 +82,7 @@ impl Woken {
         if result == Ok(false) {
             txn.rollback(savepoint);
             self.store.put_back(id, attempt);
-            return id.past_competitors();
+            return id.end_of_class();
         }
         self.note(txn.written_since(&savepoint));
         match txn.end_job(savepoint, result.map(drop)).await {
@@ -90,7 +90,7 @@ impl Woken {
             Err(error) if is_temporary(&error) || (error.reason == Reason::BatchTooLarge && !is_first) => {
                 self.has_failed = true;
                 self.store.put_back(id, attempt);
-                return id.past_competitors();
+                return id.end_of_class();
             }
             Err(error) => self.store.answer_waiter(id, attempt, Err(error)),
         }
@@ -99,7 +99,7 @@ impl Woken {
 
     /// Whether a served waiter has since timed out or left. The transaction must then not commit what that waiter took.
     pub fn is_withdrawn(&self) -> bool {
-        self.served.iter().any(|(id, _)| !self.store.lines.lock().contains(*id))
+        self.served.iter().any(|(id, _)| !self.store.wait_queues.lock().contains(*id))
     }
 
     /// Answers the served waiters. They wait again if the transaction was abandoned (`None`) or failed temporarily.
@@ -115,7 +115,7 @@ impl Woken {
         if !self.visited.is_empty() && (self.has_failed || !matches!(outcome, Some(Ok(_)))) {
             tokio::spawn(async move {
                 tokio::time::sleep(BACKOFF).await;
-                self.visited.iter().for_each(|row| self.store.lines.lock().retry(row));
+                self.visited.iter().for_each(|row| self.store.wait_queues.lock().retry(row));
             });
         }
     }

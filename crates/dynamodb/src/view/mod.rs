@@ -4,7 +4,7 @@
 mod revert;
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn, survey};
+use drover_adapter::{Row, Txn, object_scan};
 use drover_dynamotypes::item_from_json;
 use drover_keys::Interval;
 use drover_kv::{Error, Reason};
@@ -35,7 +35,7 @@ impl View for Tables {
             let (mut txn, mut rest, mut objects) = (past(snapshot), Some(rows), Vec::new());
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take() else { break };
-                let (name, later) = survey::first_name(&mut [&mut txn], range).await?;
+                let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
                 objects.extend(find(&mut txn, &name.unwrap_or_default()).await?.as_ref().map(describe));
                 rest = later;
             }
@@ -129,7 +129,7 @@ fn describe(table: &Table) -> Object {
 async fn items(txn: &mut Txn, table: &Table, cursor: Option<Bytes>, limit: usize) -> Result<Page<ObjectEntry>> {
     let all = Interval::prefix(table.prefix(None));
     let start = Some(cursor.unwrap_or_else(|| all.start().clone())).filter(|start| all.contains(start));
-    let range = start.and_then(|start| survey::starting_at(&all, start)).ok_or_else(bad_cursor)?;
+    let range = start.and_then(|start| object_scan::starting_at(&all, start)).ok_or_else(bad_cursor)?;
     let (rows, rest) = txn.page(range, false, limit).await?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for (key, row) in rows {

@@ -5,7 +5,7 @@
 //! cutoff, and the retry skips it.
 
 use bytes::Bytes;
-use drover_adapter::survey::{self, Pairs, Position};
+use drover_adapter::object_scan::{self, Pairs, Position};
 use drover_adapter::{Command, Job, Row, Store, Txn};
 use drover_objects::{Difference, PAGE_BYTES, Page, Result, Revert, RevertOutcome, RevertedObject};
 use drover_protocols::DYNAMODB;
@@ -39,7 +39,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
     let [prefix, later_prefix] = [Some(&table), compared.as_ref()].map(|table| Some(Bytes::from(table?.prefix(None))));
     let (mut pairs, next) = match &revert.item {
-        None => survey::compare([(&mut old, prefix), (&mut later, later_prefix)], &position.start).await?,
+        None => object_scan::compare([(&mut old, prefix), (&mut later, later_prefix)], &position.start).await?,
         Some(item) => {
             let row = item_row(&table, item)?;
             let suffix = row.slice(table.prefix(None).len()..);

@@ -60,9 +60,9 @@ enum Members {
 impl Operand {
     /// Each key must be a set, be of `kind`, or not exist.
     pub async fn open_all(db: &mut Db<'_>, names: &[Bytes], kind: Kind) -> Result<Vec<Self>> {
-        let (heads, mut operands) = (db.heads(names).await?, Vec::new());
-        for (name, head) in names.iter().zip(heads) {
-            let members = match (kind, head.map(|head| head.kind())) {
+        let (metas, mut operands) = (db.metas(names).await?, Vec::new());
+        for (name, meta) in names.iter().zip(metas) {
+            let members = match (kind, meta.map(|meta| meta.kind())) {
                 (Kind::SortedSet, Some(Kind::SortedSet)) => Members::Sorted(SortedSet::open(db, name).await?),
                 _ => Members::Plain(Map::open(db, name, Kind::Set).await?),
             };

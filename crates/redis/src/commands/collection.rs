@@ -85,7 +85,7 @@ impl<'a> Pop<'a> {
     /// The first key that exists. Later keys are not read, so writes to them do not conflict.
     pub async fn source(&self, db: &mut Db<'_>) -> Result<Option<&'a Bytes>> {
         for name in self.names {
-            if db.head(name).await?.is_some() {
+            if db.meta(name).await?.is_some() {
                 return Ok(Some(name));
             }
         }

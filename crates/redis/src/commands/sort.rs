@@ -12,7 +12,7 @@ use super::string;
 use super::zset::SortedSet;
 use crate::args::parse_float;
 use crate::error::denied;
-use crate::rows::{Kind, Map, Span, head_key};
+use crate::rows::{Kind, Map, Span, meta_key};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// The keys of a pattern that are read together.
@@ -88,7 +88,7 @@ async fn run(db: &mut Db<'_>, name: &[u8], options: &Options<'_>) -> Result<Repl
 /// Reads the elements that `LIMIT` selects, without sorting them.
 async fn read(db: &mut Db<'_>, name: &[u8], options: &Options<'_>) -> Result<Vec<Bytes>> {
     let from = if options.is_descending { End::Back } else { End::Front };
-    match db.head(name).await?.map(|head| head.kind()) {
+    match db.meta(name).await?.map(|meta| meta.kind()) {
         Some(Kind::List) => {
             let list = List::open(db, name).await?;
             list.read(db, from.orient(options.window(list.len()), list.len()), from).await
@@ -146,8 +146,8 @@ async fn look_up(db: &mut Db<'_>, pattern: &[u8], elements: &[Bytes]) -> Result<
         db.txn.hold(chunk.iter().map(|element| pattern.len() + element.len()).sum())?;
         let names: Vec<Bytes> = chunk.iter().map(|element| [before, element, after].concat().into()).collect();
         // Require the read grant. The transaction's own check would also accept a write grant.
-        let heads: Vec<_> = names.iter().map(|name| Interval::point(head_key(name))).collect();
-        db.txn.check(&heads, &[]).await.map_err(denied("read", "a key of the pattern", pattern))?;
+        let metas: Vec<_> = names.iter().map(|name| Interval::point(meta_key(name))).collect();
+        db.txn.check(&metas, &[]).await.map_err(denied("read", "a key of the pattern", pattern))?;
         let found = match field {
             Some(field) => Map::get_in_each(db, &names, Kind::Hash, &Bytes::copy_from_slice(field)).await?,
             None => string::load_each(db, &names).await?,

@@ -5,7 +5,7 @@ use drover_keys::Interval;
 use futures::future::BoxFuture;
 
 use crate::error::denied;
-use crate::rows::head_key;
+use crate::rows::meta_key;
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Db, Error, Reply, Result};
 
@@ -43,12 +43,12 @@ async fn authorize(db: &Db<'_>, spec: &Spec, command: &[Bytes]) -> Result<()> {
         return Ok(());
     }
     for (name, access) in spec.keys(command) {
-        let head = [Interval::point(head_key(name))];
+        let meta_row = [Interval::point(meta_key(name))];
         if access.reads() {
-            db.txn.check(&head, &[]).await.map_err(denied("read", "the key", name))?;
+            db.txn.check(&meta_row, &[]).await.map_err(denied("read", "the key", name))?;
         }
         if access.writes() {
-            db.txn.check(&[], &head).await.map_err(denied("write", "the key", name))?;
+            db.txn.check(&[], &meta_row).await.map_err(denied("write", "the key", name))?;
         }
     }
     Ok(())

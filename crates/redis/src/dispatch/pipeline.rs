@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use super::work::{self, Abandonment, Work};
 use crate::error::denied;
 use crate::forward::{Unit, Words};
-use crate::rows::{decode_string, encode_string, head_key, is_long};
+use crate::rows::{decode_string, encode_string, is_long, meta_key};
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Reply, Result, script};
 
@@ -45,10 +45,10 @@ impl Work for Single {
         self.spec.has(flag)
     }
 
-    fn unit(&self, is_whole: bool) -> Unit {
+    fn unit(&self, is_self_contained: bool) -> Unit {
         let mut command = Words::from(&self.command[..]);
         match self.script_name.clone() {
-            Some(name) if !is_whole => {
+            Some(name) if !is_self_contained => {
                 command.words[1] = name;
                 Unit::NamedScript(command)
             }
@@ -110,7 +110,7 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
     match (single.spec.name, &single.command[1..]) {
         (_, [name, ..]) if is_long(name) => Ok(None),
         ("get", [name]) => {
-            match store.get(client.session()?, head_key(name)).await.map_err(denied("read", "the key", name)) {
+            match store.get(client.session()?, meta_key(name)).await.map_err(denied("read", "the key", name)) {
                 // Fall back to a transaction, which treats an oversized key as absent.
                 Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
                 Ok(Some(row)) if row.is_postponed() => Ok(None),
@@ -122,7 +122,7 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
             let abandonment = Abandonment::of(client);
             let written = tokio::select! {
                 biased;
-                written = store.put(client.session()?, head_key(name), encode_string(value), None) => written,
+                written = store.put(client.session()?, meta_key(name), encode_string(value), None) => written,
                 () = abandonment.happened() => Err(drover_kv::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
             };
             match written {

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use drover_adapter::{Purpose, Txn};
 use parking_lot::Mutex;
 
-use super::taken::Taken;
+use super::taken::TakenJobs;
 use crate::forward::Changes;
 use crate::{Context, Reply};
 
@@ -48,7 +48,7 @@ struct Shared {
     /// The bytes earned by all removals. They pay for updates on connections that only record results, and so earn
     /// none.
     credit: AtomicUsize,
-    taken: Mutex<Taken>,
+    taken: Mutex<TakenJobs>,
 }
 
 static SHARED: LazyLock<Shared> = LazyLock::new(Shared::default);
@@ -86,8 +86,8 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
     }
 }
 
-/// Whether Sidekiq, Celery or Dramatiq hands a job back or records its result. Unlike [`Taken`], this also works if the
-/// worker's connections reach different nodes.
+/// Whether Sidekiq, Celery or Dramatiq hands a job back or records its result. Unlike [`TakenJobs`], this also works if
+/// the worker's connections reach different nodes.
 fn ends_a_job(name: &str, key: &[u8], value: &[u8]) -> bool {
     let has = |text: &str| value.windows(text.len()).any(|window| window == text.as_bytes());
     match name {

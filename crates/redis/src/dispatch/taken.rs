@@ -33,12 +33,12 @@ struct Credit {
 /// The credit of recently popped jobs, by the hash of their ids. When the young generation is full, the old one is
 /// dropped.
 #[derive(Default)]
-pub(super) struct Taken {
+pub(super) struct TakenJobs {
     young: HashMap<u64, Credit>,
     old: HashMap<u64, Credit>,
 }
 
-impl Taken {
+impl TakenJobs {
     /// Remembers the jobs in the reply of a pop.
     pub fn remember(&mut self, reply: &Reply) {
         match reply {
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_taken_job_pays_for_its_own_retry_but_for_no_new_job() {
-        let mut taken = Taken::default();
+        let mut taken = TakenJobs::default();
         (0..100).for_each(|number| taken.remember(&Reply::array([Reply::bulk("queue"), Reply::bulk(job(number))])));
         assert!(!taken.pay(job(100).as_bytes(), 1) && !taken.pay(job(7).as_bytes(), 99_000));
         assert_eq!([(); 3].map(|()| taken.pay(job(7).as_bytes(), 21_000)), [true, true, false]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Job, Portable, Store, Txn};
+use drover_adapter::{Command, Forwardable, Job, Store, Txn};
 use drover_front::Session;
 use drover_kv::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
@@ -28,12 +28,12 @@ pub(crate) trait Work: Send + Sync + 'static {
     fn has(&self, flag: Flag) -> bool;
 
     /// Whether another node can run it. A scan gains nothing there.
-    fn is_portable(&self) -> bool {
+    fn is_forwardable(&self) -> bool {
         !self.has(Flag::Scans)
     }
 
-    /// See [`Portable::encode`].
-    fn unit(&self, is_whole: bool) -> Unit;
+    /// See [`Forwardable::encode`].
+    fn unit(&self, is_self_contained: bool) -> Unit;
 }
 
 /// Detects that a client has given up on a command, which can wait for minutes behind a large transaction. Running a
@@ -89,8 +89,8 @@ impl<W: Work> Command<Reply> for InContext<W> {
         })
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
-        self.work.is_portable().then_some(self)
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
+        self.work.is_forwardable().then_some(self)
     }
 
     fn read_output(&self, output: Bytes) -> Option<Reply> {
@@ -98,13 +98,13 @@ impl<W: Work> Command<Reply> for InContext<W> {
     }
 }
 
-impl<W: Work> Portable for InContext<W> {
+impl<W: Work> Forwardable for InContext<W> {
     fn user(&self) -> &Session {
         self.context.user()
     }
 
-    fn encode(&self, is_whole: bool) -> Bytes {
-        forward::encode(&self.context, self.work.unit(is_whole))
+    fn encode(&self, is_self_contained: bool) -> Bytes {
+        forward::encode(&self.context, self.work.unit(is_self_contained))
     }
 
     fn has_undeclared_reads(&self) -> bool {

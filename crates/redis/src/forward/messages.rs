@@ -28,7 +28,7 @@ pub(crate) enum Unit {
     Exec(Exec),
     /// A blocking pop that has waited.
     #[prost(message, tag = "5")]
-    Again(Waiter),
+    Retry(Waiter),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -57,7 +57,7 @@ pub(crate) struct Exec {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Watch {
     #[prost(bytes = "bytes", tag = "1")]
-    pub head: Bytes,
+    pub meta_row: Bytes,
     #[prost(uint64, tag = "2")]
     pub since: u64,
 }
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn the_messages_have_these_bytes() {
-        let (words, watches) = (vec![Bytes::from("w")], vec![Watch { head: "h".into(), since: 1 }]);
+        let (words, watches) = (vec![Bytes::from("w")], vec![Watch { meta_row: "h".into(), since: 1 }]);
         for (unit, bytes) in [
             (Unit::Single(Words { words: vec![], script_name: Some("n".into()) }), &b"\x12\x03\x12\x01n"[..]),
             (Unit::NamedScript(words[..].into()), b"\x1a\x03\x0a\x01w"),
@@ -191,7 +191,7 @@ mod tests {
                 Unit::Exec(Exec { commands: vec![Words::default()], watches }),
                 b"\x22\x09\x0a\0\x12\x05\x0a\x01h\x10\x01",
             ),
-            (Unit::Again(Waiter { command: words.clone(), names: words.clone() }), b"\x2a\x06\x0a\x01w\x12\x01w"),
+            (Unit::Retry(Waiter { command: words.clone(), names: words.clone() }), b"\x2a\x06\x0a\x01w\x12\x01w"),
         ] {
             assert_eq!(Input { resp3: true, unit: Some(unit) }.encode_to_vec(), [b"\x08\x01", bytes].concat());
         }

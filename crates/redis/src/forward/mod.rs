@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Arrived, Command, Store, Txn};
+use drover_adapter::{Command, ForwardedCommand, Store, Txn};
 use drover_front::Session;
 use drover_kv::Reason;
 use futures::future::BoxFuture;
@@ -44,7 +44,7 @@ pub(crate) async fn execute(node: Arc<Node>, store: &Arc<Store>) {
     store.execute_forwarded(Arc::new(move |user, input| open(&node, user, input))).await;
 }
 
-fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<Arrived> {
+fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<ForwardedCommand> {
     let Input { resp3, unit } = Input::decode(input).ok()?;
     let task = match unit? {
         Unit::Single(Words { words, script_name }) => {
@@ -59,18 +59,18 @@ fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<Arrived> {
             Task::Single(words)
         }
         Unit::Exec(exec) => Task::Exec(Transaction::open(exec)?),
-        Unit::Again(Waiter { command, names }) => {
-            Task::Again(Retry::new(command, Blocked { names, timeout: None, read: None }).ok()?)
+        Unit::Retry(Waiter { command, names }) => {
+            Task::Retry(Retry::new(command, Blocked { names, timeout: None, read: None }).ok()?)
         }
     };
     let context = Context { node: Some(Arc::clone(node)), session: Some(user.clone()), resp3 };
-    Some(Arrived::new(user.clone(), Forwarded { task, context }))
+    Some(ForwardedCommand::new(user.clone(), Forwarded { task, context }))
 }
 
 enum Task {
     Single(Vec<Bytes>),
     Exec(Transaction),
-    Again(Retry),
+    Retry(Retry),
 }
 
 impl Task {
@@ -78,7 +78,7 @@ impl Task {
         match self {
             Self::Single(command) => dispatch::call(db, command).await.map(Some),
             Self::Exec(transaction) => transaction.run(db).await.map(Some),
-            Self::Again(retry) => retry.attempt(db).await,
+            Self::Retry(retry) => retry.attempt(db).await,
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) struct Transaction {
     commands: Vec<Queued>,
     /// Whether `EXEC` must fail because of [`Watches::are_void`]. Another node could not tell, so it is then not
     /// forwarded.
-    is_doomed: bool,
+    has_void_watches: bool,
 }
 
 pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
@@ -60,12 +60,12 @@ async fn commit(client: &Client, watches: Watches, queue: &[Queued]) -> Result<R
         }
     }
     let store = client.node.databases.existing(client.db).await?;
-    work::run(client, store, Transaction { is_doomed: watches.are_void(), watches, commands }).await
+    work::run(client, store, Transaction { has_void_watches: watches.are_void(), watches, commands }).await
 }
 
 impl Work for Transaction {
     fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>) {
-        let (mut reads, mut writes) = (Vec::from_iter(self.watches.heads().cloned()), Vec::new());
+        let (mut reads, mut writes) = (Vec::from_iter(self.watches.meta_rows().cloned()), Vec::new());
         for (read, written) in self.commands.iter().map(|(spec, command)| spec.rows(command)) {
             reads.extend(read);
             writes.extend(written);
@@ -94,8 +94,8 @@ impl Work for Transaction {
         self.commands.iter().any(|(spec, _)| spec.has(flag))
     }
 
-    fn is_portable(&self) -> bool {
-        !self.has(Flag::Scans) && !self.is_doomed
+    fn is_forwardable(&self) -> bool {
+        !self.has(Flag::Scans) && !self.has_void_watches
     }
 
     fn unit(&self, _: bool) -> Unit {
@@ -111,7 +111,7 @@ impl Transaction {
         Some(Self {
             watches: Watches::from_messages(watches),
             commands: commands.collect::<Option<_>>()?,
-            is_doomed: false,
+            has_void_watches: false,
         })
     }
 

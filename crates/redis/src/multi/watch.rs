@@ -11,13 +11,13 @@ use drover_keys::Interval;
 use super::Multi;
 use crate::error::denied;
 use crate::forward::Watch;
-use crate::rows::{head_key, head_keys};
+use crate::rows::{meta_key, meta_keys};
 use crate::{Args, Client, Error, Reply, Result};
 
 #[derive(Default)]
 pub(super) struct Watches {
     /// Each metadata row, and the time at which it was first watched.
-    heads: BTreeMap<Bytes, Timestamp>,
+    meta_rows: BTreeMap<Bytes, Timestamp>,
     /// A bit for each database that has a watched key.
     databases: u16,
     /// The store in which the first key was watched. If it is detached, a restore may have replaced its rows, and all
@@ -28,8 +28,8 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    pub fn heads(&self) -> impl Iterator<Item = &Bytes> {
-        self.heads.keys()
+    pub fn meta_rows(&self) -> impl Iterator<Item = &Bytes> {
+        self.meta_rows.keys()
     }
 
     /// Checks that a transaction in database `index` can validate the keys.
@@ -41,12 +41,16 @@ impl Watches {
     }
 
     pub fn to_messages(&self) -> Vec<Watch> {
-        self.heads.iter().map(|(head, since)| Watch { head: head.clone(), since: since.raw() }).collect()
+        self.meta_rows
+            .iter()
+            .map(|(meta_row, since)| Watch { meta_row: meta_row.clone(), since: since.raw() })
+            .collect()
     }
 
     pub fn from_messages(watches: Vec<Watch>) -> Self {
-        let heads = watches.into_iter().map(|Watch { head, since }| (head, Timestamp::from_raw(since))).collect();
-        Self { heads, ..Self::default() }
+        let meta_rows =
+            watches.into_iter().map(|Watch { meta_row, since }| (meta_row, Timestamp::from_raw(since))).collect();
+        Self { meta_rows, ..Self::default() }
     }
 
     /// Whether the keys count as changed, whatever their rows say.
@@ -59,9 +63,9 @@ impl Watches {
         if self.are_void() {
             return Ok(true);
         }
-        for (head, since) in &self.heads {
+        for (meta_row, since) in &self.meta_rows {
             let savepoint = txn.savepoint();
-            let has_changed = txn.changed_since(head, *since).await;
+            let has_changed = txn.changed_since(meta_row, *since).await;
             txn.release(savepoint);
             if has_changed? {
                 return Ok(true);
@@ -86,21 +90,24 @@ pub(crate) async fn unwatch(client: &mut Client, _: Args<'_>) -> Result<Reply> {
 }
 
 async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
-    let mut heads: Vec<_> = names.iter().flat_map(|name| head_keys(name)).collect();
-    heads.retain(|head| !client.multi.watches.heads.contains_key(head));
+    let mut meta_rows: Vec<_> = names.iter().flat_map(|name| meta_keys(name)).collect();
+    meta_rows.retain(|meta_row| !client.multi.watches.meta_rows.contains_key(meta_row));
     let session = client.session()?.clone();
-    client.multi.hold(session.memory(), &heads)?;
+    client.multi.hold(session.memory(), &meta_rows)?;
     // A write with a lower timestamp may still be in flight, but the client's next read waits for it.
     let since = session.timestamp(None).await?;
     let store = client.node.databases.existing(client.db).await?;
     if let Some(store) = &store {
         for name in names {
-            let head = [Interval::point(head_key(name))];
-            session.check(store.attachment().id(), &head, &[], None).await.map_err(denied("read", "the key", name))?;
+            let meta_row = [Interval::point(meta_key(name))];
+            session
+                .check(store.attachment().id(), &meta_row, &[], None)
+                .await
+                .map_err(denied("read", "the key", name))?;
         }
     }
     let watches = &mut client.multi.watches;
-    watches.heads.extend(heads.into_iter().map(|head| (head, since)));
+    watches.meta_rows.extend(meta_rows.into_iter().map(|meta_row| (meta_row, since)));
     watches.databases |= 1 << client.db;
     watches.store = watches.store.take().or(store);
     Ok(())

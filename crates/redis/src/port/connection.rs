@@ -105,12 +105,12 @@ impl<'a> Connection<'a> {
 
     /// Runs at least one command, and queues the replies.
     async fn step(&mut self) -> Result<(), End> {
-        let (replies, attended) = {
+        let (replies, io_result) = {
             let mut running = pin!(dispatch::step(&mut self.client, self.entry.slot.memory(), &mut self.commands));
             tokio::select! {
                 biased;
                 replies = &mut running => (replies, Ok(())),
-                Err(end) = self.socket.attend(&self.entry, &self.left) => {
+                Err(end) = self.socket.drive_io(&self.entry, &self.left) => {
                     self.entry.killed.cancel();
                     (running.await, Err(end))
                 }
@@ -125,6 +125,6 @@ impl<'a> Connection<'a> {
                 self.socket.output.push(reply, self.client.protocol);
             }
         }
-        attended
+        io_result
     }
 }

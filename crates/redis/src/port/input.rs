@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::account::Account;
-use super::pace::Pace;
+use super::budget::InputBudget;
+use super::progress::ProgressTimer;
 use super::{End, Limits, SLOW_CLIENT};
 use crate::Error;
 
@@ -40,8 +40,8 @@ pub(super) struct Input {
     /// The deadline for all of one command's waits for memory. It is not renewed, so a stalled command times out before
     /// those that are queued behind it.
     memory_deadline: Option<Instant>,
-    account: Account,
-    pace: Pace,
+    budget: InputBudget,
+    progress: ProgressTimer,
     limits: Limits,
 }
 
@@ -72,7 +72,7 @@ impl Buffer {
 }
 
 impl Input {
-    pub fn new(reader: ReadHalf<Stream>, account: Account, limits: Limits) -> Self {
+    pub fn new(reader: ReadHalf<Stream>, budget: InputBudget, limits: Limits) -> Self {
         Self {
             buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, has_ended: false },
             parser: Parser::default(),
@@ -81,8 +81,8 @@ impl Input {
             limit: Limit::Unauthenticated,
             is_full: false,
             memory_deadline: None,
-            account,
-            pace: Pace::new(limits.slow_client_timeout),
+            budget,
+            progress: ProgressTimer::new(limits.slow_client_timeout),
             limits,
         }
     }
@@ -91,7 +91,7 @@ impl Input {
     pub async fn receive(&mut self, commands: &mut VecDeque<Vec<Bytes>>, limit: Limit) -> Result<(), End> {
         self.limit = limit;
         while commands.is_empty() {
-            if !self.account.try_cover(self.memory_bytes()) {
+            if !self.budget.try_cover(self.memory_bytes()) {
                 self.wait_for_memory().await?;
             }
             if !self.parse(commands) {
@@ -101,7 +101,7 @@ impl Input {
         // An unauthenticated client's commands are parsed one at a time, because `AUTH` changes the size limit.
         while limit != Limit::Unauthenticated
             && self.malformed.is_none()
-            && self.account.try_cover(self.memory_bytes())
+            && self.budget.try_cover(self.memory_bytes())
             && self.batch_bytes + self.parser.memory_bytes() < BATCH_BYTES
             && (self.parse(commands) || (commands.len() > 1 && self.buffer.read().now_or_never() > Some(0)))
         {}
@@ -132,9 +132,9 @@ impl Input {
     async fn wait_for_memory(&mut self) -> Result<(), End> {
         let began = Instant::now();
         let deadline = *self.memory_deadline.get_or_insert(began + self.limits.memory_timeout);
-        let covered = timeout_at(deadline, self.account.cover_command(self.memory_bytes())).await;
-        self.pace.excuse(began.elapsed());
-        if covered == Ok(true) { Ok(()) } else { Err(End::Refused("memory", self.account.refuse().into())) }
+        let covered = timeout_at(deadline, self.budget.cover_command(self.memory_bytes())).await;
+        self.progress.extend(began.elapsed());
+        if covered == Ok(true) { Ok(()) } else { Err(End::Refused("memory", self.budget.refuse().into())) }
     }
 
     async fn wait_for_bytes(&mut self) -> Result<(), End> {
@@ -144,9 +144,9 @@ impl Input {
         if self.buffer.has_ended {
             return Err(End::Closed);
         }
-        if !self.account.is_charged() {
+        if !self.budget.is_charged() {
             self.buffer.read().await;
-        } else if self.pace.run(self.buffer.read().map(Ok)).await?.is_none() && self.account.blocks_others() {
+        } else if self.progress.run(self.buffer.read().map(Ok)).await?.is_none() && self.budget.blocks_others() {
             return Err(End::Refused(SLOW_CLIENT, TOO_SLOW));
         }
         Ok(())
@@ -155,8 +155,8 @@ impl Input {
     /// Frees the memory of the commands that were handed out.
     pub fn release(&mut self) {
         if std::mem::take(&mut self.batch_bytes) > 0 {
-            self.account.shrink(self.memory_bytes());
-            self.pace.restart();
+            self.budget.shrink(self.memory_bytes());
+            self.progress.restart();
             (self.is_full, self.memory_deadline) = (false, None);
         }
     }
@@ -164,7 +164,7 @@ impl Input {
     /// Reads a little ahead to detect a disconnection, and then cancels `left`. Also returns when reading further would
     /// need a memory charge.
     pub async fn watch(&mut self, left: &CancellationToken) {
-        while !self.buffer.has_ended && !self.account.is_charged() && self.buffer.bytes.len() < READ_BYTES / 4 {
+        while !self.buffer.has_ended && !self.budget.is_charged() && self.buffer.bytes.len() < READ_BYTES / 4 {
             self.buffer.read().await;
         }
         if self.buffer.has_ended {
@@ -177,7 +177,7 @@ impl Input {
         while !self.buffer.has_ended {
             self.is_full = true;
             let is_allowed = matches!(self.limit, Limit::Bytes(limit) if self.buffer.bytes.len() < limit);
-            if !is_allowed || !self.account.cover(self.memory_bytes()).await {
+            if !is_allowed || !self.budget.cover(self.memory_bytes()).await {
                 return std::future::pending().await;
             }
             self.is_full = false;
@@ -188,8 +188,8 @@ impl Input {
     }
 
     /// Whether a stalled connection must close, because it cannot read ahead or others need its memory.
-    pub fn must_give_way(&self) -> bool {
-        self.is_full || self.account.blocks_others()
+    pub fn must_close(&self) -> bool {
+        self.is_full || self.budget.blocks_others()
     }
 
     pub fn into_reader(self) -> ReadHalf<Stream> {

@@ -8,18 +8,18 @@
 //!
 //! # Invariants
 //!
-//! - Input beyond a small allowance is charged to its `account` as it arrives, and replies until the socket has them.
+//! - Input beyond a small allowance is charged to its `budget` as it arrives, and replies until the socket has them.
 //!   Small commands never wait for that memory.
 //! - A client without credentials gets only the allowance, and only for `server.handshake_timeout_ms`.
 //! - A slow client is disconnected only while others need its memory, or when neither direction can move.
 //! - A command that has begun runs to its end. Its reply is sent even if the connection is closing.
 
-mod account;
+mod budget;
 mod connection;
 mod handshake;
 mod input;
 mod output;
-mod pace;
+mod progress;
 mod socket;
 
 use std::io;
@@ -52,7 +52,7 @@ pub struct Server {
     metrics: Arc<Metrics>,
     enforces: bool,
     limits: Limits,
-    /// The one permit to exceed the memory pool for input; see `account`.
+    /// The one permit to exceed the memory pool for input; see `budget`.
     overdraft: Arc<Semaphore>,
     node: SetOnce<Arc<Node>>,
     listener: Listener,

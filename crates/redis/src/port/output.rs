@@ -10,7 +10,7 @@ use drover_tls::Stream;
 use futures::TryFutureExt;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 
-use super::pace::Pace;
+use super::progress::ProgressTimer;
 use crate::Reply;
 
 const WRITE_BYTES: usize = 64 << 10;
@@ -24,7 +24,7 @@ pub(super) struct Output {
     charged_bytes: usize,
     charges: Vec<Charge>,
     memory: Memory,
-    pace: Pace,
+    progress: ProgressTimer,
 }
 
 impl Output {
@@ -38,7 +38,7 @@ impl Output {
             charged_bytes,
             charges,
             memory,
-            pace: Pace::new(slow_client_timeout),
+            progress: ProgressTimer::new(slow_client_timeout),
         }
     }
 
@@ -68,21 +68,21 @@ impl Output {
             return Ok(true);
         }
         while !self.encoded.is_empty() {
-            match self.pace.run(self.writer.write(&self.encoded)).await? {
+            match self.progress.run(self.writer.write(&self.encoded)).await? {
                 None => return Ok(false),
                 Some(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Some(written) => drop(self.encoded.drain(..written)),
             }
             self.encoder.fill(&mut self.encoded, WRITE_BYTES);
         }
-        if self.pace.run(self.writer.flush().map_ok(|()| 0)).await?.is_none() {
+        if self.progress.run(self.writer.flush().map_ok(|()| 0)).await?.is_none() {
             return Ok(false);
         }
         if !self.charges.is_empty() {
             (self.encoder, self.encoded, self.charges) = Default::default();
         }
         (self.queued_bytes, self.charged_bytes) = (0, 0);
-        self.pace.restart();
+        self.progress.restart();
         Ok(true)
     }
 

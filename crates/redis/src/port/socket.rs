@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::account::Account;
+use super::budget::InputBudget;
 use super::input::Input;
 use super::output::Output;
 use super::{End, SLOW_CLIENT, Server};
@@ -33,7 +33,7 @@ pub(super) struct Socket {
 impl Socket {
     pub fn new(stream: Stream, memory: &Memory, server: &Server) -> Self {
         let ((reader, writer), slow_client_timeout) = (tokio::io::split(stream), server.limits.slow_client_timeout);
-        let input = Input::new(reader, Account::new(memory.clone(), Arc::clone(&server.overdraft)), server.limits);
+        let input = Input::new(reader, InputBudget::new(memory.clone(), Arc::clone(&server.overdraft)), server.limits);
         Self { input, output: Output::new(writer, memory.clone(), slow_client_timeout), slow_client_timeout }
     }
 
@@ -54,14 +54,14 @@ impl Socket {
             if is_flushed {
                 return Ok(());
             }
-            if self.output.blocks_others() || self.input.must_give_way() {
+            if self.output.blocks_others() || self.input.must_close() {
                 return Err(End::Cut(SLOW_CLIENT));
             }
         }
     }
 
     /// While a command runs, writes the earlier replies, and cancels `left` if the client leaves.
-    pub async fn attend(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
+    pub async fn drive_io(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
         self.flush(entry, left).await?;
         self.input.watch(left).await;
         loop {
@@ -69,7 +69,7 @@ impl Socket {
             if entry.is_blocked() {
                 // Buffer the blocked client's input, because a disconnection shows only after all of it has been read.
                 let Err(_) = timeout(self.slow_client_timeout, self.input.read_ahead(left)).await;
-                if self.input.must_give_way() {
+                if self.input.must_close() {
                     return Err(End::Cut(SLOW_CLIENT));
                 }
             }

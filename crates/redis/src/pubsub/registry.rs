@@ -14,14 +14,14 @@ use super::ledger::Ledger;
 use super::message::Message;
 use super::topic::{Mode, Topic};
 use crate::glob;
-use crate::rows::head_key;
+use crate::rows::meta_key;
 
 const TOO_SLOW: &str = "its unsent messages exceed their share of limits.inflight_bytes";
 const REVOKED: &str = "its grant on a channel was revoked, or cannot be confirmed";
 
 /// One connection's subscription to a topic.
 #[derive(Clone)]
-pub(super) struct Listener {
+pub(super) struct Subscriber {
     pub inbox: Arc<Inbox>,
     pub caller: Caller,
     /// The connection's database when it subscribed.
@@ -30,7 +30,7 @@ pub(super) struct Listener {
     pub is_leaving: bool,
 }
 
-impl Listener {
+impl Subscriber {
     /// Whether it may read `rows` of `keyspace`. Disconnects it if it has lost the right to its subscription.
     fn authorize(&self, topic: &Topic, keyspace: KeyspaceId, rows: &Interval) -> bool {
         match self.caller.permissions() {
@@ -46,10 +46,10 @@ impl Listener {
 }
 
 /// By the connection's id.
-type Listeners = BTreeMap<i64, Listener>;
+type Subscribers = BTreeMap<i64, Subscriber>;
 
 pub(super) struct Registry {
-    pub topics: BTreeMap<Topic, Listeners>,
+    pub topics: BTreeMap<Topic, Subscribers>,
     pub ledger: Ledger,
     /// The sum of [`Topic::weight`] over all subscriptions.
     pub weight: usize,
@@ -66,35 +66,35 @@ impl Default for Registry {
 
 impl Registry {
     /// The connection must not have this subscription yet.
-    pub fn add(&mut self, topic: Topic, listener: Listener) {
+    pub fn add(&mut self, topic: Topic, subscriber: Subscriber) {
         self.weight += topic.weight();
-        self.ledger.change((topic.clone(), listener.keyspace), 1);
-        self.topics.entry(topic).or_default().insert(listener.inbox.id, listener);
+        self.ledger.change((topic.clone(), subscriber.keyspace), 1);
+        self.topics.entry(topic).or_default().insert(subscriber.inbox.id, subscriber);
     }
 
     pub fn mark_leaving(&mut self, topic: &Topic, id: i64) {
-        if let Some(listener) = self.topics.get_mut(topic).and_then(|listeners| listeners.get_mut(&id))
-            && !std::mem::replace(&mut listener.is_leaving, true)
+        if let Some(subscriber) = self.topics.get_mut(topic).and_then(|subscribers| subscribers.get_mut(&id))
+            && !std::mem::replace(&mut subscriber.is_leaving, true)
         {
-            self.ledger.change((topic.clone(), listener.keyspace), -1);
+            self.ledger.change((topic.clone(), subscriber.keyspace), -1);
         }
     }
 
     pub fn remove(&mut self, topic: &Topic, id: i64) {
         self.mark_leaving(topic, id);
-        let Some(listeners) = self.topics.get_mut(topic) else { return };
-        self.weight -= listeners.remove(&id).map_or(0, |_| topic.weight());
-        if listeners.is_empty() {
+        let Some(subscribers) = self.topics.get_mut(topic) else { return };
+        self.weight -= subscribers.remove(&id).map_or(0, |_| topic.weight());
+        if subscribers.is_empty() {
             self.topics.remove(topic);
         }
     }
 
-    fn patterns(&self) -> impl Iterator<Item = (&Topic, &Listeners)> {
+    fn patterns(&self) -> impl Iterator<Item = (&Topic, &Subscribers)> {
         self.topics.range(Topic { mode: Mode::Pattern, name: Bytes::new() }..)
     }
 
     /// The channel itself, then the patterns that match it.
-    fn matching(&self, Message { mode, channel, .. }: &Message) -> impl Iterator<Item = (&Topic, &Listeners)> {
+    fn matching(&self, Message { mode, channel, .. }: &Message) -> impl Iterator<Item = (&Topic, &Subscribers)> {
         let exact = self.topics.get_key_value(&Topic { mode: *mode, name: channel.clone() });
         exact.into_iter().chain(
             self.patterns().filter(move |(pattern, _)| *mode == Mode::Channel && glob::matches(&pattern.name, channel)),
@@ -110,10 +110,10 @@ impl Registry {
             slowest.fail(TOO_SLOW);
         }
         let (rows, shared) =
-            (Interval::point(head_key(&message.channel)), Arc::new(self.unsent.force(message.bytes())));
-        for (topic, listeners) in self.matching(message) {
-            for Listener { inbox, .. } in
-                listeners.values().filter(|listener| listener.authorize(topic, keyspace, &rows))
+            (Interval::point(meta_key(&message.channel)), Arc::new(self.unsent.force(message.bytes())));
+        for (topic, subscribers) in self.matching(message) {
+            for Subscriber { inbox, .. } in
+                subscribers.values().filter(|subscriber| subscriber.authorize(topic, keyspace, &rows))
             {
                 if inbox.bytes() > capacity / 2 {
                     inbox.fail(TOO_SLOW);
@@ -127,8 +127,8 @@ impl Registry {
     /// Queues a rare, small message of the node itself, which needs no grant.
     pub fn broadcast(&self, message: &Message) {
         let shared = Arc::new(self.unsent.force(message.bytes()));
-        for (topic, listeners) in self.matching(message) {
-            for Listener { inbox, .. } in listeners.values() {
+        for (topic, subscribers) in self.matching(message) {
+            for Subscriber { inbox, .. } in subscribers.values() {
                 let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
                 inbox.push(Delivery {
                     topic: topic.clone(),
@@ -142,15 +142,15 @@ impl Registry {
 
     /// Disconnects the subscribers that have lost a grant.
     pub fn enforce_grants(&self) {
-        for (topic, listeners) in &self.topics {
-            for listener in listeners.values().filter(|listener| listener.caller.is_revocable()) {
-                listener.authorize(topic, listener.keyspace, &topic.rows());
+        for (topic, subscribers) in &self.topics {
+            for subscriber in subscribers.values().filter(|subscriber| subscriber.caller.is_revocable()) {
+                subscriber.authorize(topic, subscriber.keyspace, &topic.rows());
             }
         }
     }
 
     /// An inbox appears once for each of its subscriptions.
     pub fn inboxes(&self) -> impl Iterator<Item = &Inbox> {
-        self.topics.values().flat_map(Listeners::values).map(|listener| &*listener.inbox)
+        self.topics.values().flat_map(Subscribers::values).map(|subscriber| &*subscriber.inbox)
     }
 }

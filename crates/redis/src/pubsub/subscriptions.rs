@@ -8,7 +8,7 @@ use drover_hlc::Timestamp;
 
 use super::inbox::Inbox;
 use super::mirrors::announce;
-use super::registry::Listener;
+use super::registry::Subscriber;
 use super::topic::{Mode, Topic};
 use crate::databases::NEW_KEYSPACE;
 use crate::error::denied;
@@ -78,7 +78,7 @@ impl Subscriptions {
     }
 
     /// Registers topics. They deliver nothing until the caller sets their start timestamps.
-    fn register(&mut self, node: &Node, topics: &BTreeSet<Topic>, listener: &Listener) -> Result<()> {
+    fn register(&mut self, node: &Node, topics: &BTreeSet<Topic>, subscriber: &Subscriber) -> Result<()> {
         let (weight, mut registry) = (topics.iter().map(Topic::weight).sum::<usize>(), node.pubsub.registry.write());
         if self.weight + weight > CONNECTION_WEIGHT || registry.weight + weight > NODE_WEIGHT {
             return Err(too_many());
@@ -87,7 +87,7 @@ impl Subscriptions {
         for topic in topics {
             self.topics.insert(topic.clone(), Timestamp::MAX);
             self.counts[topic.mode as usize] += 1;
-            registry.add(topic.clone(), listener.clone());
+            registry.add(topic.clone(), subscriber.clone());
         }
         Ok(())
     }
@@ -172,9 +172,9 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
 
     let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);
     let inbox = Arc::clone(&this.link.get_or_insert_with(|| (Arc::clone(&node), Inbox::new(id, killed))).1);
-    let listener = Listener { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
+    let subscriber = Subscriber { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
     // Register before taking the timestamp, so that every message that commits after it finds the subscription.
-    this.register(&node, &added, &listener)?;
+    this.register(&node, &added, &subscriber)?;
     let (checkpoint, ()) = tokio::join!(node.pubsub.requests.checkpoint(), announce(&node));
     let since = checkpoint.inspect_err(|_| added.iter().for_each(|topic| this.remove(topic)))?.at;
     this.topics.extend(added.into_iter().map(|topic| (topic, since)));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_keys::Interval;
 
-use crate::rows::{head_key, with_prefix};
+use crate::rows::{meta_key, with_prefix};
 use crate::{Error, Result, glob};
 
 /// The longest channel or pattern. Matching costs up to the product of a channel's and a pattern's length.
@@ -47,7 +47,7 @@ impl Topic {
     /// The rows whose grants apply: those of the keys with the same names as the channels.
     pub fn rows(&self) -> Interval {
         match self.mode {
-            Mode::Channel | Mode::Shard => Interval::point(head_key(&self.name)),
+            Mode::Channel | Mode::Shard => Interval::point(meta_key(&self.name)),
             Mode::Pattern => with_prefix(&glob::literal_prefix(&self.name)),
         }
     }

@@ -1,27 +1,30 @@
 //! Fuzz entry points and seed inputs for the rows. Not part of the API.
 
 use super::tree::Node;
-use super::{Head, Kind};
+use super::{KeyMeta, Kind};
 use crate::commands::hyperloglog::Sketch;
 
 /// Whether the bytes are the value of a metadata row, or of a node in the generation `NODENODE`.
 ///
 /// # Panics
 /// If a collection does not survive a round trip.
-pub fn head(bytes: &[u8]) -> bool {
+pub fn meta(bytes: &[u8]) -> bool {
     if let Some(generation @ b"NODENODE") = bytes.first_chunk() {
         let Some(node) = Node::decode(generation, bytes.to_vec().into()) else { return false };
         assert_eq!(Node::decode(generation, node.encode(generation)), Some(node));
         return true;
     }
-    let Ok(head) = Head::decode(bytes.to_vec().into(), None) else { return false };
-    let Ok((meta, elements)) = head.collection() else { return head.kind() == Kind::String };
-    assert_eq!(Head::of_collection(head.kind(), &meta, &elements, None).collection(), Ok((meta, elements)));
+    let Ok(meta) = KeyMeta::decode(bytes.to_vec().into(), None) else { return false };
+    let Ok((type_state, elements)) = meta.collection() else { return meta.kind() == Kind::String };
+    assert_eq!(
+        KeyMeta::of_collection(meta.kind(), &type_state, &elements, None).collection(),
+        Ok((type_state, elements))
+    );
     true
 }
 
-/// Seeds for [`head`]: a string, a small hash, a large list, a set with long members and its branch.
-pub fn heads() -> Vec<Vec<u8>> {
+/// Seeds for [`meta`]: a string, a small hash, a large list, a set with long members and its branch.
+pub fn metas() -> Vec<Vec<u8>> {
     let list = b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07";
     let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
     let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";

@@ -7,7 +7,7 @@
 //!
 //! | row | value |
 //! |---|---|
-//! | `N`, the *metadata row* ([`Head`]) | the type, and a string, a small collection or a generation; its expiry is the key's |
+//! | `N`, the *metadata row* ([`KeyMeta`]) | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection, or a page of a bitmap |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
 //! | `N 00 "draft"` | the next metadata row of a key that a revert is writing; see `map::draft` |
@@ -31,9 +31,9 @@ mod codec;
 mod extents;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod head;
-mod heads;
+mod keys;
 mod map;
+mod meta;
 mod name;
 mod nested;
 mod span;
@@ -47,10 +47,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
-pub(crate) use head::{Head, Kind, decode_string, encode_string};
-pub(crate) use heads::next_head;
-pub(crate) use map::{Chunk, Map, PAGE_BYTES, Paged, Pages, Position};
-pub(crate) use name::{KEPT_BYTES, head_key, head_keys, is_long, plain_key};
+pub(crate) use keys::next_meta_key;
+pub(crate) use map::{Chunk, Map, PAGE_BYTES, Pages, Position, StoredString};
+pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
+pub(crate) use name::{KEPT_BYTES, is_long, meta_key, meta_keys, plain_key};
 pub(crate) use span::{Span, successor};
 pub(crate) use sweep::{sweep, sweep_discarded};
 
@@ -67,7 +67,7 @@ type Visitor<'a> = dyn FnMut(Bytes, &Bytes) -> ControlFlow<(), usize> + Send + '
 /// The rows of the keys whose names start with `prefix`.
 pub(crate) fn with_prefix(prefix: &[u8]) -> Interval {
     if prefix.is_empty() {
-        return Interval::new(head_key(b""), End::Unbounded).expect("the end is unbounded");
+        return Interval::new(meta_key(b""), End::Unbounded).expect("the end is unbounded");
     }
     let mut start = Vec::new();
     memcomparable::encode_open_into(prefix, &mut start);

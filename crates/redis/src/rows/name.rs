@@ -16,7 +16,7 @@ use drover_keys::memcomparable;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use super::codec::{put_bytes, take_bytes};
-use super::{Generation, Head, SINCE_0_5, damaged, nested, tree};
+use super::{Generation, KeyMeta, SINCE_0_5, damaged, nested, tree};
 use crate::{Db, Error, Result};
 
 /// The longest encoding of a name that is not long. It is part of the format, and does not follow `limits.key_bytes`.
@@ -48,7 +48,7 @@ pub(crate) fn is_long(name: &[u8]) -> bool {
 
 /// The key of a name's metadata row, for queueing jobs and checking grants. A long name from before 0.5 is stored
 /// elsewhere, so use [`Db::locate`] to read or write.
-pub(crate) fn head_key(name: &[u8]) -> Bytes {
+pub(crate) fn meta_key(name: &[u8]) -> Bytes {
     match is_long(name) {
         true => plain_key(&[&name[..KEPT_BYTES], MARK, digest(&SHA256, name).as_ref()].concat()),
         false => plain_key(name),
@@ -56,8 +56,8 @@ pub(crate) fn head_key(name: &[u8]) -> Bytes {
 }
 
 /// Every row that can be the key's metadata row.
-pub(crate) fn head_keys(name: &[u8]) -> impl Iterator<Item = Bytes> + use<> {
-    [head_key(name)].into_iter().chain(is_long(name).then(|| plain_key(name)))
+pub(crate) fn meta_keys(name: &[u8]) -> impl Iterator<Item = Bytes> + use<> {
+    [meta_key(name)].into_iter().chain(is_long(name).then(|| plain_key(name)))
 }
 
 /// Splits the value of a metadata row into the long name, if it has one, and the rest.
@@ -70,10 +70,10 @@ pub(super) fn split(mut value: Bytes) -> Result<(Option<Bytes>, Bytes)> {
 }
 
 /// The inverse of [`split`].
-pub(super) fn join(name: &[u8], head: &Head) -> Bytes {
+pub(super) fn join(name: &[u8], meta: &KeyMeta) -> Bytes {
     let mut value = vec![NAMED];
     put_bytes(&mut value, name);
-    value.extend_from_slice(head.encoded());
+    value.extend_from_slice(meta.encoded());
     value.into()
 }
 
@@ -83,15 +83,15 @@ impl Location {
     }
 
     /// The value of the row.
-    pub fn value(&self, head: &Head) -> Result<Bytes> {
-        let Some(name) = &self.name else { return Ok(head.encoded().clone()) };
+    pub fn value(&self, meta: &KeyMeta) -> Result<Bytes> {
+        let Some(name) = &self.name else { return Ok(meta.encoded().clone()) };
         if name.len() > MAX_BYTES {
             let bytes = name.len();
             return Err(Error::fatal(format!(
                 "the key has {bytes} bytes, the limit is {MAX_BYTES}; nothing was changed"
             )));
         }
-        Ok(join(name, head))
+        Ok(join(name, meta))
     }
 }
 
@@ -106,12 +106,12 @@ impl Db<'_> {
     }
 
     /// The row that has, or would get, the key's metadata row.
-    pub async fn head_row(&mut self, name: &[u8]) -> Result<Bytes> {
+    pub async fn meta_row(&mut self, name: &[u8]) -> Result<Bytes> {
         Ok(self.locate(name).await?.key)
     }
 
     async fn locate_long(&mut self, name: &[u8]) -> Result<Location> {
-        let (keys, savepoint) = ([head_key(name), plain_key(name)], self.txn.savepoint());
+        let (keys, savepoint) = ([meta_key(name), plain_key(name)], self.txn.savepoint());
         let rows = self.txn.get_many(&keys).await;
         self.txn.release(savepoint);
         let (rows, [short, plain]) = (rows?, keys);

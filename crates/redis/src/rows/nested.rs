@@ -1,7 +1,7 @@
 //! The keys of *nested* maps, which belong to another map, as consumer groups do to their stream.
 //!
 //! ```text
-//! nested metadata row    the parent's metadata row | "\0nested\0" | family (8) | number (8)
+//! key of its metadata row    that of the parent | "\0nested\0" | family (8) | number (8)
 //! ```
 //!
 //! A nested map has the usual metadata row and generations, and may be a parent itself. The *family* is a random id,
@@ -31,13 +31,13 @@ pub(super) fn rows_of(parent: &[u8]) -> Interval {
 
 /// The key of the metadata row that decides whether `row` is live, and the prefix to delete if it is not.
 pub(super) fn owner(row: &Bytes) -> Option<(Bytes, Bytes)> {
-    let (_, mut head_bytes) = memcomparable::decode(row).ok()?;
-    while row[head_bytes..].starts_with(MARK) && row.len() > head_bytes + LEVEL_BYTES {
-        head_bytes += LEVEL_BYTES;
+    let (_, mut meta_key_bytes) = memcomparable::decode(row).ok()?;
+    while row[meta_key_bytes..].starts_with(MARK) && row.len() > meta_key_bytes + LEVEL_BYTES {
+        meta_key_bytes += LEVEL_BYTES;
     }
     let prefix_bytes =
-        head_bytes + if row[head_bytes..].starts_with(MARK) { LEVEL_BYTES } else { size_of::<Generation>() };
-    (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
+        meta_key_bytes + if row[meta_key_bytes..].starts_with(MARK) { LEVEL_BYTES } else { size_of::<Generation>() };
+    (row.len() >= prefix_bytes).then(|| (row.slice(..meta_key_bytes), row.slice(..prefix_bytes)))
 }
 
 /// The family, if this is the key of a nested metadata row.
@@ -51,17 +51,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_row_belongs_to_the_nearest_head_above_it() {
+    fn each_row_belongs_to_the_nearest_metadata_row_above_it() {
         let top = Bytes::from("s\0\x01");
         let child = key(&top, 7, 1);
         let grandchild = key(&child, 8, 0);
         assert_eq!(child, "s\0\x01\0nested\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01");
         assert_eq!([&top, &child, &grandchild].map(|key| family(key)), [None, Some(7), Some(8)]);
         assert_eq!(owner(&grandchild), Some((child.clone(), grandchild.clone())));
-        for head in [top, child, grandchild] {
-            let prefix = Bytes::from([&head[..], b"12345678"].concat());
+        for meta_key in [top, child, grandchild] {
+            let prefix = Bytes::from([&meta_key[..], b"12345678"].concat());
             assert_eq!(family(&prefix), None);
-            assert_eq!(owner(&key(&prefix, 1, 1)), Some((head, prefix)), "an element can have any bytes");
+            assert_eq!(owner(&key(&prefix, 1, 1)), Some((meta_key, prefix)), "an element can have any bytes");
         }
     }
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::map::draft_key;
-use super::{Head, Kind, nested};
+use super::{KeyMeta, Kind, nested};
 
 const PAGE_ROWS: usize = 1024;
 
@@ -31,46 +31,46 @@ impl Layout for Generations<'_> {
         nested::owner(row)
     }
 
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
-        is_live(prefix, head)
+    fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
+        is_live(prefix, meta)
     }
 
-    fn draft(&self, head_key: &Bytes) -> Option<Bytes> {
-        Some(draft_key(head_key))
+    fn draft(&self, meta_key: &Bytes) -> Option<Bytes> {
+        Some(draft_key(meta_key))
     }
 
-    fn maintain(&self, key: Bytes, head: Bytes) -> BoxFuture<'_, Result<()>> {
-        Box::pin(prune(self.0, key, head))
+    fn maintain(&self, key: Bytes, meta: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(prune(self.0, key, meta))
     }
 }
 
-pub(super) fn is_live(prefix: &[u8], head: Bytes) -> bool {
-    let is_named = Head::decode(head, None).and_then(|head| match nested::family(prefix) {
-        Some(family) => Ok(head.kind() != Kind::String && head.collection()?.0[nested::FAMILY] == family),
-        None => Ok(head.tree()?.is_some_and(|tree| tree.owns(prefix))),
+pub(super) fn is_live(prefix: &[u8], meta: Bytes) -> bool {
+    let is_named = KeyMeta::decode(meta, None).and_then(|meta| match nested::family(prefix) {
+        Some(family) => Ok(meta.kind() != Kind::String && meta.collection()?.0[nested::FAMILY] == family),
+        None => Ok(meta.tree()?.is_some_and(|tree| tree.owns(prefix))),
     });
     is_named.map_or(true, |is_named| is_named && guards::on(Guard::SweepSparesLive))
 }
 
 /// The ranges in which trims may have left rows. There are none if the metadata row is damaged.
-fn trimmed(key: &[u8], head: Bytes, key_bytes: usize) -> Vec<Interval> {
-    let tree = Head::decode(head, None).and_then(|head| head.tree()).ok().flatten();
+fn trimmed(key: &[u8], meta: Bytes, key_bytes: usize) -> Vec<Interval> {
+    let tree = KeyMeta::decode(meta, None).and_then(|meta| meta.tree()).ok().flatten();
     tree.map(|tree| tree.trimmed(key, key_bytes)).unwrap_or_default()
 }
 
 /// Deletes the rows that trims have left in a live collection, at a duty cycle of 50%. The scans are separate jobs, so
 /// that only the deletions delay the key's commands.
-async fn prune(store: &Arc<Store>, key: Bytes, head: Bytes) -> Result<()> {
+async fn prune(store: &Arc<Store>, key: Bytes, meta: Bytes) -> Result<()> {
     let (session, limits) = (store.attachment().background(), store.attachment().limits());
-    let (mut ranges, page_rows) = (trimmed(&key, head, limits.key_bytes), PAGE_ROWS.min(limits.txn_mutations));
+    let (mut ranges, page_rows) = (trimmed(&key, meta, limits.key_bytes), PAGE_ROWS.min(limits.txn_mutations));
     while let Some(range) = ranges.pop() {
         let (started, key) = (Instant::now(), key.clone());
         let list = Job::from_fn(vec![], vec![], move |txn| Box::pin(txn.key_page(range.clone(), false, page_rows)));
         let (rows, rest) = store.run_one(&session, list).await?.output;
         if !rows.is_empty() {
-            let heads = vec![key.clone()];
+            let metas = vec![key.clone()];
             let delete =
-                Job::from_fn(vec![], heads, move |txn| Box::pin(delete_trimmed(txn, key.clone(), rows.clone())));
+                Job::from_fn(vec![], metas, move |txn| Box::pin(delete_trimmed(txn, key.clone(), rows.clone())));
             store.run_one(&session, delete).await?;
         }
         ranges.extend(rest);
@@ -82,8 +82,8 @@ async fn prune(store: &Arc<Store>, key: Bytes, head: Bytes) -> Result<()> {
 /// Deletes those of `rows` that are still outside the collection. The metadata row joins the read set, because a
 /// concurrent push may reuse a trimmed position.
 pub(super) async fn delete_trimmed(txn: &mut Txn, key: Bytes, mut rows: Vec<Bytes>) -> Result<()> {
-    let Some(head) = txn.get(&key).await? else { return Ok(()) };
-    let ranges = trimmed(&key, head.value, txn.limits().key_bytes);
+    let Some(meta) = txn.get(&key).await? else { return Ok(()) };
+    let ranges = trimmed(&key, meta.value, txn.limits().key_bytes);
     rows.retain(|row| ranges.iter().any(|range| range.contains(row)));
     rows.into_iter().try_for_each(|row| txn.delete(row))
 }

@@ -4,7 +4,7 @@ use drover_adapter::Txn;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::head::Elements;
+use super::meta::Elements;
 use super::nested::owner;
 use super::sweep::{delete_trimmed, is_live};
 use super::*;
@@ -33,7 +33,7 @@ async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
 
 #[tokio::test]
 async fn long_elements_keep_their_order_wherever_they_differ_or_end() {
-    let width = Txn::default().limits().key_bytes - head_key(b"k").len() - size_of::<Generation>();
+    let width = Txn::default().limits().key_bytes - meta_key(b"k").len() - size_of::<Generation>();
     let element = |random: &mut SmallRng| {
         let edge = |random: &mut SmallRng| width + 128 * random.random_range(0..5) + 1 - random.random_range(0..4);
         let mut element = vec![7u8; edge(random)];
@@ -78,11 +78,11 @@ async fn compare_with_model(seed: u64, kind: Kind, turns: usize, draw: impl Fn(&
         let page = map.page(db, &span, reverse, skip as u64, limit).await.unwrap();
         assert!(page.iter().map(|pair| (&pair.0, &pair.1)).eq(expected.into_iter().skip(skip).take(limit)));
         map.save(db).await.unwrap();
-        assert_eq!(db.head(b"k").await.unwrap().is_none(), model.is_empty());
+        assert_eq!(db.meta(b"k").await.unwrap().is_none(), model.is_empty());
         db.txn.release(savepoint);
     }
     let mut map = Map::open(db, b"k", kind).await.unwrap();
-    let rows = tree::rows_of(&head_key(b"k"), &map.generation().unwrap_or_default());
+    let rows = tree::rows_of(&meta_key(b"k"), &map.generation().unwrap_or_default());
     for element in model.keys() {
         map.delete(db, element).await.unwrap();
     }
@@ -100,24 +100,24 @@ async fn the_stored_bounds_follow_removals_by_name() {
         map.delete(db, &(999 - number).to_be_bytes().to_vec().into()).await.unwrap();
         map.save(db).await.unwrap();
     }
-    let extents = db.head(b"k").await.unwrap().unwrap().tree().unwrap().unwrap().extents;
+    let extents = db.meta(b"k").await.unwrap().unwrap().tree().unwrap().unwrap().extents;
     assert_eq!([&extents.all[0].low[..], &extents.all[0].high[..]], [256u16, 743].map(u16::to_be_bytes));
 }
 
 /// Hazard H83.
 #[tokio::test]
-async fn only_the_generation_that_the_head_names_is_live_and_a_lost_row_is_reported() {
+async fn only_the_referenced_generation_is_live_and_a_lost_row_is_reported() {
     let (mut txn, context) = (Txn::default(), Context::default());
     let db = &mut Db::new(&mut txn, &context);
     fill(db, b"k\0", 700).await;
     db.remove(b"k\0").await.unwrap();
     fill(db, b"k\0", 600).await;
-    let head = db.head(b"k\0").await.unwrap().unwrap();
+    let meta = db.meta(b"k\0").await.unwrap().unwrap();
     let mut rows = db.txn.keys(Interval::all(), usize::MAX).await.unwrap();
     assert_eq!(rows.len(), 1_301);
-    rows.retain(|row| owner(row).is_some_and(|(_, at)| is_live(&at, head.encoded().clone())));
+    rows.retain(|row| owner(row).is_some_and(|(_, at)| is_live(&at, meta.encoded().clone())));
     assert_eq!(rows.len(), 600);
-    assert_eq!(rows[5], [&b"k\0\xff\0\x01"[..], &head.generation().unwrap().unwrap(), &[0, 5]].concat());
+    assert_eq!(rows[5], [&b"k\0\xff\0\x01"[..], &meta.generation().unwrap().unwrap(), &[0, 5]].concat());
     assert_eq!(owner(&"\0\0m\0\x01 an internal row".into()), None);
 
     db.txn.delete(rows[5].clone()).unwrap();
@@ -143,11 +143,11 @@ async fn a_row_that_is_longer_than_the_width_is_never_popped() {
     let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
     let db = &mut Db::new(&mut txn, &context);
     run(db, &format!("ZADD z 1 {}", "a".repeat(3000))).await;
-    let (meta, Elements::Rows(mut tree)) = db.head(b"z").await.unwrap().unwrap().collection().unwrap() else {
+    let (type_state, Elements::Rows(mut tree)) = db.meta(b"z").await.unwrap().unwrap().collection().unwrap() else {
         panic!()
     };
     tree.width = Some(2000);
-    db.store(b"z", &Head::of_collection(Kind::SortedSet, &meta, &Elements::Rows(tree), None)).await.unwrap();
+    db.store(b"z", &KeyMeta::of_collection(Kind::SortedSet, &type_state, &Elements::Rows(tree), None)).await.unwrap();
     assert!(run(db, "ZPOPMIN z").await.contains("limits.key_bytes was lowered"));
 }
 
@@ -162,7 +162,7 @@ async fn a_collection_leaves_its_tombstones_behind_and_keeps_its_expiry() {
     for field in 1..3000 {
         run(db, &format!("HSET k {field} v")).await;
         run(db, &format!("HDEL k {field}")).await;
-        generations.push(db.head(b"k").await.unwrap().unwrap().generation());
+        generations.push(db.meta(b"k").await.unwrap().unwrap().generation());
     }
     generations.dedup();
     assert_eq!(generations.len(), 3);
@@ -178,7 +178,7 @@ async fn the_sweeper_spares_a_trimmed_row_that_a_push_has_taken() {
     let rows = db.txn.keys(with_prefix(b"l"), usize::MAX).await.unwrap();
     assert_eq!(rows.len(), 40_001);
     assert_eq!([run(db, "LPUSH l front").await, run(db, "RPUSH l back").await], ["2", "3"]);
-    delete_trimmed(db.txn, head_key(b"l"), rows).await.unwrap();
+    delete_trimmed(db.txn, meta_key(b"l"), rows).await.unwrap();
     assert_eq!(run(db, "LRANGE l 0 -1").await, "[front, old, back]");
     assert_eq!(db.txn.count(with_prefix(b"l")).await, Ok(4));
 }

@@ -56,7 +56,7 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
         writes => read_only || writes == Writes::Forbidden,
     };
     if !read_only {
-        db.txn.outlast_expiries();
+        db.txn.postpone_expiries();
     }
     let node = db.context.node.as_ref().filter(|_| db.txn.is_large());
     let large_cpu = node.map(|node| node.config.lua.time_limit);

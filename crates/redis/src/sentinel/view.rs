@@ -69,7 +69,7 @@ impl Member {
 
 /// Why another node would be better than the chosen one.
 #[derive(Clone, Copy, PartialEq)]
-enum Flaw {
+enum SwitchReason {
     Down,
     Degraded,
     LessBusy,
@@ -81,7 +81,7 @@ pub(super) struct View {
     /// All members, including this node, as of the last round.
     pub members: Vec<Member>,
     /// The current reason to switch, and for how many rounds in a row it has held.
-    flaw: Option<(Flaw, u32)>,
+    switch_reason: Option<(SwitchReason, u32)>,
     cooldown: u32,
 }
 
@@ -94,7 +94,7 @@ impl View {
     pub fn adopt(&mut self, choice: Option<&Choice>) {
         if choice > self.own.choice.as_ref() {
             self.cooldown = if self.own.is_used && self.own.choice.is_some() { COOLDOWN_ROUNDS } else { 0 };
-            (self.own.choice, self.flaw) = (choice.cloned(), None);
+            (self.own.choice, self.switch_reason) = (choice.cloned(), None);
         }
     }
 
@@ -103,23 +103,26 @@ impl View {
         members.iter().for_each(|member| self.merge(&member.report));
         (self.members, self.cooldown) = (members, self.cooldown.saturating_sub(1));
         self.own.reaches_choice = self.chosen().is_some();
-        let rounds =
-            |flaw| self.flaw.filter(|(last, _)| *last == flaw).map_or(1, |(_, rounds)| rounds.saturating_add(1));
-        self.flaw = self.find_flaw().map(|flaw| (flaw, rounds(flaw)));
+        let rounds = |switch_reason| {
+            self.switch_reason
+                .filter(|(last, _)| *last == switch_reason)
+                .map_or(1, |(_, rounds)| rounds.saturating_add(1))
+        };
+        self.switch_reason = self.find_switch_reason().map(|switch_reason| (switch_reason, rounds(switch_reason)));
     }
 
     /// The new master that the node `me` should propose now, if any. While the master is up, only the master itself
     /// proposes a successor.
     pub fn proposal(&self, me: NodeId) -> Option<Choice> {
         let Some(choice) = &self.own.choice else { return self.successor() };
-        let is_due = match self.flaw? {
-            (Flaw::Down, rounds) => {
+        let is_due = match self.switch_reason? {
+            (SwitchReason::Down, rounds) => {
                 rounds >= DOWN_ROUNDS && !self.members.iter().any(|other| other.is_up() && other.report.reaches_choice)
             }
             _ if choice.node != me.0 => false,
             _ if !self.own.is_used => true,
-            (Flaw::Degraded, rounds) => rounds >= DEGRADED_ROUNDS,
-            (Flaw::LessBusy, rounds) => rounds >= BUSIER_ROUNDS && self.cooldown == 0,
+            (SwitchReason::Degraded, rounds) => rounds >= DEGRADED_ROUNDS,
+            (SwitchReason::LessBusy, rounds) => rounds >= BUSIER_ROUNDS && self.cooldown == 0,
         };
         self.successor().filter(|_| is_due)
     }
@@ -130,16 +133,16 @@ impl View {
         self.best_other().map(|best| Choice { epoch, node: best.id.0, address: best.address.clone() })
     }
 
-    fn find_flaw(&self) -> Option<Flaw> {
-        let Some(Member { report: chosen, .. }) = self.chosen() else { return Some(Flaw::Down) };
+    fn find_switch_reason(&self) -> Option<SwitchReason> {
+        let Some(Member { report: chosen, .. }) = self.chosen() else { return Some(SwitchReason::Down) };
         let best = &self.best_other()?.report;
         // Until a client has asked for the master, a switch costs nothing. Prefer even an idle leader then to a node
         // that leads no range.
         let margin = if chosen.load == 0 && !self.own.is_used { 0 } else { MIN_LOAD };
         match best.health > chosen.health {
-            true => Some(Flaw::Degraded),
+            true => Some(SwitchReason::Degraded),
             false => (best.health == chosen.health && best.load > chosen.load.saturating_mul(2).max(margin))
-                .then_some(Flaw::LessBusy),
+                .then_some(SwitchReason::LessBusy),
         }
     }
 
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_flaw_changes_the_choice() {
+    fn only_a_lasting_reason_changes_the_choice() {
         for (is_used, me, states, expected) in [
             (true, 2, [(Down, 0), (Ready, 0), (Ready, 1)], Some((DOWN_ROUNDS, 3))),
             (true, 2, [(Down, 0), (Degraded, 0), (Down, 9)], Some((DOWN_ROUNDS, 2))),

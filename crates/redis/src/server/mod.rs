@@ -3,8 +3,8 @@
 //! Libraries probe a server before they use it, so these accept what has no visible effect in Redis either. They never
 //! report or accept a behaviour that Drover lacks.
 
-mod census;
 mod clients;
+mod key_counts;
 mod parameters;
 mod probes;
 mod report;
@@ -14,8 +14,8 @@ mod slow;
 use drover_front::Operation;
 
 use crate::{Args, Client, Db, Error, Reply, Result};
-pub(crate) use census::Census;
 pub(crate) use clients::client;
+pub(crate) use key_counts::KeyCounts;
 pub(crate) use parameters::config;
 pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite};
 pub(crate) use report::info;

@@ -39,32 +39,32 @@ const HELP: [&str; 4] = [
 ];
 
 /// A parameter that `CONFIG SET` accepts only with its current value. `why` explains the refusal of any other.
-struct Fact {
+struct FixedParameter {
     name: &'static str,
     value: String,
     why: &'static str,
 }
 
-fn facts(node: &Node) -> [Fact; 14] {
+fn fixed_parameters(node: &Node) -> [FixedParameter; 14] {
     const DURABLE: &str = "Drover syncs every write to a majority's logs; use `drover backup` for snapshots";
     const NO_EVICTION: &str = "Drover keeps data on disk and never evicts a key";
     const METRICS: &str = "use Drover's metrics";
-    let fact = |name, value: &dyn ToString, why| Fact { name, value: value.to_string(), why };
+    let fixed = |name, value: &dyn ToString, why| FixedParameter { name, value: value.to_string(), why };
     [
-        fact("appendfsync", &"always", DURABLE),
-        fact("appendonly", &"yes", DURABLE),
-        fact("cluster-enabled", &"no", "every node serves all keys"),
-        fact("databases", &databases::COUNT, "the number is fixed"),
-        fact("latency-monitor-threshold", &0, METRICS),
-        fact("latency-tracking", &"no", METRICS),
-        fact("maxclients", &node.host.max_clients(), "use the setting server.max_connections"),
-        fact("maxmemory", &0, NO_EVICTION),
-        fact("maxmemory-policy", &"noeviction", NO_EVICTION),
-        fact("notify-keyspace-events", &"", "Drover sends no keyspace notifications; see `drover watch`"),
-        fact("port", &node.port(), "use the setting redis.listen"),
-        fact("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
-        fact("save", &"", DURABLE),
-        fact("timeout", &0, "Drover does not close idle connections"),
+        fixed("appendfsync", &"always", DURABLE),
+        fixed("appendonly", &"yes", DURABLE),
+        fixed("cluster-enabled", &"no", "every node serves all keys"),
+        fixed("databases", &databases::COUNT, "the number is fixed"),
+        fixed("latency-monitor-threshold", &0, METRICS),
+        fixed("latency-tracking", &"no", METRICS),
+        fixed("maxclients", &node.host.max_clients(), "use the setting server.max_connections"),
+        fixed("maxmemory", &0, NO_EVICTION),
+        fixed("maxmemory-policy", &"noeviction", NO_EVICTION),
+        fixed("notify-keyspace-events", &"", "Drover sends no keyspace notifications; see `drover watch`"),
+        fixed("port", &node.port(), "use the setting redis.listen"),
+        fixed("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
+        fixed("save", &"", DURABLE),
+        fixed("timeout", &0, "Drover does not close idle connections"),
     ]
 }
 
@@ -93,19 +93,19 @@ fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
     let layout = LAYOUT.map(|(name, value)| (name, value.to_string()));
     let threshold = log.threshold().map_or(-1, |threshold| threshold.as_micros() as i64);
     let slow = [(SLOWER_THAN, threshold.to_string()), (MAX_LEN, log.capacity().to_string())];
-    let all = facts(node).into_iter().map(|fact| (fact.name, fact.value)).chain(slow).chain(layout);
+    let all = fixed_parameters(node).into_iter().map(|fixed| (fixed.name, fixed.value)).chain(slow).chain(layout);
     let wanted = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes())));
     Ok(Reply::Map(wanted.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
 }
 
 /// Changes all parameters or none.
 async fn set(client: &Client, mut args: Args<'_>) -> Result<Reply> {
-    let (facts, mut threshold, mut capacity) = (facts(&client.node), None, None);
+    let (fixed_parameters, mut threshold, mut capacity) = (fixed_parameters(&client.node), None, None);
     while let Some(name) = args.word() {
         let value = args.next()?;
-        let why = match facts.iter().find(|fact| fact.name == name) {
-            Some(fact) if value.eq_ignore_ascii_case(fact.value.as_bytes()) => continue,
-            Some(fact) => fact.why,
+        let why = match fixed_parameters.iter().find(|fixed| fixed.name == name) {
+            Some(fixed) if value.eq_ignore_ascii_case(fixed.value.as_bytes()) => continue,
+            Some(fixed) => fixed.why,
             None if name == "requirepass" => "Drover authenticates with TLS and tokens; see `drover help token`",
             None if name == SLOWER_THAN => match parse_integer(value) {
                 Some(micros @ -1..) => {

@@ -1,8 +1,8 @@
-//! `INFO`, for this node. The `census` supplies the section `Keyspace`.
+//! `INFO`, for this node. `key_counts` supplies the section `Keyspace`.
 
 use std::sync::atomic::Ordering;
 
-use super::{REDIS_VERSION, census};
+use super::{REDIS_VERSION, key_counts};
 use crate::{Args, Client, Reply, Result};
 
 /// Returns the lines of a section.
@@ -25,7 +25,7 @@ pub(crate) async fn info(client: &mut Client, args: Args<'_>) -> Result<Reply> {
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
     let mut sections: Vec<_> = wanted.map(|(name, lines)| format!("# {name}\n{}", lines(client))).collect();
     if wants_all || is_named("keyspace") {
-        sections.push(format!("# Keyspace\n{}", census::section(client, is_named("keyspace")).await?));
+        sections.push(format!("# Keyspace\n{}", key_counts::section(client, is_named("keyspace")).await?));
     }
     Ok(Reply::Verbatim(sections.join("\n").replace('\n', "\r\n").into()))
 }

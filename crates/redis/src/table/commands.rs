@@ -89,7 +89,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, sort::sort_ro, -2, [READ]),
     // Strings
     spec!(Data, string::get, 2, [READ]),
-    spec!(Data, string::set, -3, [Keys { reveals: set_has_get, ..WRITE }]),
+    spec!(Data, string::set, -3, [Keys { needs_both_grants: set_has_get, ..WRITE }]),
     spec!(Data, string::setnx, 3, [WRITE]),
     spec!(Data, string::setex, 4, [WRITE]),
     spec!(Data, string::psetex, 4, [WRITE]),
@@ -115,7 +115,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, bitmap::bitcount, -2, [READ]),
     spec!(Data, bitmap::bitpos, -3, [READ]),
     spec!(Data, bitmap::bitop, -4, [write(At(2)), read(From(3))]),
-    spec!(Data, bitmap::bitfield, -2, [Keys { reveals: bitfield_writes, ..READ }], Writes),
+    spec!(Data, bitmap::bitfield, -2, [Keys { needs_both_grants: bitfield_writes, ..READ }], Writes),
     spec!(Data, bitmap::bitfield_ro, -2, [READ]),
     // HyperLogLogs
     spec!(Data, hyperloglog::pfadd, -2, [WRITE]),
@@ -180,7 +180,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, set::sdiffstore, -3, [WRITE, read(From(2))]),
     spec!(Data, set::sintercard, -3, [read(Counted(1))]),
     // Sorted sets
-    spec!(Data, zset::zadd, -4, [Keys { reveals: zadd_has_incr, ..WRITE }]),
+    spec!(Data, zset::zadd, -4, [Keys { needs_both_grants: zadd_has_incr, ..WRITE }]),
     spec!(Data, zset::zrem, -3, [WRITE]),
     spec!(Data, zset::zscore, 3, [READ]),
     spec!(Data, zset::zmscore, -3, [READ]),

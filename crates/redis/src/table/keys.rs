@@ -49,18 +49,18 @@ pub(super) struct Keys {
     pub place: Place,
     pub access: Access,
     /// Whether the command's options require both grants, as those of `SET ... GET` and `BITFIELD ... SET` do.
-    pub reveals: fn(&[Bytes]) -> bool,
+    pub needs_both_grants: fn(&[Bytes]) -> bool,
 }
 
 impl Keys {
     pub const fn new(place: Place, access: Access) -> Self {
-        Self { place, access, reveals: |_| false }
+        Self { place, access, needs_both_grants: |_| false }
     }
 
     /// The keys in `command`, with the grants that they need. There are none if `numkeys` is invalid, in which case the
     /// command fails before it reads any.
     pub fn find<'a>(&self, command: &'a [Bytes]) -> impl Iterator<Item = (&'a Bytes, Access)> + use<'a> {
-        let access = if (self.reveals)(command) { Access::Both } else { self.access };
+        let access = if (self.needs_both_grants)(command) { Access::Both } else { self.access };
         let words = self.place.range(command).and_then(|range| command.get(range)).unwrap_or_default();
         words.iter().step_by(self.place.step()).map(move |name| (name, access))
     }

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use keys::{Access, Keys};
 pub(crate) use unknown::unsupported_feature;
 
-use crate::rows::head_key;
+use crate::rows::meta_key;
 use crate::{Args, Client, Db, Error, Reply, Result};
 
 /// No name in the table is longer.
@@ -94,7 +94,7 @@ impl Spec {
     pub fn rows(&self, command: &[Bytes]) -> (Vec<Bytes>, Vec<Bytes>) {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for (name, access) in self.keys(command) {
-            if access.writes() { writes.push(head_key(name)) } else { reads.push(head_key(name)) }
+            if access.writes() { writes.push(meta_key(name)) } else { reads.push(meta_key(name)) }
         }
         (reads, writes)
     }

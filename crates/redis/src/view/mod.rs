@@ -11,7 +11,7 @@ use drover_objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
-use crate::rows::next_head;
+use crate::rows::next_meta_key;
 use crate::{Context, Db, Error, Result};
 
 const PAGE_ROWS: usize = 1024;
@@ -43,7 +43,7 @@ impl View for Keys {
     }
 
     fn history_row<'a>(&'a self, snapshot: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
-        Box::pin(async move { db(&mut open(snapshot)).head_row(&name).await.map_err(native) })
+        Box::pin(async move { db(&mut open(snapshot)).meta_row(&name).await.map_err(native) })
     }
 
     fn revert<'a>(&'a self, revert: &'a Revert, cursor: Option<Bytes>) -> Call<'a, Page<RevertedObject>> {
@@ -68,12 +68,12 @@ fn db(txn: &mut Txn) -> Db<'_> {
 
 /// Scans one page of `range`. Returns the row key and the name of each Redis key in it, and where to continue. The
 /// scanned elements stay in the transaction's cache.
-async fn heads(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
-    let ((rows, rest), mut heads) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
+async fn metas(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
+    let ((rows, rest), mut metas) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
     for (key, _) in rows {
         if let Some((name, _)) = memcomparable::decode(&key).ok().filter(|(_, used)| *used == key.len()) {
-            heads.push((key, db(txn).whole_name(name.into()).await?));
+            metas.push((key, db(txn).whole_name(name.into()).await?));
         }
     }
-    Ok((heads, rest.and_then(|rest| next_head(rest.start())).filter(|next| range.contains(next))))
+    Ok((metas, rest.and_then(|rest| next_meta_key(rest.start())).filter(|next| range.contains(next))))
 }

@@ -5,17 +5,17 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_objects::{Object, ObjectEntry, PAGE_BYTES, Page, Snapshot, bad_cursor};
 
-use super::{db, heads, open};
+use super::{db, metas, open};
 use crate::commands::zset::sorted;
 use crate::commands::{list, stream};
 use crate::error::denied;
-use crate::rows::{Head, Kind, Map, Paged, damaged, head_key};
+use crate::rows::{KeyMeta, Kind, Map, StoredString, damaged, meta_key};
 use crate::{Db, Result};
 
 pub(super) async fn list(snapshot: &Snapshot, rows: Interval, limit: usize) -> Result<Page<Object>> {
     let (txn, mut objects) = (&mut open(snapshot), Vec::new());
-    let (heads, rest) = heads(txn, &rows).await?;
-    for (_, name) in heads.iter().take(limit) {
+    let (metas, rest) = metas(txn, &rows).await?;
+    for (_, name) in metas.iter().take(limit) {
         match describe(&mut db(txn), name).await {
             Err(error) if error == damaged() => {
                 objects.push(Object { name: name.clone(), kind: "damaged".into(), ..Object::default() });
@@ -23,19 +23,19 @@ pub(super) async fn list(snapshot: &Snapshot, rows: Interval, limit: usize) -> R
             described => objects.extend(described?.map(|(object, _)| object)),
         }
     }
-    Ok((objects, heads.get(limit).map(|(row, _)| row.clone()).or(rest)))
+    Ok((objects, metas.get(limit).map(|(row, _)| row.clone()).or(rest)))
 }
 
-async fn describe(db: &mut Db<'_>, name: &Bytes) -> Result<Option<(Object, Head)>> {
-    let Some(head) = db.head(name).await? else { return Ok(None) };
-    let length = Some(match head.kind() {
-        Kind::String => Paged::of(db, name, Some(&head)).await?.len() as u64,
+async fn describe(db: &mut Db<'_>, name: &Bytes) -> Result<Option<(Object, KeyMeta)>> {
+    let Some(meta) = db.meta(name).await? else { return Ok(None) };
+    let length = Some(match meta.kind() {
+        Kind::String => StoredString::of(db, name, Some(&meta)).await?.len() as u64,
         Kind::SortedSet => Map::peek(db, name, Kind::SortedSet).await?.len() / sorted::ROWS_PER_MEMBER,
         kind => Map::peek(db, name, kind).await?.len(),
     });
-    let expire_at = Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(head.expire_at.unwrap_or(0)), 0).raw();
-    let object = Object { name: name.clone(), kind: head.kind().name().into(), length, expire_at, ..Object::default() };
-    Ok(Some((object, head)))
+    let expire_at = Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(meta.expire_at.unwrap_or(0)), 0).raw();
+    let object = Object { name: name.clone(), kind: meta.kind().name().into(), length, expire_at, ..Object::default() };
+    Ok(Some((object, meta)))
 }
 
 /// Reads a page of a key's content. The cursor is an offset in a string, or the next element.
@@ -46,22 +46,22 @@ pub(super) async fn read(
     limit: usize,
 ) -> Result<Option<(Object, Page<ObjectEntry>)>> {
     let txn = &mut open(snapshot);
-    txn.check(&[Interval::point(head_key(&name))], &[]).await.map_err(denied("read", "the key", &name))?;
+    txn.check(&[Interval::point(meta_key(&name))], &[]).await.map_err(denied("read", "the key", &name))?;
     let db = &mut db(txn);
-    let Some((object, head)) = describe(db, &name).await? else { return Ok(None) };
-    if head.kind() == Kind::String {
-        let string = Paged::of(db, &name, Some(&head)).await?;
+    let Some((object, meta)) = describe(db, &name).await? else { return Ok(None) };
+    if meta.kind() == Kind::String {
+        let string = StoredString::of(db, &name, Some(&meta)).await?;
         let start = cursor.map_or(Some(0), |cursor| str::from_utf8(&cursor).ok()?.parse::<usize>().ok());
         let start = start.filter(|start| *start <= string.len()).ok_or_else(bad_cursor)?;
         let end = string.len().min(start + PAGE_BYTES);
         let part = entry("", string.read(db, start..end).await?);
         return Ok(Some((object, (vec![part], (end < string.len()).then(|| end.to_string().into())))));
     }
-    let first = if head.kind() == Kind::SortedSet { vec![sorted::BY_SCORE].into() } else { Bytes::new() };
-    let map = Map::peek(db, &name, head.kind()).await?;
+    let first = if meta.kind() == Kind::SortedSet { vec![sorted::BY_SCORE].into() } else { Bytes::new() };
+    let map = Map::peek(db, &name, meta.kind()).await?;
     let ((pairs, rest), mut entries) = (map.first_chunk(db, cursor.unwrap_or(first), limit).await?, Vec::new());
     for (element, value) in pairs {
-        entries.push(match head.kind() {
+        entries.push(match meta.kind() {
             Kind::List => entry(list::index_of(&map, &element)?.to_string(), value),
             Kind::SortedSet => {
                 sorted::decode((element, value)).map(|(member, score)| entry(member, score.to_string()))?

@@ -14,9 +14,9 @@ use prost::Message;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 
-use super::{db, heads, native, open};
+use super::{db, metas, native, open};
 use crate::Result;
-use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, head_key, sweep_discarded};
+use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, meta_key, sweep_discarded};
 
 /// A step starts no further key or chunk after this time.
 const STEP_TIME: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ impl Step {
         let present = self.revert.rename.is_none().then_some(&mut self.present);
         let snapshots: Vec<_> = [Some(&mut self.old), self.cutoff.as_mut(), present].into_iter().flatten().collect();
         for txn in snapshots {
-            let (found, next) = heads(txn, &rows).await?;
+            let (found, next) = metas(txn, &rows).await?;
             keys.extend(found);
             if let Some(next) = next {
                 rows = Interval::new(rows.start().clone(), End::Key(next.clone())).expect("a page makes progress");
@@ -121,17 +121,17 @@ impl Step {
 
     /// Reports a key, adds it to the batch, or copies it. Returns false if it needs another step.
     async fn visit(&mut self, row: &Bytes, name: &Bytes, compared: &mut Position) -> Result<bool> {
-        let head = self.old.peek(row).await?;
+        let meta = self.old.peek(row).await?;
         // Skip a key that was not written between the old snapshot and the cutoff. Comparing rows also compares their
         // commit timestamps.
         if let Some(cutoff) = &mut self.cutoff
-            && cutoff.peek(row).await? == head
+            && cutoff.peek(row).await? == meta
             && let rows = db(&mut self.old).guarding_rows(name).await?
             && cutoff.peek_many(&rows).await? == self.old.peek_many(&rows).await?
         {
             return Ok(true);
         }
-        if head.and_then(|head| head.expire_at).is_some_and(|at| at <= self.present.now()) {
+        if meta.and_then(|meta| meta.expire_at).is_some_and(|at| at <= self.present.now()) {
             return Ok(self.report(name, RevertOutcome::Lost, "its old value has expired"));
         }
         let Some(difference) = self.compare(name, compared).await? else { return Ok(false) };
@@ -203,8 +203,8 @@ impl Step {
             return Ok(None);
         }
         let (revert, batch) = (Arc::clone(&self.revert), Arc::<[Change]>::from(std::mem::take(&mut self.batch)));
-        let heads = batch.iter().map(|change| head_key(&revert.new_name(&change.name))).collect();
-        let job = Job::from_fn(Vec::new(), heads, move |txn| {
+        let metas = batch.iter().map(|change| meta_key(&revert.new_name(&change.name))).collect();
+        let job = Job::from_fn(Vec::new(), metas, move |txn| {
             Box::pin(write(txn, Arc::clone(&revert), Arc::clone(&batch)).map_err(native))
         });
         let (results, next) = self.store.run_one(&self.revert.target.session, job).await?.output;
@@ -252,7 +252,7 @@ async fn write(
         match chunk {
             _ if !revert.writes(outcome) => {}
             Some(chunk) => next = db(txn).write_chunk(&new_name, &source(&revert, name), chunk).await?,
-            None => db(txn).replace_head(&new_name, None).await?,
+            None => db(txn).replace_key(&new_name, None).await?,
         }
         results.extend(next.is_none().then(|| result(name, outcome)));
     }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn, Version, survey};
+use drover_adapter::{Purpose, Txn, Version, object_scan};
 use drover_front::trace::{self, Phase};
 use drover_front::{Permissions, Session};
 use drover_guards::{self as guards, Guard};
@@ -109,7 +109,8 @@ impl Storage {
         limit: usize,
     ) -> Result<Vec<(String, Bucket)>> {
         let (rights, session, mut found) = (user.caller().listing_permissions().await?, self.bind(user), Vec::new());
-        let range = survey::starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
+        let range =
+            object_scan::starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
         let Some(mut scan) = range.map(|range| self.reader(&session).scan(range)) else { return Ok(found) };
         loop {
             for entry in self.reader(&session).page(&mut scan).await?.entries {

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn, survey};
+use drover_adapter::{Purpose, Txn, object_scan};
 use drover_guards::{self as guards, Guard};
 use drover_keys::{End, Interval};
 use futures::StreamExt;
@@ -107,7 +107,7 @@ impl Storage {
                 sleep(INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
                 // Start at a random key and wrap around, so that the nodes work on different markers.
                 let middle = keys::marker(&keys::new_area());
-                let upper = survey::starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
+                let upper = object_scan::starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
                 for range in upper.into_iter().chain(Interval::new(keys::MARKERS, End::Key(middle))) {
                     if let Err(error) = self.sweep_markers(range).await {
                         tracing::debug!(?error, "failed to read S3's markers; the next walk repeats it");
@@ -133,7 +133,7 @@ impl Storage {
             let mut due = page.entries;
             due.retain(|entry| records::decode(&entry.version.value).is_ok_and(is_due));
             futures::stream::iter(due).for_each_concurrent(PARALLEL, |entry| self.sweep_marker(entry.key)).await;
-            rest = page.end.and_then(|end| survey::starting_at(&range, end));
+            rest = page.end.and_then(|end| object_scan::starting_at(&range, end));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! can resume only from a returned key.
 
 use bytes::Bytes;
-use drover_adapter::survey::starting_at;
+use drover_adapter::object_scan::starting_at;
 use drover_front::Session;
 use drover_keys::Interval;
 use drover_kv::ScanLimits;

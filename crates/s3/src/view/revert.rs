@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Store, Txn, survey};
+use drover_adapter::{Store, Txn, object_scan};
 use drover_objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
 use drover_protocols::S3;
 use futures::future::try_join_all;
@@ -35,7 +35,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let Some(all) = S3.object_rows(&revert.names) else { return Ok((Vec::new(), None)) };
     let cursor = cursor.unwrap_or_else(|| cursor_at(all.start()));
     let (area, start) = cursor.split_at_checked(AREA_BYTES).ok_or_else(bad_cursor)?;
-    let range = survey::starting_at(&all, start.to_vec()).ok_or_else(bad_cursor)?;
+    let range = object_scan::starting_at(&all, start.to_vec()).ok_or_else(bad_cursor)?;
     let _charge = revert.target.session.memory().receive(PARALLEL * CHUNK_BYTES)?;
 
     let mut later = revert.target.clone();

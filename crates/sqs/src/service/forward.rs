@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Arrived, Command, Portable, Store, Txn};
+use drover_adapter::{Command, Forwardable, ForwardedCommand, Store, Txn};
 use drover_aws::Reply;
 use drover_front::Session;
 use drover_kv::{Error, Reason};
@@ -50,7 +50,7 @@ pub(super) fn takes(operation: &Operation) -> bool {
     matches!(name, "SendMessage" | "ReceiveMessage" | "DeleteMessage" | "ChangeMessageVisibility")
 }
 
-impl Portable for Run {
+impl Forwardable for Run {
     fn user(&self) -> &Session {
         &self.0.user
     }
@@ -60,7 +60,7 @@ impl Portable for Run {
     }
 }
 
-impl Portable for Poll {
+impl Forwardable for Poll {
     fn user(&self) -> &Session {
         &self.0.user
     }
@@ -89,13 +89,13 @@ pub(super) async fn execute(store: &Arc<Store>) {
     store.execute_forwarded(Arc::new(move |user, input| open(&kept, user, input))).await;
 }
 
-fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<Arrived> {
+fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCommand> {
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
     let (operation, body) = (operations::find(&operation)?, serde_json::from_slice(&body).ok()?);
     let user = (user.clone(), user.caller().permissions().ok()?);
     let driver = Driver::new(store, user, operation, body, (String::new(), region), Conditions::forwarded()).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };
-    Some(Arrived::new(driver.actor.clone(), Forwarded { driver, progress, is_parked }))
+    Some(ForwardedCommand::new(driver.actor.clone(), Forwarded { driver, progress, is_parked }))
 }
 
 struct Forwarded {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Done, Job, Portable, Store, Txn};
+use drover_adapter::{Command, Done, Forwardable, Job, Store, Txn};
 use drover_aws::{Api, Call, Dialect, Error, Reply, Result, Service};
 use drover_front::{Permissions, Session};
 use drover_hlc::Timestamp;
@@ -210,7 +210,7 @@ impl Command<Result<Step>> for Run {
         Box::pin(async move { separate(operations::step(txn, &self.0.request, &self.1).await) })
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
         forward::takes(self.0.request.operation).then_some(self)
     }
 
@@ -234,7 +234,7 @@ impl Command<Option<Result<Step>>> for Poll {
         })
     }
 
-    fn portable(&self) -> Option<&dyn Portable> {
+    fn forwardable(&self) -> Option<&dyn Forwardable> {
         Some(self)
     }
 

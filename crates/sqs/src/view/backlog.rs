@@ -1,6 +1,6 @@
 //! Samples the depth of queues for the metrics.
 
-use drover_adapter::{Txn, survey};
+use drover_adapter::{Txn, object_scan};
 use drover_aws::Result;
 use drover_front::{Attachment, BacklogReporter, Backlogs, PerAttachment, ServedKeyspace};
 use drover_keys::Interval;
@@ -25,7 +25,7 @@ async fn sample(attachment: &Attachment, limit: usize) -> Result<Backlogs> {
     let (at, mut rest) = (session.timestamp(None).await?, Some(SQS.rows(&Interval::all())));
     while let Some(range) = rest {
         let mut txn = Txn::past(attachment, &session, at);
-        let (name, later) = survey::first_name(&mut [&mut txn], range).await?;
+        let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
         rest = later;
         let Some(name) = name else { continue };
         if backlogs.queues.len() >= limit {

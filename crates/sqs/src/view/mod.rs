@@ -6,7 +6,7 @@ mod revert;
 
 pub use backlog::report_backlogs;
 use bytes::Bytes;
-use drover_adapter::{Txn, survey};
+use drover_adapter::{Txn, object_scan};
 use drover_aws::Result;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -39,7 +39,7 @@ impl View for Queues {
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take_if(|_| messages < PAGE_MESSAGES) else { break };
                 let mut txn = past(snapshot);
-                let (name, later) = survey::first_name(&mut [&mut txn], range).await?;
+                let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
                 if let Some(queue) = find(&mut txn, &name.unwrap_or_default()).await? {
                     let depth = queue.depth(&mut txn).await?;
                     messages += depth.total();
@@ -66,7 +66,7 @@ impl View for Queues {
             // An exact count has found the first message, so start there and skip the tombstones before it.
             let first = queue.keys.body(if depth.is_exact { depth.first } else { Sequence(0) });
             let start = Some(cursor.unwrap_or(first)).filter(|start| all.contains(start));
-            let range = start.and_then(|start| survey::starting_at(&all, start)).ok_or_else(bad_cursor)?;
+            let range = start.and_then(|start| object_scan::starting_at(&all, start)).ok_or_else(bad_cursor)?;
             Ok(Some((describe(&queue, &depth), messages(&mut txn, &queue, range, limit).await?)))
         })
     }

@@ -5,7 +5,7 @@
 //! after which no revert returns the message anyway.
 
 use bytes::Bytes;
-use drover_adapter::survey::{self, Pairs, Position};
+use drover_adapter::object_scan::{self, Pairs, Position};
 use drover_adapter::{Command, Job, Store, Txn};
 use drover_aws::Result;
 use drover_hlc::Timestamp;
@@ -46,7 +46,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
         later.at = before_purge(revert, &queue).await?;
     }
     let prefix = Some(queue.keys.body_prefix());
-    let (mut messages, next) = survey::compare(
+    let (mut messages, next) = object_scan::compare(
         [(&mut old, prefix.clone().filter(|_| revert.is_in_place())), (&mut past(&later), prefix)],
         &position.start,
     )

@@ -118,7 +118,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "aws_json", run: drover_aws::fuzzing::body, seeds: drover_aws::fuzzing::bodies },
     Decoder { name: "aws_query", run: drover_aws::fuzzing::form, seeds: drover_aws::fuzzing::forms },
     Decoder { name: "aws_signature", run: drover_aws::fuzzing::signature, seeds: drover_aws::fuzzing::signatures },
-    Decoder { name: "redis_head", run: drover_redis::fuzzing::head, seeds: drover_redis::fuzzing::heads },
+    Decoder { name: "redis_head", run: drover_redis::fuzzing::meta, seeds: drover_redis::fuzzing::metas },
     Decoder { name: "redis_hll", run: drover_redis::fuzzing::hyperloglog, seeds: drover_redis::fuzzing::hyperloglogs },
     Decoder { name: "sqs_row", run: drover_sqs::fuzzing::row, seeds: drover_sqs::fuzzing::rows },
     Decoder { name: "sqs_script", run: drover_sqs::fuzzing::script, seeds: drover_sqs::fuzzing::scripts },

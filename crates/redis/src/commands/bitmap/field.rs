@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::bytes_of;
 use crate::args::parse_integer;
-use crate::rows::{PAGE_BYTES, Paged, Pages};
+use crate::rows::{PAGE_BYTES, Pages, StoredString};
 use crate::{Args, Db, Error, Reply, Result};
 
 const PAGE_BITS: usize = 8 * PAGE_BYTES;
@@ -77,7 +77,7 @@ fn parse(mut args: Args<'_>) -> Result<Vec<(Field, Action)>> {
 
 /// Returns each step's result, and writes only the pages that change.
 async fn run(db: &mut Db<'_>, name: &[u8], steps: &[(Field, Action)]) -> Result<Vec<Option<i64>>> {
-    let bitmap = Paged::open(db, name).await?;
+    let bitmap = StoredString::open(db, name).await?;
     let ranges: Vec<_> = steps.iter().map(|(field, _)| bytes_of(&field.bits)).collect();
     let mut pages = bitmap.pages(db, &ranges).await?;
     let (mut results, mut changed, mut len) = (Vec::new(), BTreeSet::new(), 0);

@@ -9,11 +9,11 @@ use std::ops::{ControlFlow, Range};
 pub(crate) use field::{bitfield, bitfield_ro, getbit, setbit};
 
 use super::string::offsets;
-use crate::rows::{PAGE_BYTES, Paged, Pages};
+use crate::rows::{PAGE_BYTES, Pages, StoredString};
 use crate::{Args, Db, Error, Reply, Result};
 
 pub(crate) async fn bitcount(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let bitmap = Paged::open(db, args.next()?).await?;
+    let bitmap = StoredString::open(db, args.next()?).await?;
     let bits = match args.len() {
         _ if !bitmap.exists() => 0..0,
         0 => 0..bitmap.len() * 8,
@@ -38,7 +38,7 @@ pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     let (name, bit @ 0..=1) = (args.next()?, args.integer()?) else {
         return Err(Error::new("The bit argument must be 1 or 0."));
     };
-    let (bitmap, has_end) = (Paged::open(db, name).await?, args.len() >= 2);
+    let (bitmap, has_end) = (StoredString::open(db, name).await?, args.len() >= 2);
     let (first, unit, last) = match args.len() {
         _ if !bitmap.exists() => return Ok(Reply::Integer(-bit)),
         0 => (0, 8, -1),
@@ -77,7 +77,7 @@ pub(crate) async fn bitop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
         // Only the result and one source are in memory at a time.
         let memory = db.txn.savepoint();
         db.txn.hold(pages.len() * PAGE_BYTES)?;
-        let source = Paged::open(db, name).await?;
+        let source = StoredString::open(db, name).await?;
         len = len.max(source.len());
         match operation.as_str() {
             "and" if position > 0 => pages = intersect(db, pages, &source).await?,
@@ -94,7 +94,7 @@ pub(crate) async fn bitop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
     db.txn.hold(pages.len() * PAGE_BYTES)?;
     db.remove(target).await?;
     if len > 0 {
-        Paged::open(db, target).await?.write(db, pages, len).await?;
+        StoredString::open(db, target).await?.write(db, pages, len).await?;
     }
     Ok(len.into())
 }
@@ -103,7 +103,7 @@ pub(crate) async fn bitop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
 async fn merge(
     db: &mut Db<'_>,
     pages: &mut Pages,
-    source: &Paged<'_>,
+    source: &StoredString<'_>,
     operation: impl Fn(u8, u8) -> u8 + Sync,
 ) -> Result<()> {
     let mut apply = |offset: usize, part: &[u8]| {
@@ -116,7 +116,7 @@ async fn merge(
     source.walk(db, 0..source.len(), &mut apply).await
 }
 
-async fn intersect(db: &mut Db<'_>, mut pages: Pages, source: &Paged<'_>) -> Result<Pages> {
+async fn intersect(db: &mut Db<'_>, mut pages: Pages, source: &StoredString<'_>) -> Result<Pages> {
     let mut common = Pages::new();
     let mut apply = |offset: usize, part: &[u8]| {
         if let Some((index, mut page)) = pages.remove_entry(&(offset / PAGE_BYTES)) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub(crate) use sketch::Sketch;
 
 use super::string::load;
-use crate::rows::Head;
+use crate::rows::KeyMeta;
 use crate::{Args, Db, Reply, Result};
 
 pub(crate) async fn pfadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -18,7 +18,7 @@ pub(crate) async fn pfadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
         is_changed |= sketch.add(element);
     }
     if is_changed {
-        db.store(name, &Head::of_string(sketch.encode(), expire_at)).await?;
+        db.store(name, &KeyMeta::of_string(sketch.encode(), expire_at)).await?;
     }
     Ok(is_changed.into())
 }
@@ -30,7 +30,7 @@ pub(crate) async fn pfcount(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 pub(crate) async fn pfmerge(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (sketch, expire_at) = union(db, &args).await?;
-    db.store(&args[0], &Head::of_string(sketch.encode(), expire_at)).await?;
+    db.store(&args[0], &KeyMeta::of_string(sketch.encode(), expire_at)).await?;
     Ok(Reply::OK)
 }
 

@@ -40,15 +40,15 @@ pub(crate) async fn pexpiretime(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply
 
 pub(crate) async fn persist(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let name = args.next()?;
-    let Some(mut head) = db.head(name).await?.filter(|head| head.expire_at.is_some()) else { return Ok(false.into()) };
-    head.expire_at = None;
-    db.store(name, &head).await?;
+    let Some(mut meta) = db.meta(name).await?.filter(|meta| meta.expire_at.is_some()) else { return Ok(false.into()) };
+    meta.expire_at = None;
+    db.store(name, &meta).await?;
     Ok(true.into())
 }
 
 async fn get(db: &mut Db<'_>, mut args: Args<'_>, unit_ms: i64, origin_ms: i64) -> Result<Reply> {
     let rounded = |at: u64| (at.cast_signed() - origin_ms + unit_ms / 2) / unit_ms;
-    Ok(Reply::Integer(db.head(args.next()?).await?.map_or(-2, |head| head.expire_at.map_or(-1, rounded))))
+    Ok(Reply::Integer(db.meta(args.next()?).await?.map_or(-2, |meta| meta.expire_at.map_or(-1, rounded))))
 }
 
 async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, origin_ms: i64) -> Result<Reply> {
@@ -56,14 +56,14 @@ async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, o
     let condition = Condition::parse(args)?;
     let at = time.integer()?.checked_mul(unit_ms).and_then(|ms| ms.checked_add(origin_ms));
     let at = at.ok_or_else(|| Error::new(format_args!("invalid expire time in '{command}' command")))?;
-    let Some(mut head) = db.head(name).await?.filter(|head| condition.allows(head.expire_at, at)) else {
+    let Some(mut meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {
         return Ok(false.into());
     };
     if at <= db.now_ms() {
         db.remove(name).await?;
     } else {
-        head.expire_at = Some(at.cast_unsigned());
-        db.store(name, &head).await?;
+        meta.expire_at = Some(at.cast_unsigned());
+        db.store(name, &meta).await?;
     }
     Ok(true.into())
 }

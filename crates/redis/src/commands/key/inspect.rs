@@ -8,23 +8,23 @@ use crate::{Args, Db, Error, Reply, Result};
 const SAMPLES: usize = 5;
 
 pub(crate) async fn type_(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(Reply::simple(db.head(args.next()?).await?.map_or("none", |head| head.kind().name())))
+    Ok(Reply::simple(db.meta(args.next()?).await?.map_or("none", |meta| meta.kind().name())))
 }
 
 /// `ENCODING` gives Redis's names for the compact and the general form of a type. Values are never shared.
 pub(crate) async fn object(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let subcommand = subcommand(&mut args, "object", &["encoding", "refcount"])?;
     let [name] = args.rest() else { return Err(Error::arity(&format!("object|{subcommand}"))) };
-    let Some(head) = db.head(name).await? else { return Ok(Reply::Null) };
+    let Some(meta) = db.meta(name).await? else { return Ok(Reply::Null) };
     if subcommand == "refcount" {
         return Ok(Reply::Integer(1));
     }
-    Ok(Reply::bulk(match head.kind() {
-        Kind::String if head.string()?.as_deref().and_then(parse_integer).is_some() => "int",
+    Ok(Reply::bulk(match meta.kind() {
+        Kind::String if meta.string()?.as_deref().and_then(parse_integer).is_some() => "int",
         Kind::String => "raw",
         Kind::List => "quicklist",
         Kind::Stream => "stream",
-        _ if !head.is_large() => "listpack",
+        _ if !meta.is_large() => "listpack",
         Kind::Hash | Kind::Set => "hashtable",
         Kind::SortedSet => "skiplist",
     }))
@@ -38,10 +38,10 @@ pub(crate) async fn memory(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         samples = usize::try_from(args.integer()?).map_err(|_| Error::SYNTAX)?;
     }
     args.end()?;
-    let Some(head) = db.head(name).await? else { return Ok(Reply::Null) };
-    let mut bytes = (name.len() + head.encoded().len()) as u64;
-    if head.is_large() {
-        let map = Map::open(db, name, head.kind()).await?;
+    let Some(meta) = db.meta(name).await? else { return Ok(Reply::Null) };
+    let mut bytes = (name.len() + meta.encoded().len()) as u64;
+    if meta.is_large() {
+        let map = Map::open(db, name, meta.kind()).await?;
         let sample = map.range(db, &Span::all(), false, if samples == 0 { usize::MAX } else { samples }).await?;
         let sampled: usize = sample.iter().map(|(element, value)| name.len() + element.len() + value.len()).sum();
         bytes += (sampled / sample.len().max(1)) as u64 * map.len();

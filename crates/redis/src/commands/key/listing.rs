@@ -83,7 +83,7 @@ pub(crate) async fn scan(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let mut rest = Interval::new(cursor.position(db).await?.max(range.start().clone()), range.end().clone()).ok();
     let mut names = next_names(db, &mut rest, pattern, count).await?;
     if let Some(wanted) = type_name {
-        let mut kinds = db.outlines(&names, false).await?.into_iter().map(|outline| outline?.kind);
+        let mut kinds = db.summaries(&names, false).await?.into_iter().map(|summary| summary?.kind);
         names.retain(|_| kinds.next().flatten().is_some_and(|kind| kind.name() == wanted));
     }
     cursor.reply(db, rest.as_ref().map(Interval::start), names.into_iter().map(Reply::from).collect()).await

@@ -15,24 +15,24 @@ pub(crate) use listing::{dbsize, keys, randomkey, scan};
 pub(crate) use {del as unlink, exists as touch};
 
 use crate::commands::stream::copy_groups;
-use crate::rows::{Head, Kind, Map};
+use crate::rows::{KeyMeta, Kind, Map};
 use crate::{Args, Db, Error, Reply, Result, databases};
 
 pub(crate) async fn del(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let mut names = args.to_vec();
     names.sort_unstable();
     names.dedup();
-    let outlines = db.outlines(&names, true).await?;
-    for (name, outline) in names.iter().zip(&outlines) {
-        if let Some(outline) = outline {
-            db.unlink(name, outline).await?;
+    let summaries = db.summaries(&names, true).await?;
+    for (name, summary) in names.iter().zip(&summaries) {
+        if let Some(summary) = summary {
+            db.unlink(name, summary).await?;
         }
     }
-    Ok(outlines.iter().flatten().count().into())
+    Ok(summaries.iter().flatten().count().into())
 }
 
 pub(crate) async fn exists(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(db.outlines(&args, true).await?.iter().flatten().count().into())
+    Ok(db.summaries(&args, true).await?.iter().flatten().count().into())
 }
 
 pub(crate) async fn rename(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
@@ -58,28 +58,28 @@ pub(crate) async fn copy(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     if from == to {
         return Err(Error::new("source and destination objects are the same"));
     }
-    let Some(head) = db.head(from).await? else { return Ok(false.into()) };
-    copy_key(db, &head, from, to, replace).await.map(Reply::from)
+    let Some(meta) = db.meta(from).await? else { return Ok(false.into()) };
+    copy_key(db, &meta, from, to, replace).await.map(Reply::from)
 }
 
 async fn move_key(db: &mut Db<'_>, mut args: Args<'_>, replace: bool) -> Result<bool> {
     let (from, to) = (args.next()?, args.next()?);
-    let head = db.head(from).await?.ok_or(Error::NO_SUCH_KEY)?;
-    Ok(from != to && copy_key(db, &head, from, to, replace).await? && db.remove(from).await?.is_some())
+    let meta = db.meta(from).await?.ok_or(Error::NO_SUCH_KEY)?;
+    Ok(from != to && copy_key(db, &meta, from, to, replace).await? && db.remove(from).await?.is_some())
 }
 
 /// Returns whether it copied. Elements are stored under their key's name, so a rename copies them too.
-async fn copy_key(db: &mut Db<'_>, head: &Head, from: &Bytes, to: &Bytes, replace: bool) -> Result<bool> {
-    if !replace && db.head(to).await?.is_some() {
+async fn copy_key(db: &mut Db<'_>, meta: &KeyMeta, from: &Bytes, to: &Bytes, replace: bool) -> Result<bool> {
+    if !replace && db.meta(to).await?.is_some() {
         return Ok(false);
     }
-    if head.kind() == Kind::String && !head.is_large() {
+    if meta.kind() == Kind::String && !meta.is_large() {
         db.remove(to).await?;
-        db.store(to, head).await?;
+        db.store(to, meta).await?;
     } else {
-        let (mut map, mut copy) = (Map::open(db, from, head.kind()).await?, Map::replace(db, to, head.kind()).await?);
+        let (mut map, mut copy) = (Map::open(db, from, meta.kind()).await?, Map::replace(db, to, meta.kind()).await?);
         map.copy_to(db, &mut copy).await?;
-        if head.kind() == Kind::Stream {
+        if meta.kind() == Kind::Stream {
             Box::pin(copy_groups(db, &mut map, &mut copy)).await?;
         }
         copy.save(db).await?;

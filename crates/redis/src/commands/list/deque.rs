@@ -38,7 +38,7 @@ impl Search {
 /// The index of a list's element.
 pub(crate) fn index_of(list: &Map, element: &[u8]) -> Result<u64> {
     let position = u64::from_be_bytes(element.try_into().map_err(|_| damaged())?) ^ (1 << 63);
-    Ok(position.wrapping_sub(list.meta[FRONT]))
+    Ok(position.wrapping_sub(list.type_state[FRONT]))
 }
 
 impl List {
@@ -113,7 +113,7 @@ impl List {
     pub async fn push(&mut self, db: &mut Db<'_>, end: End, values: &[Bytes]) -> Result<()> {
         for value in values {
             if end == End::Front {
-                self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_sub(1);
+                self.0.type_state[FRONT] = self.0.type_state[FRONT].wrapping_sub(1);
             }
             self.0.insert(db, self.element(if end.is_back() { self.len() } else { 0 }), value.clone()).await?;
         }
@@ -157,7 +157,7 @@ impl List {
         let kept = indexes.end - indexes.start;
         if self.0.should_narrow(db, self.len() - kept).await? {
             self.0.narrow(db, &self.element(indexes.start), &self.element(indexes.end - 1), kept);
-            self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_add(indexes.start);
+            self.0.type_state[FRONT] = self.0.type_state[FRONT].wrapping_add(indexes.start);
             return Ok(());
         }
         if should_rebuild(db, self.len() - kept, kept) {
@@ -174,7 +174,7 @@ impl List {
             self.0.delete(db, &self.element(index)).await?;
         }
         if end == End::Front {
-            self.0.meta[FRONT] = self.0.meta[FRONT].wrapping_add(count);
+            self.0.type_state[FRONT] = self.0.type_state[FRONT].wrapping_add(count);
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl List {
     }
 
     fn element(&self, index: u64) -> Bytes {
-        Bytes::copy_from_slice(&(self.0.meta[FRONT].wrapping_add(index) ^ (1 << 63)).to_be_bytes())
+        Bytes::copy_from_slice(&(self.0.type_state[FRONT].wrapping_add(index) ^ (1 << 63)).to_be_bytes())
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn rpushx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 async fn push_existing(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Reply> {
-    if db.head(&args[0]).await?.is_some() { push(db, args, end).await } else { Ok(Reply::Integer(0)) }
+    if db.meta(&args[0]).await?.is_some() { push(db, args, end).await } else { Ok(Reply::Integer(0)) }
 }
 
 async fn push(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
@@ -52,7 +52,7 @@ async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End, command: &str) -> Re
     let name = args.next()?;
     match pop_count(args)? {
         None => Ok(take(db, name, end, 1).await?.pop().into()),
-        Some(_) if db.head(name).await?.is_none() => Ok(Reply::NullArray),
+        Some(_) if db.meta(name).await?.is_none() => Ok(Reply::NullArray),
         Some(count) => Ok(Reply::array(take(db, name, end, count).await?)),
     }
 }

@@ -39,13 +39,19 @@ struct Stream {
 impl Stream {
     async fn open(db: &mut Db<'_>, name: &Bytes) -> Result<Self> {
         let map = Map::open(db, name, Kind::Stream).await?;
-        let id = |at: usize| Id::new(map.meta[at], map.meta[at + 1]);
-        Ok(Self { last: id(0), max_deleted: id(2), added: map.meta[4], map })
+        let id = |at: usize| Id::new(map.type_state[at], map.type_state[at + 1]);
+        Ok(Self { last: id(0), max_deleted: id(2), added: map.type_state[4], map })
     }
 
     async fn save(self, db: &mut Db<'_>) -> Result<()> {
         let Self { mut map, last, max_deleted, added } = self;
-        map.meta[..5].copy_from_slice(&[last.ms(), last.sequence(), max_deleted.ms(), max_deleted.sequence(), added]);
+        map.type_state[..5].copy_from_slice(&[
+            last.ms(),
+            last.sequence(),
+            max_deleted.ms(),
+            max_deleted.sequence(),
+            added,
+        ]);
         map.save(db).await
     }
 

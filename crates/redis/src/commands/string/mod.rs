@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
-use crate::rows::{Head, Kind, Paged};
+use crate::rows::{KeyMeta, Kind, StoredString};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Redis's own limit. Drover's is `limits.value_bytes`.
@@ -19,16 +19,16 @@ const REDIS_MAX_BYTES: usize = 512 << 20;
 
 /// A key's string and its expiry.
 pub(super) async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>, Option<u64>)> {
-    let string = Paged::open(db, name).await?;
+    let string = StoredString::open(db, name).await?;
     Ok((string.value(db).await?, string.expire_at()))
 }
 
 /// Reads the strings of many keys. A key of another type counts as absent.
 pub(super) async fn load_each(db: &mut Db<'_>, names: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
     let mut values = Vec::with_capacity(names.len());
-    for (head, name) in db.heads(names).await?.into_iter().zip(names) {
-        let head = head.filter(|head| head.kind() == Kind::String);
-        values.push(Paged::of(db, name, head.as_ref()).await?.value(db).await?);
+    for (meta, name) in db.metas(names).await?.into_iter().zip(names) {
+        let meta = meta.filter(|meta| meta.kind() == Kind::String);
+        values.push(StoredString::of(db, name, meta.as_ref()).await?.value(db).await?);
     }
     Ok(values)
 }
@@ -55,14 +55,14 @@ pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, options) = (args.next()?, Options::of_getex(args)?);
-    let Some(mut head) = db.head(name).await? else { return Ok(Reply::Null) };
-    let (value, before) = (Paged::of(db, name, Some(&head)).await?.value(db).await?, head.expire_at);
-    head.expire_at = match options.expiry {
+    let Some(mut meta) = db.meta(name).await? else { return Ok(Reply::Null) };
+    let (value, before) = (StoredString::of(db, name, Some(&meta)).await?.value(db).await?, meta.expire_at);
+    meta.expire_at = match options.expiry {
         None | Some(Expiry::Keep) => before,
         Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
     };
-    if head.expire_at != before {
-        db.store(name, &head).await?;
+    if meta.expire_at != before {
+        db.store(name, &meta).await?;
     }
     Ok(value.into())
 }
@@ -73,15 +73,15 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let expire_at = expiry.unwrap_or(Expiry::Never).resolve(db.now_ms(), "set")?;
     let keeps_expiry = matches!(expiry, Some(Expiry::Keep));
     // Read the old value only if an option needs it, because a blind write cannot conflict.
-    let old = if must_exist.is_some() || returns_old || keeps_expiry { db.head(name).await? } else { None };
+    let old = if must_exist.is_some() || returns_old || keeps_expiry { db.meta(name).await? } else { None };
     let applies = must_exist.is_none_or(|must_exist| must_exist == old.is_some());
     let reply = match returns_old {
-        true => Paged::of(db, name, old.as_ref()).await?.value(db).await?.into(),
+        true => StoredString::of(db, name, old.as_ref()).await?.value(db).await?.into(),
         false => applies.then_some(Reply::OK).into(),
     };
     if applies {
         let expire_at = if keeps_expiry { old.and_then(|old| old.expire_at) } else { expire_at };
-        db.store(name, &Head::of_string(value, expire_at)).await?;
+        db.store(name, &KeyMeta::of_string(value, expire_at)).await?;
     }
     Ok(reply)
 }
@@ -100,20 +100,20 @@ pub(crate) async fn psetex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 async fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
     let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), command)?;
-    db.store(&args[0], &Head::of_string(&args[2], expire_at)).await?;
+    db.store(&args[0], &KeyMeta::of_string(&args[2], expire_at)).await?;
     Ok(Reply::OK)
 }
 
 pub(crate) async fn getset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (old, _) = load(db, &args[0]).await?;
-    db.store(&args[0], &Head::of_string(&args[1], None)).await?;
+    db.store(&args[0], &KeyMeta::of_string(&args[1], None)).await?;
     Ok(old.into())
 }
 
 pub(crate) async fn mset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (pairs, []) = args.as_chunks() else { return Err(Error::arity("mset")) };
     for [name, value] in pairs {
-        db.store(name, &Head::of_string(value, None)).await?;
+        db.store(name, &KeyMeta::of_string(value, None)).await?;
     }
     Ok(Reply::OK)
 }
@@ -121,7 +121,7 @@ pub(crate) async fn mset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 pub(crate) async fn msetnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let (pairs, []) = args.as_chunks() else { return Err(Error::arity("msetnx")) };
     let names: Vec<_> = pairs.iter().map(|[name, _]| name.clone()).collect();
-    let are_new = db.heads(&names).await?.iter().all(Option::is_none);
+    let are_new = db.metas(&names).await?.iter().all(Option::is_none);
     if are_new {
         mset(db, args).await?;
     }
@@ -129,12 +129,12 @@ pub(crate) async fn msetnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn strlen(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(Paged::open(db, &args[0]).await?.len().into())
+    Ok(StoredString::open(db, &args[0]).await?.len().into())
 }
 
 pub(crate) async fn getrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, start, end) = (args.next()?, args.integer()?, args.integer()?);
-    let string = Paged::open(db, name).await?;
+    let string = StoredString::open(db, name).await?;
     let range = if start < 0 && end < start { 0..0 } else { offsets(start, end, string.len()) };
     Ok(string.read(db, range).await?.into())
 }
@@ -147,14 +147,14 @@ pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
     let (name, offset, part) = (args.next()?, args.integer()?, args.next()?);
     let offset = usize::try_from(offset).map_err(|_| Error::new("offset is out of range"))?;
     if part.is_empty() {
-        return Ok(Paged::open(db, name).await?.len().into());
+        return Ok(StoredString::open(db, name).await?.len().into());
     }
     overwrite(db, name, Some(offset), part).await
 }
 
 /// Writes at `offset` or at the end, and returns the new length. It never converts between a plain and a paged string.
 async fn overwrite(db: &mut Db<'_>, name: &[u8], offset: Option<usize>, part: &[u8]) -> Result<Reply> {
-    let string = Paged::open(db, name).await?;
+    let string = StoredString::open(db, name).await?;
     let offset = offset.unwrap_or(string.len());
     let len = offset.saturating_add(part.len()).max(string.len());
     if string.has_rows() {
@@ -166,7 +166,7 @@ async fn overwrite(db: &mut Db<'_>, name: &[u8], offset: Option<usize>, part: &[
         let mut value = string.value(db).await?.unwrap_or_default().to_vec();
         value.resize(len, 0);
         value[offset..][..part.len()].copy_from_slice(part);
-        db.store(name, &Head::of_string(&value, string.expire_at())).await?;
+        db.store(name, &KeyMeta::of_string(&value, string.expire_at())).await?;
     }
     Ok(len.into())
 }

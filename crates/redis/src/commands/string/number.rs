@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::load;
 use crate::args::{parse_float, parse_integer};
-use crate::rows::Head;
+use crate::rows::KeyMeta;
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Redis prints a sum with at most this many decimals.
@@ -30,7 +30,7 @@ async fn add(db: &mut Db<'_>, name: &Bytes, increment: i64) -> Result<Reply> {
     let (old, expire_at) = load(db, name).await?;
     let old = old.map_or(Some(0), |old| parse_integer(&old)).ok_or(Error::NOT_INTEGER)?;
     let sum = old.checked_add(increment).ok_or(Error::OVERFLOW)?;
-    db.store(name, &Head::of_string(sum.to_string(), expire_at)).await?;
+    db.store(name, &KeyMeta::of_string(sum.to_string(), expire_at)).await?;
     Ok(sum.into())
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn incrbyfloat(db: &mut Db<'_>, mut args: Args<'_>) -> Result<R
     let name = args.next()?;
     let (old, expire_at) = load(db, name).await?;
     let sum = add_floats(old.map_or(Some(0.0), |old| parse_float(&old)).ok_or(Error::NOT_FLOAT)?, args.float()?)?;
-    db.store(name, &Head::of_string(&sum, expire_at)).await?;
+    db.store(name, &KeyMeta::of_string(&sum, expire_at)).await?;
     Ok(sum.into())
 }
 

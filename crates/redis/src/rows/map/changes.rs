@@ -7,10 +7,10 @@ use drover_keys::Interval;
 
 use super::{ELEMENT_BYTES, INLINE_BYTES, Map, find};
 use crate::rows::extents::Extents;
-use crate::rows::head::Elements;
+use crate::rows::meta::Elements;
 use crate::rows::nested::FAMILY;
 use crate::rows::tree::{self, MIN_WIDTH, Tree};
-use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
+use crate::rows::{KeyMeta, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
 
 /// A map is *compacted*, or copied to a new generation without its tombstones, once it has this many deletions in all,
@@ -71,7 +71,7 @@ impl Map {
         db.txn.discard(tree::rows_of(&self.location.key, &tree.generation));
     }
 
-    /// Removes all elements in constant time. The expiry and `meta` stay.
+    /// Removes all elements in constant time. The expiry and `type_state` stay.
     pub fn clear(&mut self, db: &mut Db<'_>) {
         if let Some(generation) = self.generation() {
             db.txn.discard(tree::rows_of(&self.location.key, &generation));
@@ -93,7 +93,7 @@ impl Map {
 
     /// Writes the metadata row if anything has changed. Only a stream exists without elements.
     pub async fn save(mut self, db: &mut Db<'_>) -> Result<()> {
-        if !self.is_changed && self.meta == self.stored_meta.unwrap_or_default() {
+        if !self.is_changed && self.type_state == self.stored_type_state.unwrap_or_default() {
             return Ok(());
         }
         if self.is_empty() {
@@ -116,7 +116,10 @@ impl Map {
                 }
             }
         }
-        db.store_at(&self.location, &Head::of_collection(self.kind, &self.meta, &self.elements, self.expire_at))
+        db.store_at(
+            &self.location,
+            &KeyMeta::of_collection(self.kind, &self.type_state, &self.elements, self.expire_at),
+        )
     }
 
     /// Copies the live elements to a new generation, which has no tombstones. Does nothing if they are too large.
@@ -140,7 +143,7 @@ impl Map {
     /// Gives an empty map the same elements, type state and expiry, but not the nested maps.
     pub async fn copy_to(&self, db: &mut Db<'_>, copy: &mut Self) -> Result<()> {
         db.txn.expect_writes(self.len() as usize)?;
-        copy.meta[..FAMILY].copy_from_slice(&self.meta[..FAMILY]);
+        copy.type_state[..FAMILY].copy_from_slice(&self.type_state[..FAMILY]);
         (copy.expire_at, copy.is_changed) = (self.expire_at, true);
         for (element, value) in self.range(db, &Span::all(), false, usize::MAX).await? {
             copy.insert(db, element, value).await?;

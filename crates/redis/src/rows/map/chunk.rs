@@ -7,10 +7,10 @@ use bytes::Bytes;
 use drover_keys::Interval;
 
 use super::{ELEMENT_BYTES, Map};
-use crate::rows::head::Meta;
+use crate::rows::meta::TypeState;
 use crate::rows::name::Location;
 use crate::rows::nested::FAMILY;
-use crate::rows::{Head, Kind, Span, heads, successor};
+use crate::rows::{KeyMeta, Kind, Span, keys, successor};
 use crate::{Db, Result};
 
 const CHUNK_ELEMENTS: usize = 1024;
@@ -38,11 +38,11 @@ pub(crate) struct Chunk {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Content {
-    String(Head),
+    String(KeyMeta),
     /// Elements of one map. `kinds` lists the key and the maps on the path.
     Elements {
         kinds: Vec<Kind>,
-        meta: Meta,
+        type_state: TypeState,
         len: u64,
         pairs: Vec<(Bytes, Bytes)>,
     },
@@ -52,26 +52,26 @@ impl Db<'_> {
     /// Returns `None` if the key or the map at `start` does not exist.
     pub async fn chunk(&mut self, name: &[u8], start: Position) -> Result<Option<Chunk>> {
         let location = self.locate(name).await?;
-        let Some(head) = self.txn.peek(&location.key).await?.map(heads::decode).transpose()? else { return Ok(None) };
-        let expire_at = head.expire_at;
-        if head.kind() == Kind::String && !head.is_large() {
-            return Ok(Some(Chunk { start, next: None, expire_at, content: Content::String(head) }));
+        let Some(meta) = self.txn.peek(&location.key).await?.map(keys::decode).transpose()? else { return Ok(None) };
+        let expire_at = meta.expire_at;
+        if meta.kind() == Kind::String && !meta.is_large() {
+            return Ok(Some(Chunk { start, next: None, expire_at, content: Content::String(meta) }));
         }
-        let (mut map, mut parents) = (Map::peek(self, name, head.kind()).await?, Vec::new());
+        let (mut map, mut parents) = (Map::peek(self, name, meta.kind()).await?, Vec::new());
         for number in &start.path {
             let Some(nested) = Map::at(self, map.child(*number)).await? else { return Ok(None) };
             parents.push(std::mem::replace(&mut map, nested));
         }
         let (pairs, rest) = map.first_chunk(self, start.element.clone(), CHUNK_ELEMENTS).await?;
-        let (mut meta, len) = (map.meta, map.len());
-        meta[FAMILY] = 0;
+        let (mut type_state, len) = (map.type_state, map.len());
+        type_state[FAMILY] = 0;
         parents.push(map);
         let next = match rest {
             Some(element) => Some(Position { path: start.path.clone(), element }),
             None => self.next_map(&parents, &start.path).await?,
         };
         let kinds = parents.iter().map(|map| map.kind).collect();
-        Ok(Some(Chunk { start, next, expire_at, content: Content::Elements { kinds, meta, len, pairs } }))
+        Ok(Some(Chunk { start, next, expire_at, content: Content::Elements { kinds, type_state, len, pairs } }))
     }
 
     /// The first child of the last of `maps`, or else the next child of its nearest ancestor that has one.
@@ -87,7 +87,7 @@ impl Db<'_> {
     /// The metadata rows of a key and of its consumer groups. Every write to the key changes at least one of them.
     pub async fn guarding_rows(&mut self, name: &[u8]) -> Result<Vec<Bytes>> {
         let location = self.locate(name).await?;
-        let mut rows: Vec<_> = crate::rows::head_keys(name).collect();
+        let mut rows: Vec<_> = crate::rows::meta_keys(name).collect();
         let row = self.txn.peek(&location.key).await?;
         if let Ok(stream) = Map::new(location, Kind::Stream, row) {
             let mut last = None;
@@ -123,16 +123,16 @@ impl Map {
 
     async fn at(db: &mut Db<'_>, location: Location) -> Result<Option<Self>> {
         let Some(row) = db.txn.peek(&location.key).await? else { return Ok(None) };
-        Self::new(location, heads::decode(row.clone())?.kind(), Some(row)).map(Some)
+        Self::new(location, keys::decode(row.clone())?.kind(), Some(row)).map(Some)
     }
 
     fn child(&self, number: u64) -> Location {
-        self.location.nested(self.meta[FAMILY], number)
+        self.location.nested(self.type_state[FAMILY], number)
     }
 
     /// The number of the next nested map. Passes over the rows that deleted maps have left.
     async fn child_after(&self, db: &mut Db<'_>, last: Option<u64>) -> Result<Option<u64>> {
-        let mut next = last.map_or(Some(0), |last| last.checked_add(1)).filter(|_| self.meta[FAMILY] != 0);
+        let mut next = last.map_or(Some(0), |last| last.checked_add(1)).filter(|_| self.type_state[FAMILY] != 0);
         while let Some(number) = next {
             let first = self.child(number).key;
             let rest = Interval::point(first.clone()).hull(&Interval::point(self.child(u64::MAX).key));

@@ -18,7 +18,7 @@ use prost::Message;
 use super::chunk::Content;
 use super::{Chunk, Map, Position};
 use crate::rows::nested::FAMILY;
-use crate::rows::{Head, damaged, name};
+use crate::rows::{KeyMeta, damaged, name};
 use crate::{Db, Result};
 
 const LIFETIME_MS: u64 = 600_000;
@@ -29,8 +29,8 @@ const IDLE_MS: u64 = 10_000;
 type Source = [u8; 32];
 
 /// The key of a draft. Its suffix is shorter than a generation, so the sweeper does not take it for an element.
-pub(in crate::rows) fn draft_key(head: &[u8]) -> Bytes {
-    [head, b"\0draft"].concat().into()
+pub(in crate::rows) fn draft_key(meta_key: &[u8]) -> Bytes {
+    [meta_key, b"\0draft"].concat().into()
 }
 
 impl Db<'_> {
@@ -55,9 +55,9 @@ impl Db<'_> {
 
     /// Writes a chunk if it is the next one. Returns the position that is next then, or `None` once the key is replaced.
     pub async fn write_chunk(&mut self, name: &Bytes, source: &Source, chunk: &Chunk) -> Result<Option<Position>> {
-        let (kinds, meta, pairs) = match &chunk.content {
-            Content::String(head) => return self.replace_head(name, Some(head)).await.and(Ok(None)),
-            Content::Elements { kinds, meta, pairs, .. } => (kinds, meta, pairs),
+        let (kinds, type_state, pairs) = match &chunk.content {
+            Content::String(meta) => return self.replace_key(name, Some(meta)).await.and(Ok(None)),
+            Content::Elements { kinds, type_state, pairs, .. } => (kinds, type_state, pairs),
         };
         let location = self.locate(name).await?;
         let (key, is_whole) = (draft_key(&location.key), chunk.next.is_none() && chunk.start == Position::default());
@@ -72,7 +72,7 @@ impl Db<'_> {
             let nested = map.nested(self, *number, *kind).await?;
             parents.push(std::mem::replace(&mut map, nested));
         }
-        map.meta[..FAMILY].copy_from_slice(&meta[..FAMILY]);
+        map.type_state[..FAMILY].copy_from_slice(&type_state[..FAMILY]);
         map.touch();
         for (element, value) in pairs {
             map.insert(self, element.clone(), value.clone()).await?;
@@ -81,12 +81,12 @@ impl Db<'_> {
             std::mem::replace(&mut map, parent).save(self).await?;
         }
 
-        let head = Head::of_collection(map.kind, &map.meta, &map.elements, chunk.expire_at);
+        let meta = KeyMeta::of_collection(map.kind, &map.type_state, &map.elements, chunk.expire_at);
         if let Some(next) = &chunk.next {
             let progress = [&source[..], &next.encode_to_vec()].concat();
-            self.txn.put(key, name::join(&progress, &head), Some(self.after(LIFETIME_MS)))?;
+            self.txn.put(key, name::join(&progress, &meta), Some(self.after(LIFETIME_MS)))?;
         } else {
-            self.replace_head(name, Some(&head)).await?;
+            self.replace_key(name, Some(&meta)).await?;
             if !is_whole {
                 self.txn.delete(key)?;
             }
@@ -95,14 +95,14 @@ impl Db<'_> {
     }
 
     /// Overwrites or deletes a key, even a damaged one, and leaves its elements to the sweeper.
-    pub async fn replace_head(&mut self, name: &Bytes, head: Option<&Head>) -> Result<()> {
+    pub async fn replace_key(&mut self, name: &Bytes, meta: Option<&KeyMeta>) -> Result<()> {
         // Locate the key before deleting it. A long name from before 0.5 would afterwards resolve to its short form,
         // while the new elements are under the plain one.
         let location = self.locate(name).await?;
-        if let Some(outline) = self.outlines(std::slice::from_ref(name), true).await?.pop().flatten() {
-            self.unlink(name, &outline).await?;
+        if let Some(summary) = self.summaries(std::slice::from_ref(name), true).await?.pop().flatten() {
+            self.unlink(name, &summary).await?;
         }
-        head.map_or(Ok(()), |head| self.store_at(&location, head))
+        meta.map_or(Ok(()), |meta| self.store_at(&location, meta))
     }
 
     fn after(&self, ms: u64) -> Timestamp {
@@ -144,7 +144,7 @@ mod tests {
                 assert!(draft.starts_with(&[&b"\x40\x2a"[..], &[7; 32], b"\x0a\x08", &[0; 8], b"\x15"].concat()));
             }
             let rows = db.txn.keys(with_prefix(b"to"), 99).await.unwrap();
-            for (_, prefix) in rows.iter().filter_map(nested::owner).filter(|(head, _)| *head == plain_key(name)) {
+            for (_, prefix) in rows.iter().filter_map(nested::owner).filter(|(meta, _)| *meta == plain_key(name)) {
                 assert!(sweep::is_live(&prefix, draft.clone()));
             }
             chunk = db.chunk(b"from", next).await.unwrap().unwrap();

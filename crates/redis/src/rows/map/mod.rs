@@ -16,12 +16,12 @@ use bytes::Bytes;
 pub(crate) use chunk::{Chunk, Position};
 pub(super) use draft::draft_key;
 use drover_adapter::Row;
-pub(crate) use pages::{PAGE_BYTES, Paged, Pages};
+pub(crate) use pages::{PAGE_BYTES, Pages, StoredString};
 
-use super::head::{Elements, Meta};
+use super::meta::{Elements, TypeState};
 use super::name::Location;
 use super::nested::FAMILY;
-use super::{Generation, Kind, Span, Visitor, directed, heads};
+use super::{Generation, Kind, Span, Visitor, directed, keys};
 use crate::{Db, Error, Result};
 
 const INLINE_BYTES: usize = 2048;
@@ -30,13 +30,13 @@ const ELEMENT_BYTES: usize = 64;
 
 /// Maps elements to values. In a sorted set, an element's first byte says whether it is ordered by member or by score.
 pub(crate) struct Map {
-    pub meta: Meta,
+    pub type_state: TypeState,
     location: Location,
     kind: Kind,
     expire_at: Option<u64>,
     elements: Elements,
     /// The type state when the map was opened, or `None` if the key did not exist.
-    stored_meta: Option<Meta>,
+    stored_type_state: Option<TypeState>,
     is_changed: bool,
 }
 
@@ -63,29 +63,30 @@ impl Map {
 
     /// Opens a [nested](super::nested) map. After saving the first one, the caller must also save this map.
     pub async fn nested(&mut self, db: &mut Db<'_>, number: u64, kind: Kind) -> Result<Self> {
-        let is_first = self.meta[FAMILY] == 0;
+        let is_first = self.type_state[FAMILY] == 0;
         if is_first {
-            self.meta[FAMILY] = rand::random_range(1..=u64::MAX);
+            self.type_state[FAMILY] = rand::random_range(1..=u64::MAX);
         }
-        let location = self.location.nested(self.meta[FAMILY], number);
+        let location = self.location.nested(self.type_state[FAMILY], number);
         let row = if is_first { None } else { db.txn.get(&location.key).await? };
         Self::new(location, kind, row)
     }
 
     fn new(location: Location, kind: Kind, row: Option<Row>) -> Result<Self> {
-        let head = row.map(heads::decode).transpose()?;
-        let (meta, elements) = match &head {
-            Some(head) if head.kind() == kind => head.collection()?,
+        let meta = row.map(keys::decode).transpose()?;
+        let (type_state, elements) = match &meta {
+            Some(meta) if meta.kind() == kind => meta.collection()?,
             Some(_) => return Err(Error::WRONG_TYPE),
-            None => (Meta::default(), Elements::Inline(Vec::new())),
+            None => (TypeState::default(), Elements::Inline(Vec::new())),
         };
-        let (stored_meta, expire_at) = (head.is_some().then_some(meta), head.and_then(|head| head.expire_at));
-        Ok(Self { meta, location, kind, expire_at, elements, stored_meta, is_changed: false })
+        let (stored_type_state, expire_at) =
+            (meta.is_some().then_some(type_state), meta.and_then(|meta| meta.expire_at));
+        Ok(Self { type_state, location, kind, expire_at, elements, stored_type_state, is_changed: false })
     }
 
     /// Whether the key existed when it was opened.
     pub fn exists(&self) -> bool {
-        self.stored_meta.is_some()
+        self.stored_type_state.is_some()
     }
 
     pub fn len(&self) -> u64 {
@@ -124,11 +125,11 @@ impl Map {
         kind: Kind,
         element: &Bytes,
     ) -> Result<Vec<Option<Bytes>>> {
-        let (heads, mut rows) = (db.heads(names).await?, Vec::new());
-        let heads: Vec<_> = heads.into_iter().map(|head| head.filter(|head| head.kind() == kind)).collect();
-        for (name, head) in names.iter().zip(&heads) {
-            if let Some(head) = head
-                && let Some(tree) = head.tree()?
+        let (metas, mut rows) = (db.metas(names).await?, Vec::new());
+        let metas: Vec<_> = metas.into_iter().map(|meta| meta.filter(|meta| meta.kind() == kind)).collect();
+        for (name, meta) in names.iter().zip(&metas) {
+            if let Some(meta) = meta
+                && let Some(tree) = meta.tree()?
             {
                 rows.push(tree.top_row(&db.locate(name).await?.key, element));
             }
@@ -136,8 +137,8 @@ impl Map {
         // Prefetch the rows together, so that the reads below hit the cache.
         db.txn.peek_many(&rows).await?;
         let mut values = Vec::with_capacity(names.len());
-        for (name, head) in names.iter().zip(heads) {
-            values.push(if head.is_some() { Self::open(db, name, kind).await?.get(db, element).await? } else { None });
+        for (name, meta) in names.iter().zip(metas) {
+            values.push(if meta.is_some() { Self::open(db, name, kind).await?.get(db, element).await? } else { None });
         }
         Ok(values)
     }

@@ -1,7 +1,7 @@
 //! A string whose parts are read and written separately.
 //!
 //! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap. From cluster
-//! version 0.5, [`Paged::write`] therefore moves a string of more than a page from its metadata row to a map:
+//! version 0.5, [`StoredString::write`] therefore moves a string of more than a page from its metadata row to a map:
 //!
 //! ```text
 //! state      the length in bytes
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use drover_kv::Reason;
 
 use super::{INLINE_BYTES, Map};
-use crate::rows::{Head, Kind, SINCE_0_5, Span, damaged};
+use crate::rows::{KeyMeta, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Result};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
@@ -33,7 +33,7 @@ pub(crate) type Pages = BTreeMap<usize, Vec<u8>>;
 type Visitor<'a> = dyn FnMut(usize, &[u8]) -> ControlFlow<(), usize> + Send + 'a;
 
 /// A string that is stored either in its metadata row or in pages. It is empty if the key does not exist.
-pub(crate) struct Paged<'a> {
+pub(crate) struct StoredString<'a> {
     name: &'a [u8],
     form: Form,
 }
@@ -44,18 +44,18 @@ enum Form {
     Rows(Box<Map>),
 }
 
-impl<'a> Paged<'a> {
+impl<'a> StoredString<'a> {
     /// Opens a key's string. Fails with `WRONGTYPE` for another type.
     pub async fn open(db: &mut Db<'_>, name: &'a [u8]) -> Result<Self> {
-        let head = db.head(name).await?;
-        Self::of(db, name, head.as_ref()).await
+        let meta = db.meta(name).await?;
+        Self::of(db, name, meta.as_ref()).await
     }
 
-    /// Like [`Paged::open`], for a metadata row that is already read.
-    pub async fn of(db: &mut Db<'_>, name: &'a [u8], head: Option<&Head>) -> Result<Self> {
-        let Some(head) = head else { return Ok(Self { name, form: Form::Absent }) };
-        let form = match head.string()? {
-            Some(string) => Form::Whole(string, head.expire_at),
+    /// Like [`StoredString::open`], for a metadata row that is already read.
+    pub async fn of(db: &mut Db<'_>, name: &'a [u8], meta: Option<&KeyMeta>) -> Result<Self> {
+        let Some(meta) = meta else { return Ok(Self { name, form: Form::Absent }) };
+        let form = match meta.string()? {
+            Some(string) => Form::Whole(string, meta.expire_at),
             None => Form::Rows(Box::new(Map::open(db, name, Kind::String).await?)),
         };
         Ok(Self { name, form })
@@ -70,7 +70,7 @@ impl<'a> Paged<'a> {
     }
 
     pub fn len(&self) -> usize {
-        if let Form::Rows(map) = &self.form { map.meta[LENGTH] as usize } else { self.in_head().len() }
+        if let Form::Rows(map) = &self.form { map.type_state[LENGTH] as usize } else { self.inline().len() }
     }
 
     pub fn expire_at(&self) -> Option<u64> {
@@ -114,7 +114,7 @@ impl<'a> Paged<'a> {
         };
         let Form::Rows(map) = &self.form else {
             tokio::task::consume_budget().await;
-            let pages = self.in_head().chunks(PAGE_BYTES).enumerate().take(indexes.end).skip(indexes.start);
+            let pages = self.inline().chunks(PAGE_BYTES).enumerate().take(indexes.end).skip(indexes.start);
             return Ok(db.txn.hold(pages.map_while(|(index, page)| clipped(index, page).continue_value()).sum())?);
         };
         let (span, mut result) = (Span { start: element(indexes.start), end: Some(element(indexes.end)) }, Ok(()));
@@ -143,7 +143,7 @@ impl<'a> Paged<'a> {
             }
         } else {
             for (index, page) in &mut pages {
-                *page = padded(self.in_head().chunks(PAGE_BYTES).nth(*index).unwrap_or_default());
+                *page = padded(self.inline().chunks(PAGE_BYTES).nth(*index).unwrap_or_default());
             }
         }
         Ok(pages)
@@ -170,7 +170,7 @@ impl<'a> Paged<'a> {
             }
             _ => {
                 db.txn.hold(self.len())?;
-                for (index, page) in self.in_head().chunks(PAGE_BYTES).enumerate() {
+                for (index, page) in self.inline().chunks(PAGE_BYTES).enumerate() {
                     pages.entry(index).or_insert_with(|| padded(page));
                 }
                 pages.retain(|_, page| page[..] != [0; PAGE_BYTES]);
@@ -185,7 +185,7 @@ impl<'a> Paged<'a> {
                 None => map.insert(db, element(index), page.into()).await?,
             }
         }
-        (map.meta[LENGTH], map.is_changed) = (len as u64, true);
+        (map.type_state[LENGTH], map.is_changed) = (len as u64, true);
         map.save(db).await
     }
 
@@ -199,15 +199,15 @@ impl<'a> Paged<'a> {
             return Err(drover_kv::Error::definite(Reason::ValueTooLarge, message).into());
         }
         db.txn.hold(len)?;
-        let mut string = self.in_head().to_vec();
+        let mut string = self.inline().to_vec();
         string.resize(len.next_multiple_of(PAGE_BYTES), 0);
         for (index, page) in pages {
             string[index * PAGE_BYTES..][..PAGE_BYTES].copy_from_slice(&page);
         }
-        db.store(self.name, &Head::of_string(&string[..len], self.expire_at())).await
+        db.store(self.name, &KeyMeta::of_string(&string[..len], self.expire_at())).await
     }
 
-    fn in_head(&self) -> &[u8] {
+    fn inline(&self) -> &[u8] {
         if let Form::Whole(string, _) = &self.form { string } else { &[] }
     }
 }
@@ -244,9 +244,9 @@ mod tests {
         let db = &mut Db::new(&mut txn, &context);
         assert_eq!(run(db, "SETBIT b 65537 1").await, "0");
         let rows = db.txn.scan(drover_keys::Interval::all(), false, 9).await.unwrap();
-        let [(key, head), _, (last, page)] = &rows[..] else { panic!("{} rows", rows.len()) };
-        assert_eq!(head.value[..4], *b"\x10\x01\x81\x40");
-        assert_eq!(*last, [key, &head.value[4..12], b"\0\0\0\x02"].concat());
+        let [(key, meta), _, (last, page)] = &rows[..] else { panic!("{} rows", rows.len()) };
+        assert_eq!(meta.value[..4], *b"\x10\x01\x81\x40");
+        assert_eq!(*last, [key, &meta.value[4..12], b"\0\0\0\x02"].concat());
         assert_eq!(page.value, padded(b"\x40"));
     }
 }

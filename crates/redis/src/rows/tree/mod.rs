@@ -78,34 +78,34 @@ impl Tree {
 
     /// Whether the rows under `prefix`, which ends with a generation, belong to this tree.
     pub fn owns(&self, prefix: &[u8]) -> bool {
-        prefix.ends_with(&self.generation) || prefix.ends_with(&self.twin())
+        prefix.ends_with(&self.generation) || prefix.ends_with(&self.branch_generation())
     }
 
     /// The ranges in which trims may have left rows, ascending.
-    pub fn trimmed(&self, head: &[u8], key_bytes: usize) -> Vec<Interval> {
+    pub fn trimmed(&self, meta_key: &[u8], key_bytes: usize) -> Vec<Interval> {
         let (true, [extent]) = (self.is_trimmed, &self.extents.all[..]) else { return Vec::new() };
-        let (Span { start, end }, prefix) = (extent.span(), self.top(head).prefix);
+        let (Span { start, end }, prefix) = (extent.span(), self.top(meta_key).prefix);
         let sides = [Some(Span { end: Some(start), ..Span::all() }), end.map(|start| Span { start, end: None })];
         sides.into_iter().filter_map(|side| side?.rows(&prefix, key_bytes)).collect()
     }
 
     /// The row at which a lookup of `element` starts.
-    pub fn top_row(&self, head: &[u8], element: &Bytes) -> Bytes {
-        self.top(head).place(element).key
+    pub fn top_row(&self, meta_key: &[u8], element: &Bytes) -> Bytes {
+        self.top(meta_key).place(element).key
     }
 
     /// The id under which the lower levels are stored. They cannot share the generation itself, where any key could be
     /// an element.
-    fn twin(&self) -> Generation {
+    fn branch_generation(&self) -> Generation {
         (u64::from_be_bytes(self.generation) ^ 1).to_be_bytes()
     }
 
-    fn top(&self, head: &[u8]) -> Level {
-        Level { prefix: [head, &self.generation].concat().into(), width: self.width.unwrap_or(usize::MAX) }
+    fn top(&self, meta_key: &[u8]) -> Level {
+        Level { prefix: [meta_key, &self.generation].concat().into(), width: self.width.unwrap_or(usize::MAX) }
     }
 
-    fn below(&self, head: &[u8], branch: &BranchId) -> Level {
-        Level { prefix: [head, &self.twin(), branch].concat().into(), width: BRANCH_WIDTH }
+    fn below(&self, meta_key: &[u8], branch: &BranchId) -> Level {
+        Level { prefix: [meta_key, &self.branch_generation(), branch].concat().into(), width: BRANCH_WIDTH }
     }
 
     fn decode(&self, value: Bytes) -> Result<Node> {
@@ -114,8 +114,8 @@ impl Tree {
 }
 
 /// A range with all rows of a generation, and almost certainly no others.
-pub(super) fn rows_of(head: &[u8], generation: &Generation) -> Interval {
-    Interval::prefix([head, &generation[..generation.len() - 1]].concat())
+pub(super) fn rows_of(meta_key: &[u8], generation: &Generation) -> Interval {
+    Interval::prefix([meta_key, &generation[..generation.len() - 1]].concat())
 }
 
 impl Level {

@@ -15,8 +15,8 @@ const PAGE_KEYS: usize = 4096;
 
 impl Tree {
     /// Looks up many elements, with one batched read for each level of the tree.
-    pub async fn get_many(&self, txn: &mut Txn, head: &[u8], elements: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let (top, mut values) = (self.top(head), vec![None; elements.len()]);
+    pub async fn get_many(&self, txn: &mut Txn, meta_key: &[u8], elements: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        let (top, mut values) = (self.top(meta_key), vec![None; elements.len()]);
         txn.hold(elements.len() * top.prefix.len())?;
         let possible = elements.iter().enumerate().filter(|(_, element)| self.extents.may_contain(element));
         let mut places: Vec<_> = possible.map(|(index, element)| (index, top.place(element))).collect();
@@ -32,7 +32,7 @@ impl Tree {
                 match content {
                     Content::Leaf(value) if rest == label => values[index] = Some(value),
                     Content::Branch(id, _) if rest.starts_with(&label) => {
-                        places.push((index, self.below(head, &id).place(&rest.slice(label.len()..))));
+                        places.push((index, self.below(meta_key, &id).place(&rest.slice(label.len()..))));
                     }
                     _ => {}
                 }
@@ -45,13 +45,13 @@ impl Tree {
     pub async fn walk(
         &self,
         txn: &mut Txn,
-        head: &[u8],
+        meta_key: &[u8],
         (span, reverse): (&Span, bool),
         mut limit: usize,
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
-        for Part { rows, live } in directed(self.top(head).parts(txn, &self.extents, span).into_iter(), reverse) {
-            let left = self.walk_rows(txn, head, rows, (span, reverse), limit, visit).await?;
+        for Part { rows, live } in directed(self.top(meta_key).parts(txn, &self.extents, span).into_iter(), reverse) {
+            let left = self.walk_rows(txn, meta_key, rows, (span, reverse), limit, visit).await?;
             if left > 0 && live.is_some_and(|live| live != (limit - left) as u64) {
                 return Err(damaged());
             }
@@ -64,13 +64,13 @@ impl Tree {
     async fn walk_rows(
         &self,
         txn: &mut Txn,
-        head: &[u8],
+        meta_key: &[u8],
         rows: Interval,
         (span, reverse): (&Span, bool),
         mut limit: usize,
         visit: &mut Visitor<'_>,
     ) -> Result<usize> {
-        let (mut stack, mut path) = (vec![(rows, self.top(head), 0)], Vec::new());
+        let (mut stack, mut path) = (vec![(rows, self.top(meta_key), 0)], Vec::new());
         while let Some((rows, level, depth)) = stack.pop().filter(|_| limit > 0) {
             path.truncate(depth);
             let (wanted, mut last_bytes, mut stopped_at) = (limit, 0, None);
@@ -108,22 +108,22 @@ impl Tree {
             path.extend_from_slice(&key[level.prefix.len()..]);
             path.extend_from_slice(&label);
             stack.extend(beyond(&rows, key, reverse).map(|rest| (rest, level, depth)));
-            let below = self.below(head, &id);
+            let below = self.below(meta_key, &id);
             let parts = span.after(&path).map(|span| below.parts(txn, &extents, &span)).unwrap_or_default();
             stack.extend(directed(parts.into_iter(), !reverse).map(|part| (part.rows, below.clone(), path.len())));
         }
         Ok(limit)
     }
 
-    pub async fn count(&self, txn: &mut Txn, head: &[u8], span: &Span) -> Result<u64> {
+    pub async fn count(&self, txn: &mut Txn, meta_key: &[u8], span: &Span) -> Result<u64> {
         let mut count = 0;
-        for Part { rows, live } in self.top(head).parts(txn, &self.extents, span) {
+        for Part { rows, live } in self.top(meta_key).parts(txn, &self.extents, span) {
             count += match (live, self.width) {
                 (Some(live), _) => live,
                 (None, None) => txn.count(rows).await?,
                 (None, Some(_)) => {
                     let pass = &mut |_: Bytes, _: &Bytes| ControlFlow::Continue(0);
-                    (usize::MAX - self.walk_rows(txn, head, rows, (span, false), usize::MAX, pass).await?) as u64
+                    (usize::MAX - self.walk_rows(txn, meta_key, rows, (span, false), usize::MAX, pass).await?) as u64
                 }
             };
         }
@@ -131,8 +131,8 @@ impl Tree {
     }
 
     /// The element at `index`, found from the nearer end without reading values. No element may be long.
-    pub async fn nth(&self, txn: &mut Txn, head: &[u8], index: u64) -> Result<Bytes> {
-        let (top, from_back) = (self.top(head), self.extents.len() - 1 - index);
+    pub async fn nth(&self, txn: &mut Txn, meta_key: &[u8], index: u64) -> Result<Bytes> {
+        let (top, from_back) = (self.top(meta_key), self.extents.len() - 1 - index);
         let (reverse, mut skip) = (from_back < index, from_back.min(index) as usize);
         for part in directed(top.parts(txn, &self.extents, &Span::all()).into_iter(), reverse) {
             let mut rest = Some(part.rows);
@@ -148,8 +148,8 @@ impl Tree {
     }
 
     /// Whether a scan of the whole top level, including its tombstones, finishes within this many requests.
-    pub async fn is_scanned_in(&self, txn: &mut Txn, head: &[u8], requests: usize) -> Result<bool> {
-        let parts = self.top(head).parts(txn, &self.extents, &Span::all());
+    pub async fn is_scanned_in(&self, txn: &mut Txn, meta_key: &[u8], requests: usize) -> Result<bool> {
+        let parts = self.top(meta_key).parts(txn, &self.extents, &Span::all());
         let mut unread: Vec<_> = parts.into_iter().map(|part| part.rows).collect();
         for _ in 0..requests {
             let Some(rows) = unread.pop() else { break };

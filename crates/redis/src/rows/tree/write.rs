@@ -12,37 +12,37 @@ use crate::rows::{Kind, common_bytes, damaged};
 
 impl Tree {
     /// Starts a generation.
-    pub fn create(txn: &mut Txn, head: &[u8]) -> Self {
+    pub fn create(txn: &mut Txn, meta_key: &[u8]) -> Self {
         let tree = Self::new(rand::random());
-        txn.assume_empty(Interval::prefix(tree.top(head).prefix));
+        txn.assume_empty(Interval::prefix(tree.top(meta_key).prefix));
         tree
     }
 
     pub async fn put(
         &mut self,
         txn: &mut Txn,
-        head: &[u8],
+        meta_key: &[u8],
         kind: Kind,
         (element, value): (Bytes, Bytes),
         is_new: bool,
     ) -> Result<()> {
-        let width = txn.limits().key_bytes.saturating_sub(head.len() + self.generation.len());
+        let width = txn.limits().key_bytes.saturating_sub(meta_key.len() + self.generation.len());
         self.width = self.width.or((element.len() > width).then_some(width));
         if is_new {
             self.extents.insert(kind, &element);
         }
-        let mut place = self.top(head).place(&element);
+        let mut place = self.top(meta_key).place(&element);
         while let Some(rest) = &place.rest
             && let Some(mut node) = self.node(txn, &place.key).await?
         {
             match node.content {
                 Content::Leaf(_) if node.label == rest => break,
                 Content::Branch(..) if rest.starts_with(&node.label) => {}
-                _ => node = self.split(txn, head, node, rest)?,
+                _ => node = self.split(txn, meta_key, node, rest)?,
             }
             let Content::Branch(id, extents) = &mut node.content else { return Err(damaged()) };
             let rest = rest.slice(node.label.len()..);
-            let next = self.below(head, id).place(&rest);
+            let next = self.below(meta_key, id).place(&rest);
             if is_new {
                 extents.insert(Kind::Set, &rest);
                 txn.put(place.key, node.encode(&self.generation), None)?;
@@ -52,17 +52,17 @@ impl Tree {
         self.store(txn, place, Content::Leaf(value))
     }
 
-    pub async fn delete(&mut self, txn: &mut Txn, head: &[u8], element: &Bytes) -> Result<()> {
+    pub async fn delete(&mut self, txn: &mut Txn, meta_key: &[u8], element: &Bytes) -> Result<()> {
         if !self.extents.delete(element) {
             return Err(damaged());
         }
-        let mut place = self.top(head).place(element);
+        let mut place = self.top(meta_key).place(element);
         while let Some(rest) = &place.rest
             && let Some(mut node) = self.node(txn, &place.key).await?
             && let Content::Branch(id, extents) = &mut node.content
         {
             let rest = rest.slice_ref(rest.strip_prefix(&node.label[..]).ok_or_else(damaged)?);
-            let below = self.below(head, id);
+            let below = self.below(meta_key, id);
             // Shrink before counting the deletion, while the level's rows still match its extents.
             below.shrink(txn, extents).await?;
             match (extents.delete(&rest), extents.len()) {
@@ -75,15 +75,15 @@ impl Tree {
         Ok(txn.delete(place.key)?)
     }
 
-    pub async fn shrink(&mut self, txn: &mut Txn, head: &[u8]) -> Result<()> {
-        self.top(head).shrink(txn, &mut self.extents).await
+    pub async fn shrink(&mut self, txn: &mut Txn, meta_key: &[u8]) -> Result<()> {
+        self.top(meta_key).shrink(txn, &mut self.extents).await
     }
 
     /// Moves a node down to a new level, and returns the branch that takes its place and can also hold `other`.
-    fn split(&self, txn: &mut Txn, head: &[u8], node: Node, other: &[u8]) -> Result<Node> {
+    fn split(&self, txn: &mut Txn, meta_key: &[u8], node: Node, other: &[u8]) -> Result<Node> {
         let shared = common_bytes(&node.label, other) / BRANCH_WIDTH * BRANCH_WIDTH;
         let (id, rest) = (rand::random(), node.label.slice(shared..));
-        let (below, extents) = (self.below(head, &id), Extents::between(&rest, &rest, node.elements()));
+        let (below, extents) = (self.below(meta_key, &id), Extents::between(&rest, &rest, node.elements()));
         self.store(txn, below.place(&rest), node.content)?;
         txn.assume_empty(Interval::prefix(below.prefix));
         Ok(Node { label: node.label.slice(..shared), content: Content::Branch(id, extents) })

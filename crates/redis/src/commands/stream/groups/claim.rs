@@ -64,7 +64,7 @@ impl Claim {
             *old = new;
         }
         if self.claimed.len() > before {
-            pending.see(db, &self.consumer).await?;
+            pending.touch_consumer(db, &self.consumer).await?;
         }
         db.txn.release(savepoint);
         Ok(db.txn.hold(self.claimed[before..].iter().map(Reply::memory_bytes).sum())?)

@@ -48,7 +48,7 @@ impl Group {
 
     pub async fn open(db: &mut Db<'_>, stream: &mut Map, number: u64) -> Result<Self> {
         let map = Some(stream.nested(db, number, GROUP).await?).filter(Map::exists).ok_or_else(damaged)?;
-        let [ms, sequence, read, pending, ..] = map.meta;
+        let [ms, sequence, read, pending, ..] = map.type_state;
         Ok(Self { map, last: Id::new(ms, sequence), read: read.checked_sub(1), pending })
     }
 
@@ -76,7 +76,7 @@ impl Group {
 
     pub async fn save(self, db: &mut Db<'_>) -> Result<()> {
         let Self { mut map, last, read, pending } = self;
-        map.meta[..4].copy_from_slice(&[last.ms(), last.sequence(), read.map_or(0, |read| read + 1), pending]);
+        map.type_state[..4].copy_from_slice(&[last.ms(), last.sequence(), read.map_or(0, |read| read + 1), pending]);
         map.save(db).await
     }
 

@@ -36,7 +36,7 @@ pub(crate) async fn xgroup(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
             let count = match known {
                 "delconsumer" => pending.remove_consumer(db, consumer).await?,
                 _ if pending.group.consumer(db, consumer).await?.is_some() => 0,
-                _ => pending.see(db, consumer).await.map(|()| 1)?,
+                _ => pending.touch_consumer(db, consumer).await.map(|()| 1)?,
             };
             pending.save(db).await.map(|()| count.into())
         }

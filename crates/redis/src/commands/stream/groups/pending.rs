@@ -121,7 +121,7 @@ impl Pending {
     }
 
     /// Creates the consumer, or records that it was active now.
-    pub async fn see(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<()> {
+    pub async fn touch_consumer(&mut self, db: &mut Db<'_>, name: &Bytes) -> Result<()> {
         self.change(db, name).await?.0.seen_ms = db.now_ms();
         Ok(())
     }
@@ -136,13 +136,13 @@ impl Pending {
     ) -> Result<()> {
         let changes_owner = old.map(|old| &old.consumer) != new.map(|new| &new.consumer);
         if let Some(old) = old {
-            self.unlist(db, id, old).await?;
+            self.remove_from_indexes(db, id, old).await?;
             if changes_owner {
                 self.change(db, &old.consumer).await?.1.delete(db, &id.encode()).await?;
             }
         }
         if let Some(new) = new {
-            self.enlist(db, id, new).await?;
+            self.add_to_indexes(db, id, new).await?;
             if changes_owner {
                 self.change(db, &new.consumer).await?.1.insert(db, id.encode(), Bytes::new()).await?;
             }
@@ -158,7 +158,7 @@ impl Pending {
         db.txn.expect_writes(2 * pending.min(others) as usize)?;
         if pending <= others {
             for (id, delivery) in self.list(db, Some(name), &Span::all(), usize::MAX).await? {
-                self.unlist(db, id, &delivery).await?;
+                self.remove_from_indexes(db, id, &delivery).await?;
             }
         } else {
             let mut kept = Vec::new();
@@ -170,7 +170,7 @@ impl Pending {
             self.by_id.clear(db);
             self.by_time.clear(db);
             for (id, delivery) in kept {
-                self.enlist(db, id, &delivery).await?;
+                self.add_to_indexes(db, id, &delivery).await?;
             }
         }
         self.group.map.nested(db, number, INDEX).await?.destroy(db)?;
@@ -178,12 +178,12 @@ impl Pending {
         Ok(pending)
     }
 
-    async fn enlist(&mut self, db: &mut Db<'_>, id: Id, delivery: &Delivery) -> Result<()> {
+    async fn add_to_indexes(&mut self, db: &mut Db<'_>, id: Id, delivery: &Delivery) -> Result<()> {
         self.by_id.insert(db, id.encode(), delivery.encode()).await?;
         self.by_time.insert(db, time_element(delivery.at_ms, id), Bytes::new()).await
     }
 
-    async fn unlist(&mut self, db: &mut Db<'_>, id: Id, delivery: &Delivery) -> Result<()> {
+    async fn remove_from_indexes(&mut self, db: &mut Db<'_>, id: Id, delivery: &Delivery) -> Result<()> {
         self.by_id.delete(db, &id.encode()).await?;
         self.by_time.delete(db, &time_element(delivery.at_ms, id)).await
     }

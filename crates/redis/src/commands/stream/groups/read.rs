@@ -52,7 +52,7 @@ async fn read_new(
     let ids = entries.iter().map(|(id, _)| Id::decode(id)).collect::<Result<Vec<_>>>()?;
     lag::advance(db, stream, &mut group, &ids).await?;
     let mut pending = Pending::open(db, group).await?;
-    pending.see(db, consumer).await?;
+    pending.touch_consumer(db, consumer).await?;
     if options.is_acknowledged {
         let delivery = Delivery { at_ms: db.now_ms(), count: 1, consumer: consumer.clone() };
         // An entry may already be pending if `XGROUP SETID` moved the group back.
@@ -100,7 +100,7 @@ async fn read_again(
         pending.replace(db, id, Some(&old), Some(&new)).await?;
         entries.push(entry::reply(db, id, value)?);
     }
-    pending.see(db, consumer).await?;
+    pending.touch_consumer(db, consumer).await?;
     pending.save(db).await?;
     Ok(entries)
 }

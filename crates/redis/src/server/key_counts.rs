@@ -15,7 +15,7 @@ use crate::{Client, Node, Result, databases, rows};
 
 const PAGE_ROWS: u64 = 1024;
 /// A count is kept for this many times as long as it took, so counting takes a small part of the node's time.
-const REST: u32 = 50;
+const CACHE_FACTOR: u32 = 50;
 /// The time after a failed count.
 const RETRY: Duration = Duration::from_secs(10);
 /// How long `INFO keyspace` waits for a count. A plain `INFO` waits only for `WAIT`, because libraries send it when
@@ -24,7 +24,7 @@ const NAMED_WAIT: Duration = Duration::from_secs(1);
 const WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(crate) struct Census([watch::Sender<State>; databases::COUNT as usize]);
+pub(crate) struct KeyCounts([watch::Sender<State>; databases::COUNT as usize]);
 
 #[derive(Default)]
 struct State {
@@ -44,7 +44,7 @@ struct Tally {
     total_ttl_ms: u128,
 }
 
-impl Census {
+impl KeyCounts {
     /// Never returns.
     pub async fn run(&self, node: &Node) {
         join_all((0..databases::COUNT).map(|index| serve(node, index, &self.0[usize::from(index)]))).await;
@@ -68,7 +68,7 @@ fn identity(store: &Store) -> Option<(KeyspaceId, u64)> {
 }
 
 async fn line(node: &Node, index: u8, attachment: Option<(KeyspaceId, u64)>, is_named: bool) -> String {
-    let state = &node.census.0[usize::from(index)];
+    let state = &node.key_counts.0[usize::from(index)];
     let has_started = state.send_if_modified(|state| {
         if state.attachment != attachment {
             *state = State { attachment, ..State::default() };
@@ -119,8 +119,11 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
                     u128::from(at.physical().unix_ms().saturating_sub(page.read_ts.physical().unix_ms()));
             }
         }
-        rest =
-            page.end.as_ref().and_then(rows::next_head).and_then(|next| Interval::new(next, range.end().clone()).ok());
+        rest = page
+            .end
+            .as_ref()
+            .and_then(rows::next_meta_key)
+            .and_then(|next| Interval::new(next, range.end().clone()).ok());
         state.send_modify(|state| {
             if state.attachment == identity(&store) && (rest.is_none() || tally.keys > state.tally.keys) {
                 state.tally = tally;
@@ -130,5 +133,5 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
             sleep(began.elapsed().min(WAIT)).await;
         }
     }
-    Ok(busy * REST)
+    Ok(busy * CACHE_FACTOR)
 }

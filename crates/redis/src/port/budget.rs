@@ -18,7 +18,7 @@ const FREE_BYTES: usize = 40 << 10;
 const STEP_BYTES: usize = 128 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Account {
+pub(super) struct InputBudget {
     memory: Memory,
     charges: Vec<Charge>,
     covered: usize,
@@ -26,7 +26,7 @@ pub(super) struct Account {
     overdrawn: Option<OwnedSemaphorePermit>,
 }
 
-impl Account {
+impl InputBudget {
     pub fn new(memory: Memory, overdraft: Arc<Semaphore>) -> Self {
         Self { memory, charges: Vec::new(), covered: FREE_BYTES, overdraft, overdrawn: None }
     }
@@ -61,7 +61,7 @@ impl Account {
         self.add(step, charge)
     }
 
-    /// Like [`Account::cover`], but overdraws the pool when it is this connection's turn.
+    /// Like [`InputBudget::cover`], but overdraws the pool when it is this connection's turn.
     pub async fn cover_command(&mut self, bytes: usize) -> bool {
         if self.overdrawn.is_none() {
             let turn = Arc::clone(&self.overdraft).acquire_owned();

@@ -37,8 +37,8 @@ pub async fn first_name(snapshots: &mut [&mut Txn], range: Interval) -> Result<(
     })
 }
 
-fn after(range: &Interval, head: Bytes) -> Option<Interval> {
-    starting_at(range, Interval::prefix(head).end().as_key()?.clone())
+fn after(range: &Interval, meta_key: Bytes) -> Option<Interval> {
+    starting_at(range, Interval::prefix(meta_key).end().as_key()?.clone())
 }
 
 /// Reads one page of the rows under a prefix of each snapshot, from the suffix `start`. Returns the next `start` too.

@@ -23,12 +23,12 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use super::malformed;
 use crate::{Result, Txn};
 
-pub(crate) const RECEIPT_MARK: &[u8] = b"\0receipt";
+pub(crate) const REPLY_RECORD_MARK: &[u8] = b"\0receipt";
 /// How long the reply record is kept after [`Ticket::not_after`]. The origin must learn the outcome within this time.
 const KEPT_MS: u64 = 60_000;
 
 pub(super) fn row(anchor: &[u8], origin: NodeId, slot: u8) -> Bytes {
-    [anchor, RECEIPT_MARK, &origin.0.to_be_bytes(), &[slot]].concat().into()
+    [anchor, REPLY_RECORD_MARK, &origin.0.to_be_bytes(), &[slot]].concat().into()
 }
 
 /// Identifies one forwarded request and its reply record. Tickets are ordered by `time`, then by `number`.
@@ -50,7 +50,7 @@ pub(super) struct Ticket {
 
 /// A decoded reply record. The default value represents an absent row.
 #[derive(Default)]
-struct Stored {
+struct ReplyRecord {
     order: (u64, u64),
     sealed: Bytes,
     expire_at: Option<Timestamp>,
@@ -82,7 +82,7 @@ impl Ticket {
             return (!stored.sealed.is_empty()).then(|| self.open(&stored.sealed)).transpose();
         }
         if stored.order > self.order() || txn.now() >= self.expiry() {
-            return Err(Error::definite(Reason::FailedPrecondition, "its receipt has expired or was replaced"));
+            return Err(Error::definite(Reason::FailedPrecondition, "its reply record has expired or was replaced"));
         }
         self.write(txn, &[], &[]).await.map(|()| None)
     }
@@ -95,10 +95,10 @@ impl Ticket {
         Timestamp::new(Timestamp::from_raw(self.not_after).physical().saturating_add_ms(KEPT_MS), 0)
     }
 
-    async fn read(&self, txn: &mut Txn) -> Result<Stored> {
-        let Some(mut row) = txn.get(&self.row).await? else { return Ok(Stored::default()) };
+    async fn read(&self, txn: &mut Txn) -> Result<ReplyRecord> {
+        let Some(mut row) = txn.get(&self.row).await? else { return Ok(ReplyRecord::default()) };
         let mut number = || row.value.try_get_u64().map_err(|_| malformed().for_read());
-        Ok(Stored { order: (number()?, number()?), sealed: row.value, expire_at: row.expire_at })
+        Ok(ReplyRecord { order: (number()?, number()?), sealed: row.value, expire_at: row.expire_at })
     }
 
     async fn write(&self, txn: &mut Txn, nonce: &[u8], text: &[u8]) -> Result<()> {

@@ -7,14 +7,14 @@ use drover_socket::MIN_PROGRESS_BYTES;
 use tokio::time::{Instant, sleep_until};
 
 /// The progress of one direction.
-pub(super) struct Pace {
+pub(super) struct ProgressTimer {
     timeout: Duration,
     bytes: usize,
     /// The deadline for the next `MIN_PROGRESS_BYTES`. It is set when a transfer first has to wait.
     due: Option<Instant>,
 }
 
-impl Pace {
+impl ProgressTimer {
     pub fn new(timeout: Duration) -> Self {
         Self { timeout, bytes: 0, due: None }
     }
@@ -24,7 +24,7 @@ impl Pace {
     }
 
     /// Extends the deadline by a wait that was the node's fault.
-    pub fn excuse(&mut self, wait: Duration) {
+    pub fn extend(&mut self, wait: Duration) {
         self.due = self.due.map(|due| due + wait);
     }
 

@@ -41,7 +41,7 @@ impl Kind {
 
 /// A collection's *type state*: integers whose meaning depends on its type, such as the front position of a list or the
 /// last id of a stream.
-pub(crate) type Meta = [u64; 6];
+pub(crate) type TypeState = [u64; 6];
 
 /// Where a collection's elements are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) enum Elements {
 
 /// A key's metadata row: its type, its expiry, and either its content or where that is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct KeyMeta {
     /// Unix time in milliseconds.
     pub expire_at: Option<u64>,
     kind: Kind,
@@ -65,20 +65,25 @@ pub(crate) fn encode_string(string: &[u8]) -> Bytes {
     [&[Kind::String as u8], string].concat().into()
 }
 
-/// [`Head::string`] of a metadata row's value.
+/// [`KeyMeta::string`] of a metadata row's value.
 pub(crate) fn decode_string(value: Bytes) -> Result<Option<Bytes>> {
-    Head::decode(value, None)?.string()
+    KeyMeta::decode(value, None)?.string()
 }
 
-impl Head {
+impl KeyMeta {
     pub fn of_string(string: impl AsRef<[u8]>, expire_at: Option<u64>) -> Self {
         Self { expire_at, kind: Kind::String, value: encode_string(string.as_ref()) }
     }
 
-    pub(super) fn of_collection(kind: Kind, meta: &Meta, elements: &Elements, expire_at: Option<u64>) -> Self {
-        let used = meta.iter().rposition(|integer| *integer != 0).map_or(0, |last| last + 1);
+    pub(super) fn of_collection(
+        kind: Kind,
+        type_state: &TypeState,
+        elements: &Elements,
+        expire_at: Option<u64>,
+    ) -> Self {
+        let used = type_state.iter().rposition(|integer| *integer != 0).map_or(0, |last| last + 1);
         let mut out = vec![kind as u8, used as u8];
-        meta[..used].iter().for_each(|integer| put_integer(&mut out, *integer));
+        type_state[..used].iter().for_each(|integer| put_integer(&mut out, *integer));
         match elements {
             Elements::Inline(pairs) => {
                 pairs.iter().flat_map(|(element, value)| [element, value]).for_each(|bytes| put_bytes(&mut out, bytes));
@@ -127,7 +132,7 @@ impl Head {
         }
     }
 
-    pub(super) fn collection(&self) -> Result<(Meta, Elements)> {
+    pub(super) fn collection(&self) -> Result<(TypeState, Elements)> {
         decode_collection(&mut self.value.slice(1..), self.value[0]).ok_or_else(damaged)
     }
 
@@ -143,9 +148,9 @@ impl Head {
     }
 }
 
-fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(Meta, Elements)> {
-    let mut meta = Meta::default();
-    for integer in meta.get_mut(..usize::from(input.try_get_u8().ok()?))? {
+fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(TypeState, Elements)> {
+    let mut type_state = TypeState::default();
+    for integer in type_state.get_mut(..usize::from(input.try_get_u8().ok()?))? {
         *integer = take_integer(input)?;
     }
     if tag & LARGE == 0 {
@@ -153,7 +158,7 @@ fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(Meta, Elements)> {
         while !input.is_empty() {
             pairs.push((take_bytes(input)?, take_bytes(input)?));
         }
-        return pairs.is_sorted_by(|a, b| a.0 < b.0).then_some((meta, Elements::Inline(pairs)));
+        return pairs.is_sorted_by(|a, b| a.0 < b.0).then_some((type_state, Elements::Inline(pairs)));
     }
     let mut tree = Tree::new(input.try_get_u64().ok()?.to_be_bytes());
     if tag & EXTENDED != 0 {
@@ -161,7 +166,7 @@ fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(Meta, Elements)> {
         (tree.deletions, tree.is_trimmed) = (take_integer(input)?, take_integer(input)? != 0);
     }
     tree.extents = take_extents(input)?;
-    Some((meta, Elements::Rows(tree)))
+    Some((type_state, Elements::Rows(tree)))
 }
 
 #[cfg(test)]
@@ -178,7 +183,7 @@ mod tests {
         let extended = Elements::Rows(Tree { width: Some(256), deletions: 9, is_trimmed: true, ..tree.clone() });
         let rows = Elements::Rows(tree);
         let empty = Elements::Inline(Vec::new());
-        for (kind, meta, elements, bytes) in [
+        for (kind, type_state, elements, bytes) in [
             (Kind::Hash, [0; 6], &inline, &b"\x01\0\0\x01v\x02ab\0"[..]),
             (Kind::Set, [0; 6], &inline, b"\x02\0\0\x01v\x02ab\0"),
             (Kind::List, [0, 128, 0, 0, 0, 0], &rows, b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07"),
@@ -186,17 +191,17 @@ mod tests {
             (Kind::Set, [0; 6], &extended, b"\x32\x0012345678\x80\x02\x09\x01\x01\x01a\x02bc\xac\x02\x07"),
             (Kind::Stream, [u64::MAX, 0, 0, 0, 0, 0], &empty, b"\x05\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
         ] {
-            assert_eq!(Head::of_collection(kind, &meta, elements, None).value, bytes);
-            let head = Head::decode(bytes.into(), None).unwrap();
-            assert_eq!((head.kind, head.collection().unwrap()), (kind, (meta, elements.clone())));
+            assert_eq!(KeyMeta::of_collection(kind, &type_state, elements, None).value, bytes);
+            let meta = KeyMeta::decode(bytes.into(), None).unwrap();
+            assert_eq!((meta.kind, meta.collection().unwrap()), (kind, (type_state, elements.clone())));
         }
     }
 
     #[test]
-    fn malformed_heads_are_refused() {
+    fn malformed_metadata_rows_are_refused() {
         let empty_extent = b"\x11\x0012345678\0\0\0\0\0";
         for bytes in [&b""[..], b"\x06\0", b"\x10", b"\x01\x07", b"\x01\0\x02a", b"\x01\0\0\0\0\0", empty_extent] {
-            assert!(Head::decode(bytes.into(), None).and_then(|head| head.collection()).is_err(), "{bytes:?}");
+            assert!(KeyMeta::decode(bytes.into(), None).and_then(|meta| meta.collection()).is_err(), "{bytes:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 
 use super::name::Location;
-use super::{Generation, Head, Kind, nested, tree};
+use super::{Generation, KeyMeta, Kind, nested, tree};
 use crate::{Db, Result};
 
 /// The latest expiry that a row can have, in the year 4199. A later one becomes this.
@@ -15,49 +15,49 @@ const LAST_EXPIRY_MS: u64 = (1 << 46) - 1;
 const CHUNK_KEYS: usize = 1024;
 
 /// A key's type and generation, without its content.
-pub(crate) struct Outline {
+pub(crate) struct KeySummary {
     /// `None` if the metadata row is damaged, which must not prevent its deletion.
     pub kind: Option<Kind>,
     generation: Option<Generation>,
 }
 
-impl Outline {
+impl KeySummary {
     fn of(row: Row) -> Self {
-        let head = decode(row).ok();
-        Self { kind: head.as_ref().map(Head::kind), generation: head.and_then(|head| head.generation().ok()?) }
+        let meta = decode(row).ok();
+        Self { kind: meta.as_ref().map(KeyMeta::kind), generation: meta.and_then(|meta| meta.generation().ok()?) }
     }
 }
 
-pub(super) fn decode(row: Row) -> Result<Head> {
-    Head::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
+pub(super) fn decode(row: Row) -> Result<KeyMeta> {
+    KeyMeta::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
 }
 
 /// Where a scan for metadata rows should continue, given that its next row is `next`. If that is an element, the rest
 /// of its collection is skipped.
-pub(crate) fn next_head(next: &Bytes) -> Option<Bytes> {
+pub(crate) fn next_meta_key(next: &Bytes) -> Option<Bytes> {
     match memcomparable::decode(next) {
-        Ok((_, head)) if head < next.len() => Interval::prefix(next.slice(..head)).end().as_key().cloned(),
+        Ok((_, length)) if length < next.len() => Interval::prefix(next.slice(..length)).end().as_key().cloned(),
         _ => Some(next.clone()),
     }
 }
 
 impl Db<'_> {
-    pub async fn head(&mut self, name: &[u8]) -> Result<Option<Head>> {
+    pub async fn meta(&mut self, name: &[u8]) -> Result<Option<KeyMeta>> {
         let key = self.locate(name).await?.key;
         self.txn.get(&key).await?.map(decode).transpose()
     }
 
-    pub async fn heads(&mut self, names: &[Bytes]) -> Result<Vec<Option<Head>>> {
+    pub async fn metas(&mut self, names: &[Bytes]) -> Result<Vec<Option<KeyMeta>>> {
         let keys = self.locate_all(names).await?;
         self.txn.get_many(&keys).await?.into_iter().map(|row| row.map(decode).transpose()).collect()
     }
 
     /// Reads the types and generations of many keys, in chunks, so that their values need not fit in memory together.
     /// With `validate`, the keys join the read set.
-    pub async fn outlines(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<Outline>>> {
-        let (mut outlines, mut chunk) = (Vec::new(), CHUNK_KEYS);
-        while outlines.len() < names.len() {
-            let keys = self.locate_all(&names[outlines.len()..names.len().min(outlines.len() + chunk)]).await?;
+    pub async fn summaries(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<KeySummary>>> {
+        let (mut summaries, mut chunk) = (Vec::new(), CHUNK_KEYS);
+        while summaries.len() < names.len() {
+            let keys = self.locate_all(&names[summaries.len()..names.len().min(summaries.len() + chunk)]).await?;
             let savepoint = self.txn.savepoint();
             let rows = if validate { self.txn.get_many(&keys).await } else { self.txn.peek_many(&keys).await };
             self.txn.release(savepoint);
@@ -65,10 +65,10 @@ impl Db<'_> {
                 Err(error) if error.reason == Reason::BatchTooLarge && keys.len() > 1 => {
                     chunk = keys.len().div_ceil(16)
                 }
-                rows => outlines.extend(rows?.into_iter().map(|row| row.map(Outline::of))),
+                rows => summaries.extend(rows?.into_iter().map(|row| row.map(KeySummary::of))),
             }
         }
-        Ok(outlines)
+        Ok(summaries)
     }
 
     async fn locate_all(&mut self, names: &[Bytes]) -> Result<Vec<Bytes>> {
@@ -81,30 +81,30 @@ impl Db<'_> {
 
     /// Overwrites a key without reading it, so any old elements remain until the sweeper's periodic walk finds them. An
     /// expiry in the past deletes the key.
-    pub async fn store(&mut self, name: &[u8], head: &Head) -> Result<()> {
+    pub async fn store(&mut self, name: &[u8], meta: &KeyMeta) -> Result<()> {
         let location = self.locate(name).await?;
-        self.store_at(&location, head)
+        self.store_at(&location, meta)
     }
 
-    pub(super) fn store_at(&mut self, location: &Location, head: &Head) -> Result<()> {
+    pub(super) fn store_at(&mut self, location: &Location, meta: &KeyMeta) -> Result<()> {
         let time = |ms: u64| Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(ms.min(LAST_EXPIRY_MS)), 0);
-        Ok(self.txn.put(location.key.clone(), location.value(head)?, head.expire_at.map(time))?)
+        Ok(self.txn.put(location.key.clone(), location.value(meta)?, meta.expire_at.map(time))?)
     }
 
     /// Deletes a key, and returns what it was.
-    pub async fn remove(&mut self, name: &[u8]) -> Result<Option<Head>> {
-        let Some(head) = self.head(name).await? else { return Ok(None) };
-        self.unlink(name, &Outline { kind: Some(head.kind()), generation: head.generation()? }).await?;
-        Ok(Some(head))
+    pub async fn remove(&mut self, name: &[u8]) -> Result<Option<KeyMeta>> {
+        let Some(meta) = self.meta(name).await? else { return Ok(None) };
+        self.unlink(name, &KeySummary { kind: Some(meta.kind()), generation: meta.generation()? }).await?;
+        Ok(Some(meta))
     }
 
     /// Deletes a metadata row, and leaves its elements to the sweeper.
-    pub async fn unlink(&mut self, name: &[u8], outline: &Outline) -> Result<()> {
+    pub async fn unlink(&mut self, name: &[u8], summary: &KeySummary) -> Result<()> {
         let key = self.locate(name).await?.key;
-        if let Some(generation) = &outline.generation {
+        if let Some(generation) = &summary.generation {
             self.txn.discard(tree::rows_of(&key, generation));
         }
-        if outline.kind == Some(Kind::Stream) {
+        if summary.kind == Some(Kind::Stream) {
             self.txn.discard(nested::rows_of(&key));
         }
         Ok(self.txn.delete(key)?)
@@ -120,10 +120,10 @@ impl Db<'_> {
         rows: usize,
     ) -> drover_adapter::Result<(Vec<Bytes>, Option<Interval>)> {
         let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
-        let next = rest.as_ref().map(Interval::start).and_then(next_head);
-        let heads =
+        let next = rest.as_ref().map(Interval::start).and_then(next_meta_key);
+        let metas =
             keys.iter().filter_map(|key| memcomparable::decode(key).ok().filter(|(_, used)| *used == key.len()));
-        let names = heads.map(|(name, _)| name.into()).collect();
+        let names = metas.map(|(name, _)| name.into()).collect();
         Ok((names, next.and_then(|next| Interval::new(next, range.end().clone()).ok())))
     }
 }
