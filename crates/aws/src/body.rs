@@ -14,13 +14,13 @@ use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use crate::head::Head;
+use crate::head::RequestHead;
 use crate::json::Plan;
+use crate::limiter::LargeBodyLimiter;
 use crate::query::form::Form;
 use crate::signature::{hex, sha256_hex};
-use crate::strangers::{Strangers, Unverified};
 use crate::tree::Paths;
-use crate::turns::Turns;
+use crate::unverified::{UnverifiedBodies, UnverifiedBody};
 use crate::{Error, Result};
 
 /// The largest request body. It is DynamoDB's limit for a batch.
@@ -29,7 +29,7 @@ pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 const INLINE_BYTES: usize = 64 << 10;
 /// A body that takes longer than this to arrive gives up its permit, so that a stalled client does not block other
 /// large requests.
-const MAX_UPLOAD_TURN: Duration = Duration::from_secs(5);
+const MAX_UPLOAD_PERMIT_TIME: Duration = Duration::from_secs(5);
 const UNVERIFIED_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) enum Format {
@@ -43,36 +43,41 @@ pub(crate) enum Format {
 pub(crate) struct Body<'a> {
     pub members: Map<String, Value>,
     _charge: Received,
-    _turn: Option<SemaphorePermit<'a>>,
+    _permit: Option<SemaphorePermit<'a>>,
 }
 
 /// A body as it arrived.
 pub(crate) struct Upload<'a> {
     text: Option<(Vec<u8>, Received)>,
-    turn: Option<SemaphorePermit<'a>>,
+    permit: Option<SemaphorePermit<'a>>,
 }
 
 impl<'a> Upload<'a> {
-    pub async fn read(head: &Head, mut body: Inbound, turns: &'a Turns, memory: &Memory) -> Result<Self> {
+    pub async fn read(
+        head: &RequestHead,
+        mut body: Inbound,
+        limiter: &'a LargeBodyLimiter,
+        memory: &Memory,
+    ) -> Result<Self> {
         let declared = head.content_length().filter(|bytes| *bytes <= MAX_BODY_BYTES).unwrap_or(0);
-        let mut turn = turns.wait(declared, memory).await?;
+        let mut permit = limiter.wait(declared, memory).await?;
         let mut reading = pin!(body.whole(MAX_BODY_BYTES));
-        let read = match timeout(MAX_UPLOAD_TURN, &mut reading).await {
+        let read = match timeout(MAX_UPLOAD_PERMIT_TIME, &mut reading).await {
             Ok(read) => read,
             Err(_) => {
-                drop(turn.take());
+                drop(permit.take());
                 reading.await
             }
         };
-        Ok(Self { text: read.map_err(unreadable)?, turn })
+        Ok(Self { text: read.map_err(unreadable)?, permit })
     }
 
-    /// Moves a body out of [`Strangers`] and into the memory budget, once its signature is verified.
-    pub async fn admit(body: Unverified<'_>, turns: &'a Turns, memory: &Memory) -> Result<Self> {
-        let turn = turns.wait(body.kept_bytes(), memory).await?;
+    /// Moves a body out of [`UnverifiedBodies`] and into the memory budget, once its signature is verified.
+    pub async fn admit(body: UnverifiedBody<'_>, limiter: &'a LargeBodyLimiter, memory: &Memory) -> Result<Self> {
+        let permit = limiter.wait(body.kept_bytes(), memory).await?;
         let text = body.take().ok_or_else(|| overloaded("too many new connections sent large requests at once"))?;
         let charge = (!text.is_empty()).then(|| memory.receive(text.capacity())).transpose()?;
-        Ok(Self { text: charge.map(|charge| (text, charge)), turn })
+        Ok(Self { text: charge.map(|charge| (text, charge)), permit })
     }
 
     /// The SHA-256, in hexadecimal.
@@ -95,15 +100,15 @@ impl<'a> Upload<'a> {
 /// The digest covers the whole body even if that was evicted. The signature can then still be verified, so a retry on
 /// this connection is trusted and cannot be evicted again.
 pub(crate) async fn read_unverified<'a>(
-    head: &Head,
+    head: &RequestHead,
     mut body: Inbound,
-    strangers: &'a Strangers,
-) -> Result<(Unverified<'a>, String)> {
+    unverified: &'a UnverifiedBodies,
+) -> Result<(UnverifiedBody<'a>, String)> {
     let checked = |bytes| match bytes {
         ..=MAX_BODY_BYTES => Ok(bytes),
         _ => Err(unreadable(ReadError::Oversized { bytes, limit: MAX_BODY_BYTES })),
     };
-    let text = strangers.start(checked(head.content_length().unwrap_or(MAX_BODY_BYTES))?);
+    let text = unverified.start(checked(head.content_length().unwrap_or(MAX_BODY_BYTES))?);
     let reading = async {
         let (mut digest, mut bytes) = (Context::new(&SHA256), 0);
         while let Some(part) = body.next_part().await.map_err(unreadable)? {
@@ -122,10 +127,10 @@ fn overloaded(cause: &str) -> Error {
 }
 
 pub(crate) async fn decode<'a>(
-    head: &Head,
-    Upload { text, mut turn }: Upload<'a>,
+    head: &RequestHead,
+    Upload { text, mut permit }: Upload<'a>,
     format: Format,
-    turns: &'a Turns,
+    limiter: &'a LargeBodyLimiter,
     memory: &Memory,
 ) -> Result<Body<'a>> {
     let (text, charge) = match text {
@@ -133,8 +138,8 @@ pub(crate) async fn decode<'a>(
             // Decompress twice. The first pass discards its output and only finds the size, for which to take a permit
             // and a charge.
             let (bytes, packed) = blocking(move || Ok((inflate(&packed.0, std::io::sink())?, packed))).await?;
-            drop(turn.take());
-            turn = turns.wait(bytes, memory).await?;
+            drop(permit.take());
+            permit = limiter.wait(bytes, memory).await?;
             let (charge, mut text) = (memory.receive(bytes)?, Vec::with_capacity(bytes));
             blocking(move || inflate(&packed.0, &mut text).map(|_| (text, Some(charge)))).await?
         }
@@ -147,7 +152,7 @@ pub(crate) async fn decode<'a>(
         let memory = memory.clone();
         blocking(move || parse(&text, format, charge, &memory)).await?
     };
-    Ok(Body { members, _charge, _turn: turn })
+    Ok(Body { members, _charge, _permit: permit })
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::body::{Body, Format, Upload};
-use crate::head::{Head, session_token};
-use crate::hosted::{Attached, Hosted};
+use crate::head::{RequestHead, session_token};
+use crate::hosted::{Attached, HostedApi};
 use crate::signature::{Pending, names_access_key};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
 
@@ -64,12 +64,12 @@ impl drover_socket::Service for Router {
         let (connection, (head, body)) = (Arc::clone(&self.0), request.into_parts());
         let mut body = Inbound::new(Arc::clone(&connection.flow), body);
         body.linger();
-        Box::pin(async move { connection.respond(&Head(head), body).await.map(|text| connection.charge(text)) })
+        Box::pin(async move { connection.respond(&RequestHead(head), body).await.map(|text| connection.charge(text)) })
     }
 }
 
 impl Connection {
-    async fn respond(&self, head: &Head, body: Inbound) -> Response<Vec<u8>> {
+    async fn respond(&self, head: &RequestHead, body: Inbound) -> Response<Vec<u8>> {
         self.slot.name_client(|| Some(head.0.headers.get(USER_AGENT)?.as_bytes()));
         let (dialect, operation) = match head.target() {
             Ok(target) => target,
@@ -101,11 +101,17 @@ impl Connection {
         result
     }
 
-    fn api(&self, dialect: Dialect) -> Result<&Hosted> {
+    fn api(&self, dialect: Dialect) -> Result<&HostedApi> {
         self.server.apis.iter().find(|api| api.dialect == dialect).ok_or_else(|| Error::unsupported(dialect.protocol()))
     }
 
-    async fn run(&self, api: &Hosted, operation: Result<&'static str>, head: &Head, body: Inbound) -> Result<Reply> {
+    async fn run(
+        &self,
+        api: &HostedApi,
+        operation: Result<&'static str>,
+        head: &RequestHead,
+        body: Inbound,
+    ) -> Result<Reply> {
         trace::describe(operation.as_ref().unwrap_or(&""), &[], false);
         let (login, operation) = (self.log_in(api.dialect, head).await?, operation?);
         let (session, body) = self.read(login, head, body, Format::Json(api.bulky)).await?;
@@ -114,7 +120,7 @@ impl Connection {
 
     /// Runs a request of SQS's query protocol. Its operation is named in the form, so metrics count a failure to read
     /// that under the operation `unknown`.
-    async fn run_query(&self, head: &Head, body: Inbound) -> Result<Response<Vec<u8>>> {
+    async fn run_query(&self, head: &RequestHead, body: Inbound) -> Result<Response<Vec<u8>>> {
         let api = self.api(Dialect::Sqs)?;
         let read = self.read_form(head, body).await;
         let action = read.as_ref().ok().and_then(|(_, body)| body.members.get("Action")?.as_str());
@@ -127,7 +133,7 @@ impl Connection {
         run.await.inspect_err(|error: &Error| timer.fail(error.name(Dialect::Sqs)))
     }
 
-    async fn read_form(&self, head: &Head, body: Inbound) -> Result<(Session, Body<'_>)> {
+    async fn read_form(&self, head: &RequestHead, body: Inbound) -> Result<(Session, Body<'_>)> {
         let login = self.log_in(Dialect::Sqs, head).await?;
         let (session, body) = self.read(login, head, body, Format::Form(head.0.uri.clone())).await?;
         if !body.members.contains_key("Action") {
@@ -141,9 +147,9 @@ impl Connection {
 
     async fn call(
         &self,
-        api: &Hosted,
+        api: &HostedApi,
         operation: &'static str,
-        head: &Head,
+        head: &RequestHead,
         session: Session,
         body: Body<'_>,
     ) -> Result<Reply> {
@@ -154,36 +160,42 @@ impl Connection {
         service.call(Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections }).await
     }
 
-    async fn read(&self, login: Login<'_>, head: &Head, body: Inbound, format: Format) -> Result<(Session, Body<'_>)> {
-        let (turns, memory) = (&self.server.turns, self.slot.memory());
+    async fn read(
+        &self,
+        login: Login<'_>,
+        head: &RequestHead,
+        body: Inbound,
+        format: Format,
+    ) -> Result<(Session, Body<'_>)> {
+        let (limiter, memory) = (&self.server.limiter, self.slot.memory());
         let (session, upload) = match login {
-            Login::Complete(session) => (session, Upload::read(head, body, turns, memory).await?),
+            Login::Complete(session) => (session, Upload::read(head, body, limiter, memory).await?),
             Login::Signed(dialect, pending) => Box::pin(self.read_signed(dialect, *pending, head, body)).await?,
         };
-        Ok((session, body::decode(head, upload, format, turns, memory).await?))
+        Ok((session, body::decode(head, upload, format, limiter, memory).await?))
     }
 
     async fn read_signed(
         &self,
         dialect: Dialect,
         pending: Pending<'_>,
-        head: &Head,
+        head: &RequestHead,
         body: Inbound,
     ) -> Result<(Session, Upload<'_>)> {
-        let (turns, memory) = (&self.server.turns, self.slot.memory());
+        let (limiter, memory) = (&self.server.limiter, self.slot.memory());
         if self.has_signed.load(Ordering::Relaxed) {
-            let mut upload = Upload::read(head, body, turns, memory).await?;
+            let mut upload = Upload::read(head, body, limiter, memory).await?;
             let (session, _) =
                 pending.finish(&upload.digest().await?).await.map_err(|error| error.in_dialect(dialect))?;
             return Ok((session, upload));
         }
-        let (text, digest) = body::read_unverified(head, body, &self.server.strangers).await?;
+        let (text, digest) = body::read_unverified(head, body, &self.server.unverified).await?;
         let (session, _) = pending.finish(&digest).await.map_err(|error| error.in_dialect(dialect))?;
         self.has_signed.store(true, Ordering::Relaxed);
-        Ok((session, Upload::admit(text, turns, memory).await?))
+        Ok((session, Upload::admit(text, limiter, memory).await?))
     }
 
-    async fn log_in<'a>(&'a self, dialect: Dialect, head: &'a Head) -> Result<Login<'a>> {
+    async fn log_in<'a>(&'a self, dialect: Dialect, head: &'a RequestHead) -> Result<Login<'a>> {
         head.refuse_browser()?;
         self.server
             .acceptor

@@ -19,9 +19,10 @@ const DEFAULT_REGION: &str = "us-east-1";
 const MAX_REGION_BYTES: usize = 32;
 const MAX_HOST_BYTES: usize = 260;
 
-pub(crate) struct Head(pub Parts);
+/// A request's method, URL and headers.
+pub(crate) struct RequestHead(pub Parts);
 
-impl Head {
+impl RequestHead {
     fn text(&self, name: impl AsHeaderName) -> Option<&str> {
         self.0.headers.get(name)?.to_str().ok()
     }
@@ -122,10 +123,10 @@ pub(crate) fn session_token(head: &Parts) -> Option<Cow<'_, [u8]>> {
 mod tests {
     use super::*;
 
-    fn head(headers: &[(&str, &str)]) -> Head {
+    fn head(headers: &[(&str, &str)]) -> RequestHead {
         let request =
             headers.iter().fold(hyper::Request::post("/"), |request, &(name, value)| request.header(name, value));
-        Head(request.body(()).unwrap().into_parts().0)
+        RequestHead(request.body(()).unwrap().into_parts().0)
     }
 
     #[test]
@@ -141,7 +142,7 @@ mod tests {
     #[test]
     fn a_presigned_url_has_the_token_and_the_region() {
         let url = "/1/q?X-Amz-Credential=a%2F1%2Feu-west-1%2Fsqs%2Faws4_request&X-Amz-Security-Token=t%2B";
-        let head = Head(hyper::Request::get(url).body(()).unwrap().into_parts().0);
+        let head = RequestHead(hyper::Request::get(url).body(()).unwrap().into_parts().0);
         assert_eq!((&*session_token(&head.0).unwrap(), &*head.region()), (&b"t+"[..], "eu-west-1"));
     }
 

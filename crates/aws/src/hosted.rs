@@ -13,7 +13,7 @@ use crate::{Api, Dialect, Error, Result, Service};
 /// The metric label of all unsupported operations.
 const UNKNOWN: &str = "unknown";
 
-pub(crate) struct Hosted {
+pub(crate) struct HostedApi {
     pub dialect: Dialect,
     pub bulky: Paths,
     pub service: PerAttachment<Attached>,
@@ -27,7 +27,7 @@ pub(crate) struct Attached {
     pub service: Arc<dyn Service>,
 }
 
-impl Hosted {
+impl HostedApi {
     pub fn new(Api { dialect, operations, open, bulky }: Api, keyspace: ServedKeyspace) -> Self {
         let operations = operations.into_iter().map(|name| (name, OnceLock::new())).collect();
         let open = move |attachment: Attachment| Attached { service: open(Store::new(attachment.clone())), attachment };

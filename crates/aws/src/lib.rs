@@ -16,7 +16,7 @@
 //! - The AWS session token is a Drover token. A request that names a Drover access key instead needs a valid
 //!   [`signature`].
 //! - The body is parsed only after authentication. Only a signed body is read before that, within the bounds of
-//!   `strangers`.
+//!   `unverified`.
 //! - The body is charged to the memory budget before it is read, and its JSON tree before it is built.
 //! - An error has a status or a type that SDKs retry only if the request had no effect.
 //! - No web page can use the port.
@@ -33,15 +33,15 @@ pub mod fuzzing;
 mod head;
 mod hosted;
 mod json;
+mod limiter;
 mod params;
 mod query;
 mod response;
 mod server;
 mod service;
 pub mod signature;
-mod strangers;
 mod tree;
-mod turns;
+mod unverified;
 
 pub use echo::Echo;
 pub use error::{Error, Result};

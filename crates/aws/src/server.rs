@@ -11,9 +11,9 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::hosted::Hosted;
-use crate::strangers::Strangers;
-use crate::turns::Turns;
+use crate::hosted::HostedApi;
+use crate::limiter::LargeBodyLimiter;
+use crate::unverified::UnverifiedBodies;
 use crate::{Api, connection};
 
 /// The port's name in metrics.
@@ -25,12 +25,12 @@ const STREAM_WINDOW: u32 = 0;
 
 /// The AWS port of a node.
 pub struct Server {
-    pub(crate) apis: Vec<Hosted>,
+    pub(crate) apis: Vec<HostedApi>,
     pub(crate) acceptor: Arc<Acceptor>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) http: HttpSettings,
-    pub(crate) turns: Turns,
-    pub(crate) strangers: Strangers,
+    pub(crate) limiter: LargeBodyLimiter,
+    pub(crate) unverified: UnverifiedBodies,
     pub(crate) echoes_protections: bool,
     pub(crate) listener: Listener,
 }
@@ -47,12 +47,12 @@ impl Server {
         stop: &CancellationToken,
     ) -> Arc<Self> {
         let server = Arc::new(Self {
-            apis: apis.into_iter().map(|(api, keyspace)| Hosted::new(api, keyspace)).collect(),
+            apis: apis.into_iter().map(|(api, keyspace)| HostedApi::new(api, keyspace)).collect(),
             acceptor,
             metrics,
             http: HttpSettings::new(&config.server, STREAM_WINDOW),
-            strangers: Strangers::default(),
-            turns: Turns::new(config.limits.default_deadline),
+            unverified: UnverifiedBodies::default(),
+            limiter: LargeBodyLimiter::new(config.limits.default_deadline),
             echoes_protections: config.aws.echo_protections,
             listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
@@ -63,7 +63,7 @@ impl Server {
     }
 
     async fn maintain(self: Arc<Self>) {
-        join_all(self.apis.iter().map(Hosted::run)).await;
+        join_all(self.apis.iter().map(HostedApi::run)).await;
     }
 
     /// The port's tasks.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::lease::{Lease, read_table};
-use crate::schema::Backlog;
+use crate::schema::PendingTables;
 use crate::write::item_of;
 use crate::{errors, names, rows};
 
@@ -31,13 +31,13 @@ type Slot = Arc<tokio::sync::Mutex<Option<Lease>>>;
 
 pub(crate) struct Database {
     pub store: Arc<Store>,
-    pub backlog: Backlog,
+    pub pending_tables: PendingTables,
     leases: Mutex<HashMap<String, Slot>>,
 }
 
 impl Database {
     pub fn new(store: Arc<Store>) -> Self {
-        Self { store, backlog: Backlog::default(), leases: Mutex::default() }
+        Self { store, pending_tables: PendingTables::default(), leases: Mutex::default() }
     }
 
     /// Checks the caller's grants on a table, whether or not it exists. Takes a name or an ARN, and returns the name.
@@ -68,7 +68,7 @@ impl Database {
     pub fn read_definition<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Lease>>> {
         Box::pin(async move {
             let (requested, name) = (Instant::now(), name.to_owned());
-            let job = Job::from_fn(vec![rows::head(&name)], Vec::new(), move |txn| {
+            let job = Job::from_fn(vec![rows::definition_key(&name)], Vec::new(), move |txn| {
                 let name = name.clone();
                 Box::pin(async move { read_table(txn, &name).await })
             });

@@ -73,5 +73,5 @@ impl Lease {
 
 /// Reads a definition, which the commit validates.
 pub(crate) async fn read_table(txn: &mut Txn, name: &str) -> Result<Option<Table>> {
-    txn.get(&rows::head(name)).await?.map(|row| Table::decode(&row.value)).transpose()
+    txn.get(&rows::definition_key(name)).await?.map(|row| Table::decode(&row.value)).transpose()
 }

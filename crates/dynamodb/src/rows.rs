@@ -23,7 +23,7 @@ const TOKENS: u32 = u32::MAX;
 const SECTION_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 /// The row of a table's definition.
-pub(crate) fn head(name: &str) -> Bytes {
+pub(crate) fn definition_key(name: &str) -> Bytes {
     let mut key = Vec::with_capacity(name.len() + 2);
     memcomparable::encode_into(name.as_bytes(), &mut key);
     key.into()
@@ -31,7 +31,7 @@ pub(crate) fn head(name: &str) -> Bytes {
 
 /// The rows of all tables that ever had this name.
 pub(crate) fn all_of(name: &str) -> Interval {
-    Interval::prefix(head(name))
+    Interval::prefix(definition_key(name))
 }
 
 pub(crate) fn task(name: &str) -> Bytes {
@@ -60,7 +60,7 @@ fn key_values<'a>(attributes: &[KeyAttribute], item: &'a Item, max_bytes: usize)
 
 impl Table {
     fn section(&self, section: u32) -> Vec<u8> {
-        [&head(&self.name)[..], &self.generation.to_be_bytes(), &section.to_be_bytes()].concat()
+        [&definition_key(&self.name)[..], &self.generation.to_be_bytes(), &section.to_be_bytes()].concat()
     }
 
     /// The prefix of the rows of an index, or of the items. A hash follows it.
@@ -115,13 +115,13 @@ pub(crate) struct Sections;
 
 impl Layout for Sections {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        let (_, head_bytes) = memcomparable::decode(row).ok()?;
-        let prefix_bytes = head_bytes + SECTION_BYTES;
-        (row.len() >= prefix_bytes).then(|| (row.slice(..head_bytes), row.slice(..prefix_bytes)))
+        let (_, name_bytes) = memcomparable::decode(row).ok()?;
+        let prefix_bytes = name_bytes + SECTION_BYTES;
+        (row.len() >= prefix_bytes).then(|| (row.slice(..name_bytes), row.slice(..prefix_bytes)))
     }
 
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
-        let Ok(table) = Table::decode(&head) else { return true };
+    fn is_live(&self, prefix: &[u8], definition: Bytes) -> bool {
+        let Ok(table) = Table::decode(&definition) else { return true };
         let mut sections = table.indexes.iter().map(|index| index.section).chain([ITEMS, TOKENS]);
         sections.any(|section| table.section(section) == prefix)
     }
@@ -160,7 +160,7 @@ mod tests {
         let live = |definition: Bytes| {
             rows(&example()).map(|row| {
                 let (key, prefix) = Sections.generation(&row).unwrap();
-                assert_eq!(key, head("tab"));
+                assert_eq!(key, definition_key("tab"));
                 Sections.is_live(&prefix, definition.clone())
             })
         };
@@ -168,6 +168,9 @@ mod tests {
         assert_eq!(live(Table { indexes: Vec::new(), ..example() }.encode()), [true, false, true]);
         assert_eq!(live(Table { generation: 8, ..example() }.encode()), [false; 3]);
         assert_eq!(live("unknown format".into()), [true; 3]);
-        assert_eq!([head("tab"), task("a-long-table-name")].map(|row| Sections.generation(&row)), [None, None]);
+        assert_eq!(
+            [definition_key("tab"), task("a-long-table-name")].map(|row| Sections.generation(&row)),
+            [None, None]
+        );
     }
 }

@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::held::Held;
+use crate::held::HeldRows;
 use crate::{Error, Result, Store, View, pb};
 
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
@@ -26,7 +26,7 @@ pub(crate) struct Call {
     /// The caller's session. Its requests fail once the keyspace is detached from the etcd port.
     pub session: Session,
     pub deadline: Instant,
-    pub held: Mutex<Held>,
+    pub held: Mutex<HeldRows>,
 }
 
 impl Call {

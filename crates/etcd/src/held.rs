@@ -19,7 +19,7 @@ const LARGE_BYTES: usize = 16 << 20;
 const RESPONSE_BYTES: usize = i32::MAX as usize;
 
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct HeldRows {
     pub bytes: usize,
     /// The charges taken so far, each with the cumulative number of bytes that it and the earlier ones cover.
     charges: Vec<(Received, usize)>,
@@ -29,7 +29,7 @@ pub(crate) struct Held {
     pub deferred: Option<Vec<Deferred>>,
 }
 
-impl Held {
+impl HeldRows {
     fn charged(&self) -> usize {
         self.charges.last().map_or(self.own_bytes, |(_, total)| *total)
     }
@@ -67,7 +67,7 @@ impl Call {
 
     /// Releases the `bytes` that were most recently held.
     pub fn release(&self, bytes: usize) {
-        let Held { bytes: total, charges, .. } = &mut *self.held.lock();
+        let HeldRows { bytes: total, charges, .. } = &mut *self.held.lock();
         *total -= bytes;
         charges.retain(|(_, completed)| *completed <= *total);
     }

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, join};
 use tonic::Code;
 
-use crate::kv::{self, Counts, KeyQueues, OpenLeases, Origin};
+use crate::kv::{self, CountCache, KeyQueues, OpenLeases, Origin};
 use crate::{Error, Result, lease, pb};
 
 /// The Raft term in every header. It is constant, because Patroni rejects a node that reports a lower term than another
@@ -26,7 +26,7 @@ pub(crate) const RAFT_TERM: u64 = 1;
 pub(crate) struct Store {
     pub attachment: Attachment,
     pub revisions: Revisions,
-    pub counts: Counts,
+    pub counts: CountCache,
     pub queues: KeyQueues,
     pub open_leases: OpenLeases,
     pub origin: Origin,

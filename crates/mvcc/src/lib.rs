@@ -72,7 +72,7 @@ mod view;
 
 pub use batch::Batch;
 pub use checkpoint::{CheckpointInfo, inspect_checkpoint};
-pub use derived::{Head, HeadKey, VisitHead};
+pub use derived::{HeadKey, VersionHead, VisitHead};
 pub use digest::{Digest, DigestScope};
 pub use env::{StoreEnv, StoreEnvOptions};
 pub use error::StoreError;

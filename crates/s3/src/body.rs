@@ -13,7 +13,7 @@ use crate::store::{Checksum, Digests, Writer};
 use crate::wire::checksum::{self, Algorithm, Hasher};
 use crate::wire::chunked::Decoder;
 use crate::wire::document::Element;
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::metadata::{AWS_CHUNKED, ENCODING};
 
 /// The largest XML body that lists parts or keys.
@@ -42,7 +42,12 @@ enum Sink<'a> {
 }
 
 impl<'a> Body<'a> {
-    pub fn new(head: &Head, inbound: &'a mut Inbound, payload: Payload, chunks: Option<ChunkVerifier>) -> Result<Self> {
+    pub fn new(
+        head: &RequestHead,
+        inbound: &'a mut Inbound,
+        payload: Payload,
+        chunks: Option<ChunkVerifier>,
+    ) -> Result<Self> {
         let trailer = head.header("x-amz-trailer").map(|name| {
             Algorithm::of_header(name).ok_or_else(|| Error::unsupported(format_args!("the trailer {name}")))
         });

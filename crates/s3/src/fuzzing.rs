@@ -7,7 +7,7 @@ use crate::operations::Operation;
 use crate::store::Object;
 use crate::wire::chunked::Decoder;
 use crate::wire::document::Element;
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::xml::Xml;
 use crate::wire::{checksum, conditions, metadata, range, supported};
 
@@ -22,10 +22,10 @@ pub fn head(text: &[u8]) -> bool {
         request = request.header(halves.next().unwrap_or(b""), halves.next().unwrap_or(b""));
     }
     let Ok(request) = request.body(()) else { return false };
-    Head::parse(request.into_parts().0, &["s3.test".into()]).and_then(interpret).is_ok()
+    RequestHead::parse(request.into_parts().0, &["s3.test".into()]).and_then(interpret).is_ok()
 }
 
-fn interpret(mut head: Head) -> Result<()> {
+fn interpret(mut head: RequestHead) -> Result<()> {
     let (operation, object) = (Operation::find(&head)?, Object { size: SIZE, ..Object::default() });
     head.adopt_parameters()?;
     supported::check(&head, operation.takes_conditions)?;

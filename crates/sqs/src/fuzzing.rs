@@ -8,14 +8,15 @@ use drover_keys::Interval;
 use futures::FutureExt;
 use serde_json::{Map, Value, json};
 
-use crate::conditions::{Conditions, Suspended};
+use crate::environment::{Environment, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Operation, Progress, Step};
-use crate::queue::{Queue, Turn};
+use crate::queue::{NextStep, Queue};
 use crate::receipt::Receipt;
 use crate::request::Request;
 use crate::rows::{
-    self, Attempt, Delivery, Field, Generations, Group, Head, Keys, MOVING, Message, Sent, Sequence, Tags, Task, Token,
+    self, Attempt, Delivery, Field, Generations, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task,
+    Token,
 };
 
 const MAX_LINES: usize = 64;
@@ -65,7 +66,7 @@ pub fn row(bytes: &[u8]) -> bool {
     let receipt = str::from_utf8(bytes).ok().zip(Name::new("q")).and_then(|(text, queue)| Receipt::parse(text, &queue));
     let bytes = Bytes::copy_from_slice(bytes);
     let values = [
-        is::<Head>,
+        is::<QueueMeta>,
         is::<Tags>,
         is::<Message>,
         is::<Delivery>,
@@ -133,11 +134,11 @@ impl Memory {
 
     fn run(&mut self, operation: &'static Operation, body: Map<String, Value>) -> Result<Value> {
         let (endpoint, region, sender) = ("http://host".into(), "us-east-1".into(), String::new());
-        let (mut conditions, wall_ms) =
-            (Conditions::new(self.1.suspended.clone()), rows::now_ms(&self.0) - self.1.lead_ms);
-        conditions.wall_ms = Box::new(move || wall_ms);
+        let (mut environment, wall_ms) =
+            (Environment::new(self.1.suspended.clone()), rows::now_ms(&self.0) - self.1.lead_ms);
+        environment.wall_ms = Box::new(move || wall_ms);
         let (may_list, may_write) = (Box::new(|_: &Name| true), Box::new(|_: &Name| true));
-        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, conditions };
+        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, environment };
         let mut progress = Progress::Idle;
         loop {
             if self.1.step_ms > 0 {
@@ -155,16 +156,16 @@ impl Memory {
         }
     }
 
-    pub(crate) fn step_task(&mut self, queue: &str, stamp: Option<Token>) -> Option<Turn> {
-        let conditions = Conditions::new(Suspended::default());
-        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp, &conditions)).expect("the rows are whole")
+    pub(crate) fn step_task(&mut self, queue: &str, stamp: Option<Token>) -> Option<NextStep> {
+        let environment = Environment::new(Suspended::default());
+        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp, &environment)).expect("the rows are whole")
     }
 
     /// Drives the new and the abandoned tasks until they must wait.
     pub(crate) fn run_tasks(&mut self) {
         for (key, _) in self.rows(Interval::prefix(MOVING)) {
             let (name, mut last) = (rows::name_of(&key[MOVING.len()..]).expect("a valid name"), None);
-            while let Some(Turn { stamp, wait_ms: 0 }) = self.step_task(name.as_str(), last) {
+            while let Some(NextStep { stamp, wait_ms: 0 }) = self.step_task(name.as_str(), last) {
                 last = Some(stamp);
             }
         }
@@ -200,9 +201,9 @@ impl Memory {
     /// Checks that the due rows between each queue's floor and ceiling account for every stored message.
     pub(crate) fn validate(&mut self) {
         for (key, value) in self.rows(Interval::all()) {
-            let Some(name) = rows::name_of(&key).filter(|name| rows::head_key(name) == key) else { continue };
-            let head: Head = rows::decode(&value).expect("a valid head");
-            let bodies = self.rows(Keys::new(&name, head.generation).bodies(Sequence(0), head.next.0));
+            let Some(name) = rows::name_of(&key).filter(|name| rows::meta_key(name) == key) else { continue };
+            let meta: QueueMeta = rows::decode(&value).expect("valid metadata");
+            let bodies = self.rows(Keys::new(&name, meta.generation).bodies(Sequence(0), meta.next.0));
             assert_eq!(self.counts(name.as_str()).iter().sum::<usize>(), bodies.len(), "{name:?}");
         }
     }

@@ -11,7 +11,7 @@
 //! Everything below `service` is a function of a transaction, whose timestamp is the current time. A queue has one
 //! *metadata row*, and an index of *due rows*, keyed by the time at which a message can next be received. A receive
 //! takes the rows that are due and moves them to the end of the visibility timeout, so nothing needs a timer.
-//! `conditions` says when it should postpone a message instead.
+//! `environment` says when it should postpone a message instead.
 //!
 //! # Invariants
 //!
@@ -22,8 +22,8 @@
 //! - A transaction reads a bounded number of rows and tombstones. Longer work takes several, called *steps*.
 
 mod attributes;
-mod conditions;
 mod digest;
+mod environment;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]

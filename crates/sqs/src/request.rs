@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use drover_aws::{Error, Params, Result};
 use serde_json::{Map, Value};
 
-use crate::conditions::Conditions;
+use crate::environment::Environment;
 use crate::error;
 use crate::name::Name;
 use crate::operations::Operation;
@@ -22,7 +22,7 @@ pub(crate) struct Request {
     /// Whether the user has any grant on a queue.
     pub may_list: Box<dyn Fn(&Name) -> bool + Send + Sync>,
     pub may_write: Box<dyn Fn(&Name) -> bool + Send + Sync>,
-    pub conditions: Conditions,
+    pub environment: Environment,
 }
 
 impl Request {

@@ -17,15 +17,16 @@ impl Layout for Sweep<'_> {
         Generations.generation(row)
     }
 
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
-        Generations.is_live(prefix, head)
+    fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
+        Generations.is_live(prefix, meta)
     }
 
     fn maintain(&self, key: Bytes, _: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let session = self.0.attachment().background();
             while let Some(name) = rows::name_of(&key) {
-                let step = Job::from_fn(vec![], vec![key.clone()], move |txn| Box::pin(renew(txn, name.clone())));
+                let step =
+                    Job::from_fn(vec![], vec![key.clone()], move |txn| Box::pin(retention_step(txn, name.clone())));
                 if !self.0.run_one(&session, step).await?.output {
                     break;
                 }
@@ -35,10 +36,10 @@ impl Layout for Sweep<'_> {
     }
 }
 
-async fn renew(txn: &mut Txn, name: Name) -> Result<bool> {
+async fn retention_step(txn: &mut Txn, name: Name) -> Result<bool> {
     // Allow this on a full disk, like a receive. Otherwise messages could expire by their old retention period.
     txn.admit_as(Purpose::Takes);
-    let step = async { Queue::open(txn, name).await?.continue_renewal(txn).await };
+    let step = async { Queue::open(txn, name).await?.continue_retention_change(txn).await };
     // The only other error is that the queue was deleted.
     step.await.or_else(|error| error.cluster().cloned().map_or(Ok(false), Err))
 }

@@ -7,7 +7,7 @@ use drover_dynamotypes::{Item, Update, item_size};
 
 use super::capacity::Meter;
 use super::key::{row_of_item, row_of_key};
-use super::parts::{Kept, Parts};
+use super::parts::{LazyParts, Parts};
 use super::response::{Text, bytes_of, text};
 use crate::database::{Access, Database};
 use crate::errors::{invalid, of_types};
@@ -39,7 +39,7 @@ pub(super) enum ReturnValues {
 pub(super) struct Action {
     pub kind: Kind,
     pub returns: ReturnValues,
-    pub parts: Kept,
+    pub parts: LazyParts,
     is_conditional: bool,
 }
 
@@ -79,13 +79,18 @@ impl From<Failure> for Error {
 impl Action {
     /// Parses an action of `BatchWriteItem`, which has only an item or a key.
     pub fn unconditional(kind: Kind, params: Params<'_>) -> Result<Self> {
-        Ok(Self { kind, returns: ReturnValues::None, parts: Kept::unconditional(kind, params)?, is_conditional: false })
+        Ok(Self {
+            kind,
+            returns: ReturnValues::None,
+            parts: LazyParts::unconditional(kind, params)?,
+            is_conditional: false,
+        })
     }
 
     pub fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
         let expected = params.get("Expected").filter(|expected| expected.as_object().is_none_or(|map| !map.is_empty()));
         let is_conditional = params.get("ConditionExpression").or(expected).is_some();
-        Ok(Self { kind, returns: ReturnValues::None, parts: Kept::new(kind, params)?, is_conditional })
+        Ok(Self { kind, returns: ReturnValues::None, parts: LazyParts::new(kind, params)?, is_conditional })
     }
 
     /// The grants that the action needs. A condition or an update needs a read grant too, because whether it fails

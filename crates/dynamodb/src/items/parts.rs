@@ -18,14 +18,14 @@ pub(super) struct Parts {
 }
 
 /// The [`Parts`] of an action. Those of a large request are decoded only while they are used, to save memory.
-pub(super) enum Kept {
+pub(super) enum LazyParts {
     Decoded(Parts),
     /// The raw parameters, some of which are unparsed JSON text. Each use decodes them, so the first use is what
     /// reports invalid input.
     Encoded(Kind, Map<String, Json>),
 }
 
-impl Kept {
+impl LazyParts {
     pub fn new(kind: Kind, params: Params<'_>) -> Result<Self> {
         match bulky::has_text(params) {
             true => Ok(Self::Encoded(kind, params.members().clone())),

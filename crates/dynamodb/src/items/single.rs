@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use super::capacity::{Meter, read_rate};
 use super::change::{Action, Change, Kind, ReturnValues};
 use super::lookup::Lookup;
-use super::parts::{Kept, Parts};
+use super::parts::{LazyParts, Parts};
 use super::request::numbered;
 use super::response::Response;
 use crate::database::{Access, Database};
@@ -36,7 +36,7 @@ async fn write(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
     let (action, mut meter) = (parse(kind, call.params())?, Meter::new(call.params())?);
     let change = action.resolve(db, call, call.params().required_string("TableName")?).await?;
     let is_blind = kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty();
-    if is_blind && let Kept::Decoded(Parts { item, .. }) = change.action.parts {
+    if is_blind && let LazyParts::Decoded(Parts { item, .. }) = change.action.parts {
         // Compute the capacity from the new item alone. Some libraries always ask for it, and the old item's size is
         // not worth a read.
         meter.write(&change.table, None, Some(&item), 1.0);

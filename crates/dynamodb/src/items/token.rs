@@ -20,8 +20,8 @@ pub(super) struct Token {
 }
 
 /// Which request, if any, has already committed with a token.
-pub(super) enum Earlier {
-    Nothing,
+pub(super) enum TokenUse {
+    Unused,
     SameRequest,
     OtherRequest,
 }
@@ -43,11 +43,11 @@ impl Token {
     }
 
     /// Records the token if it is unused.
-    pub async fn claim(&self, txn: &mut Txn) -> drover_adapter::Result<Earlier> {
+    pub async fn claim(&self, txn: &mut Txn) -> drover_adapter::Result<TokenUse> {
         match txn.get(&self.row).await? {
-            None => txn.put_for(self.row.clone(), self.value.clone(), LIFETIME_MS).map(|()| Earlier::Nothing),
-            Some(row) if row.value == self.value => Ok(Earlier::SameRequest),
-            Some(_) => Ok(Earlier::OtherRequest),
+            None => txn.put_for(self.row.clone(), self.value.clone(), LIFETIME_MS).map(|()| TokenUse::Unused),
+            Some(row) if row.value == self.value => Ok(TokenUse::SameRequest),
+            Some(_) => Ok(TokenUse::OtherRequest),
         }
     }
 }

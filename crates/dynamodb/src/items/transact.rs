@@ -13,7 +13,7 @@ use super::change::{Action, CONDITION_FAILED, Change, Failure, Kind};
 use super::lookup::{Lookup, Lookups};
 use super::request::{check_count, check_distinct};
 use super::response::{Response, text};
-use super::token::{Earlier, Token};
+use super::token::{Token, TokenUse};
 use crate::database::Database;
 use crate::names::check_length;
 
@@ -145,12 +145,12 @@ impl Command<Result<Reply>> for Transaction {
             let savepoint = txn.savepoint();
             let earlier = match &self.token {
                 Some(token) => token.claim(txn).await?,
-                None => Earlier::Nothing,
+                None => TokenUse::Unused,
             };
             let outcome = match earlier {
-                Earlier::Nothing => self.apply(txn).await?,
-                Earlier::SameRequest => Ok(self.repeat()),
-                Earlier::OtherRequest => Err(Error::new(
+                TokenUse::Unused => self.apply(txn).await?,
+                TokenUse::SameRequest => Ok(self.repeat()),
+                TokenUse::OtherRequest => Err(Error::new(
                     "IdempotentParameterMismatchException",
                     "A different transaction used this ClientRequestToken in the last ten minutes; nothing was changed",
                 )),

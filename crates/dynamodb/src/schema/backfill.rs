@@ -44,7 +44,7 @@ impl Step {
     }
 
     pub async fn commit(&self, db: &Database) -> Result<Progress> {
-        let job = Job::new(vec![rows::head(&self.name)], vec![rows::task(&self.name)], self.clone());
+        let job = Job::new(vec![rows::definition_key(&self.name)], vec![rows::task(&self.name)], self.clone());
         Ok(db.store.run_one(&db.store.attachment().background(), job).await?.output)
     }
 

@@ -41,7 +41,7 @@ impl Change {
     pub fn drive<'a>(&'a mut self, db: &'a Database, session: &'a Session) -> BoxFuture<'a, Result<(Table, Effect)>> {
         Box::pin(async move {
             for _ in 0..MAX_ATTEMPTS {
-                let job = Job::new(Vec::new(), vec![rows::head(&self.name)], self.clone());
+                let job = Job::new(Vec::new(), vec![rows::definition_key(&self.name)], self.clone());
                 match db.store.run_one(session, job).await?.output {
                     Attempt::Applied(table, effect) => return Ok((*table, effect)),
                     Attempt::Refused(error) => return Err(error),
@@ -78,7 +78,7 @@ impl Change {
                 txn.discard(rows::all_of(&self.name));
             }
             Effect::Deletion => {
-                txn.delete(rows::head(&self.name))?;
+                txn.delete(rows::definition_key(&self.name))?;
                 txn.delete(rows::task(&self.name))?;
                 txn.discard(rows::all_of(&self.name));
             }
@@ -103,7 +103,7 @@ async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::Result<Atte
 
 /// Writes a definition, and creates or deletes its task row according to whether work remains.
 async fn store(txn: &mut Txn, table: &Table) -> drover_adapter::Result<()> {
-    txn.put(rows::head(&table.name), table.encode(), None)?;
+    txn.put(rows::definition_key(&table.name), table.encode(), None)?;
     match (table.suspension.is_some() || table.needs_backfill(), Task::read(txn, &table.name).await?) {
         (true, None) => Task::write(txn, &table.name, &[]).map(drop),
         (false, Some(_)) => txn.delete(rows::task(&table.name)),

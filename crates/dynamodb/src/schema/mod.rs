@@ -27,7 +27,7 @@ use std::time::Duration;
 use backfill::{Progress, Step};
 use change::Change;
 use drover_aws::{Call, Result};
-pub(crate) use worker::{Backlog, finish_changes};
+pub(crate) use worker::{PendingTables, finish_changes};
 
 use crate::database::Database;
 use crate::table::Table;
@@ -60,7 +60,7 @@ pub(crate) async fn alter(
     if let Ok(Some(complete)) = tokio::time::timeout(FIRST_STEP_TIMEOUT, fill_small_table(db, call, change)).await {
         return Ok(complete);
     }
-    db.backlog.push(name.into());
+    db.pending_tables.push(name.into());
     Ok(table)
 }
 

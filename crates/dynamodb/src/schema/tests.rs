@@ -51,7 +51,7 @@ struct Keyspace(Txn);
 impl Keyspace {
     fn new() -> Self {
         let mut txn = Txn::empty(Timestamp::new(PhysicalMs::new(START_S * 1000).unwrap(), 0));
-        txn.put(rows::head("tab"), Table { suspension: None, ..example() }.encode(), None).unwrap();
+        txn.put(rows::definition_key("tab"), Table { suspension: None, ..example() }.encode(), None).unwrap();
         Self(txn)
     }
 
@@ -125,7 +125,7 @@ fn a_change_waits_for_a_whole_lease_within_one_suspension() {
     assert!(keyspace.attempt(&mut delete));
     assert_eq!(ready(keyspace.0.count(Interval::all())), 0);
 
-    keyspace.0.put(rows::head("tab"), Table { generation: 8, ..example() }.encode(), None).unwrap();
+    keyspace.0.put(rows::definition_key("tab"), Table { generation: 8, ..example() }.encode(), None).unwrap();
     assert!(!ready(lease.protect(&mut keyspace.0)), "a lease does not cover a later table of the same name");
 }
 

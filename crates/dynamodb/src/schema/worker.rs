@@ -30,12 +30,12 @@ const MAX_TABLES: usize = 4;
 
 /// The tables that wait for this node's worker.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct PendingTables {
     names: Mutex<BTreeSet<String>>,
     pushed: Notify,
 }
 
-impl Backlog {
+impl PendingTables {
     pub(super) fn push(&self, name: String) {
         self.names.lock().insert(name);
         self.pushed.notify_one();
@@ -59,7 +59,7 @@ async fn find_abandoned(db: &Database) {
         match tasks(db).await {
             Ok(current) => {
                 for (key, _) in current.intersection(&previous) {
-                    db.backlog.push(String::from_utf8_lossy(&key[TASKS.len()..]).into());
+                    db.pending_tables.push(String::from_utf8_lossy(&key[TASKS.len()..]).into());
                 }
                 previous = current;
             }
@@ -80,13 +80,13 @@ async fn work(db: &Database) {
     let (mut running, mut active) = (FuturesUnordered::new(), HashSet::new());
     loop {
         while active.len() < MAX_TABLES
-            && let Some(name) = db.backlog.pop_except(&active)
+            && let Some(name) = db.pending_tables.pop_except(&active)
         {
             active.insert(name.clone());
             running.push(async move { (finish(db, &name).await, name) });
         }
         let (result, table) = tokio::select! {
-            () = db.backlog.pushed.notified() => continue,
+            () = db.pending_tables.pushed.notified() => continue,
             Some(ended) = running.next() => ended,
         };
         active.remove(&table);

@@ -18,13 +18,13 @@ pub(crate) async fn create_table(db: &Database, call: &Call) -> Result<Reply> {
     let name = writable(db, call, "TableName").await?;
     let echo = echo(db, call).await?;
     let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), echo)? };
-    let job = Job::from_fn(Vec::new(), vec![rows::head(name)], move |txn| {
+    let job = Job::from_fn(Vec::new(), vec![rows::definition_key(name)], move |txn| {
         let table = Table { created_ms: txn.now().physical().unix_ms(), ..table.clone() };
         Box::pin(async move {
-            let head = rows::head(&table.name);
-            match txn.get(&head).await? {
+            let definition_key = rows::definition_key(&table.name);
+            match txn.get(&definition_key).await? {
                 Some(_) => Ok(None),
-                None => txn.put(head, table.encode(), None).map(|()| Some(table)),
+                None => txn.put(definition_key, table.encode(), None).map(|()| Some(table)),
             }
         })
     });

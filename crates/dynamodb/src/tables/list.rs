@@ -21,7 +21,7 @@ pub(crate) async fn list_tables(db: &Database, call: &Call) -> Result<Reply> {
     let start = call.params().string("ExclusiveStartTableName")?;
     let start = start.map_or(Ok(""), |name| check_name(name, "exclusiveStartTableName"))?;
     let (rights, keyspace) = (call.session.caller().listing_permissions().await?, db.store.attachment().id());
-    let range = after(&rows::head(start));
+    let range = after(&rows::definition_key(start));
     let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| {
         let (rights, mut rest, mut names) = (rights.clone(), range.clone(), Vec::new());
         Box::pin(async move {

@@ -73,7 +73,7 @@ impl View for Tables {
         Box::pin(async move {
             let valid = valid_name(&name)?;
             match (find(&mut past(snapshot), &name).await?, item) {
-                (_, None) => Ok(rows::head(valid)),
+                (_, None) => Ok(rows::definition_key(valid)),
                 (Some(table), Some(item)) => item_row(&table, &item),
                 (None, Some(_)) => Err(invalid(format!(
                     "table {valid} does not exist; for an item of a deleted table, give a time before the deletion"

@@ -50,11 +50,12 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     pairs.retain(|_, [old, later]| value(old) != value(later) || old.is_some() && !revert.is_in_place());
 
     let name = valid_name(&revert.new_name(&name))?.to_owned();
-    let (head, at_cutoff) = (rows::head(&name), compared.filter(|_| revert.is_in_place()));
+    let (definition_key, at_cutoff) = (rows::definition_key(&name), compared.filter(|_| revert.is_in_place()));
     let (items, is_first) = (pairs.into_iter().collect(), position.start.is_empty());
     let batch = Batch { revert: revert.clone(), old: table, at_cutoff, name, items, is_first, next };
     let store = Store::new(revert.target.attachment.clone());
-    let (reports, next) = store.run_one(&revert.target.session, Job::new(vec![head], Vec::new(), batch)).await?.output;
+    let (reports, next) =
+        store.run_one(&revert.target.session, Job::new(vec![definition_key], Vec::new(), batch)).await?.output;
     Ok((reports, position.cursor(next)))
 }
 
@@ -88,7 +89,7 @@ impl Batch {
     async fn open(&self, txn: &mut Txn) -> Result<(Option<Table>, Option<RevertedObject>)> {
         let Self { revert, old, at_cutoff, name, .. } = self;
         let refuse = |outcome, note| Ok((None, Some(report(old, outcome, note))));
-        let is_written = txn.written_after(&[rows::head(name)], revert.target.at).await?[0];
+        let is_written = txn.written_after(&[rows::definition_key(name)], revert.target.at).await?[0];
         let Some(table) = read_table(txn, name).await? else {
             let outcome = revert.decide(Difference::Missing, is_written);
             if outcome == RevertOutcome::Newer {
@@ -96,7 +97,7 @@ impl Batch {
             }
             let table = self.empty_table(txn);
             if revert.writes(outcome) {
-                txn.put(rows::head(name), table.encode(), None)?;
+                txn.put(rows::definition_key(name), table.encode(), None)?;
             }
             return Ok((Some(table), Some(report(old, outcome, ""))));
         };

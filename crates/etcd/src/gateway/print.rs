@@ -7,7 +7,7 @@ use drover_socket::grpc::HEADER_BYTES;
 use prost::Message;
 
 use crate::pb;
-use crate::port::{Long, Part};
+use crate::port::{LongResponse, Part};
 use crate::schema::{Encoded, Kind, Schema, next_field};
 
 /// Appends a `message` that prost encoded, which omits defaults and keeps the items of a list together.
@@ -32,7 +32,7 @@ pub(super) fn print(schema: &Schema, mut message: &[u8], out: &mut String) {
 ///
 /// A text search finds them safely: a real `KeyValue` starts with `key` instead of `version`, and user data is in
 /// base64.
-pub(super) fn parts(long: &Long) -> Vec<Part> {
+pub(super) fn parts(long: &LongResponse) -> Vec<Part> {
     let mut text = String::new();
     print(long.schema, &long.message[HEADER_BYTES..], &mut text);
     let (mut pieces, encoded) = (text.split(r#"{"version":""#), |text: &str| Part::Encoded(text.to_owned().into()));

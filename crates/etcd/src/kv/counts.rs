@@ -11,9 +11,9 @@ const CAPACITY: usize = 1_024;
 
 /// The most recent counts, newest first.
 #[derive(Default)]
-pub(crate) struct Counts(Mutex<VecDeque<(Timestamp, Interval, u64)>>);
+pub(crate) struct CountCache(Mutex<VecDeque<(Timestamp, Interval, u64)>>);
 
-impl Counts {
+impl CountCache {
     pub(super) fn get(&self, at: Timestamp, keys: &Interval) -> Option<u64> {
         self.0.lock().iter().find(|entry| entry.0 == at && entry.1 == *keys).map(|entry| entry.2)
     }

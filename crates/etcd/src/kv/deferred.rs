@@ -9,7 +9,7 @@ use drover_etcdtypes::row::stored_key;
 use drover_hlc::Timestamp;
 use tonic::Code;
 
-use super::scan::{Found, Scan};
+use super::scan::{Scan, ScannedRow};
 use crate::{Call, Error, Result, pb};
 
 const PAGE_BYTES: usize = 1 << 20;
@@ -34,7 +34,7 @@ impl Deferred {
     }
 
     /// Defers `rows`, which need not be in key order. Only their keys stay in memory.
-    pub(super) fn of_rows(at: Timestamp, rows: &[Found]) -> Self {
+    pub(super) fn of_rows(at: Timestamp, rows: &[ScannedRow]) -> Self {
         let keys: Vec<_> = rows.iter().rev().map(|row| (stored_key(&row.kv.key), row.encoded_bytes())).collect();
         Self { bytes: keys.iter().map(|(_, bytes)| bytes).sum(), source: Source::Keys(at, keys) }
     }
@@ -47,12 +47,12 @@ impl Deferred {
             Source::Keys(_, keys) if keys.is_empty() => return Err(resized()),
             Source::Keys(at, keys) => get_page(call, *at, keys).await?,
         };
-        self.bytes = self.bytes.checked_sub(rows.iter().map(Found::encoded_bytes).sum()).ok_or_else(resized)?;
+        self.bytes = self.bytes.checked_sub(rows.iter().map(ScannedRow::encoded_bytes).sum()).ok_or_else(resized)?;
         Ok(Some(rows.into_iter().map(|row| row.kv).collect()))
     }
 }
 
-async fn get_page(call: &Call, at: Timestamp, remaining: &mut Vec<(Bytes, usize)>) -> Result<Vec<Found>> {
+async fn get_page(call: &Call, at: Timestamp, remaining: &mut Vec<(Bytes, usize)>) -> Result<Vec<ScannedRow>> {
     let (mut keys, mut total) = (Vec::new(), 0);
     for (key, bytes) in remaining.iter().rev() {
         keys.push(key.clone());

@@ -16,7 +16,7 @@ use super::validate::Access;
 use crate::{Call, Error, Result, lease, pb};
 
 /// The timeout for waiting behind other large transactions, together with the reads of all attempts.
-const LONGEST: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// The disk space of a row besides its key and value.
 const ROW_BYTES: usize = 96;
 
@@ -26,11 +26,11 @@ const ROW_BYTES: usize = 96;
 /// after 5 s, and so would each retry.
 pub(super) async fn txn(call: &Call, request: pb::TxnRequest, access: Access) -> Result<pb::TxnResponse> {
     let mut own = call.for_update();
-    own.deadline = Instant::now() + LONGEST;
+    own.deadline = Instant::now() + TIMEOUT;
     let large = timeout_at(own.deadline, call.store.attachment.large()).await.map_err(|_| Error::TIMED_OUT)??;
     let task = tokio::spawn(async move {
         let (plan, at) = commit(&own, &large, &request, &access).await?;
-        own.deadline = Instant::now() + LONGEST;
+        own.deadline = Instant::now() + TIMEOUT;
         let response = large.run(None, respond((plan, own.at(at)))).await?;
         Ok::<_, Error>((response, own))
     });

@@ -46,7 +46,7 @@ mod tests;
 mod validate;
 
 pub(crate) use compact::compact;
-pub(crate) use counts::Counts;
+pub(crate) use counts::CountCache;
 pub(crate) use deferred::Deferred;
 use drover_front::trace;
 use drover_kv::Reason;
@@ -69,7 +69,7 @@ pub(crate) async fn range(call: &Call, request: pb::RangeRequest) -> Result<pb::
 
 pub(crate) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
     let lease = pb::LeaseTimeToLiveRequest { id: request.lease, keys: false };
-    let result = alone(call, request.into()).await;
+    let result = run_as_txn(call, request.into()).await;
     // Outside a Txn, etcd reports a missing lease before a missing key.
     if lease.id != 0
         && result.as_ref().is_err_and(|error| *error == Error::KEY_NOT_FOUND)
@@ -84,7 +84,7 @@ pub(crate) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutR
 }
 
 pub(crate) async fn delete_range(call: &Call, request: pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse> {
-    match alone(call, request.into()).await? {
+    match run_as_txn(call, request.into()).await? {
         (header, Some(Response::ResponseDeleteRange(response))) => Ok(pb::DeleteRangeResponse { header, ..response }),
         _ => Err(Error::unexpected()),
     }
@@ -148,7 +148,7 @@ fn first_key(txn: &pb::TxnRequest) -> Option<&[u8]> {
 }
 
 /// Runs one operation as a Txn.
-async fn alone(call: &Call, operation: pb::RequestOp) -> Result<(Option<pb::ResponseHeader>, Option<Response>)> {
+async fn run_as_txn(call: &Call, operation: pb::RequestOp) -> Result<(Option<pb::ResponseHeader>, Option<Response>)> {
     let mut response = txn(call, pb::TxnRequest { success: vec![operation], ..Default::default() }).await?;
     Ok((response.header, response.responses.pop().and_then(|only| only.response)))
 }

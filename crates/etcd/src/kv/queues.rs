@@ -17,7 +17,7 @@ pub(crate) struct KeyQueues(Mutex<HashMap<Bytes, Queue>>);
 
 #[derive(Default)]
 struct Queue {
-    head: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
     length: usize,
 }
 
@@ -40,14 +40,14 @@ impl KeyQueues {
     }
 
     async fn wait<'a>(&'a self, key: &'a Bytes, deadline: Instant) -> Result<Turn<'a>> {
-        let head = {
+        let lock = {
             let mut queues = self.0.lock();
             let queue = queues.entry(key.clone()).or_default();
             queue.length += 1;
-            Arc::clone(&queue.head)
+            Arc::clone(&queue.lock)
         };
         let mut turn = Turn { queues: self, key, guard: None };
-        turn.guard = Some(timeout_at(deadline, head.lock_owned()).await.map_err(|_| Error::TIMED_OUT)?);
+        turn.guard = Some(timeout_at(deadline, lock.lock_owned()).await.map_err(|_| Error::TIMED_OUT)?);
         Ok(turn)
     }
 }

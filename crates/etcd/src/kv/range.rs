@@ -5,7 +5,7 @@ use drover_etcdtypes::row::{stored_key, stored_range};
 use drover_keys::{End, Interval};
 
 use super::Deferred;
-use super::scan::{Found, Scan, Values};
+use super::scan::{Scan, ScannedRow, Values};
 use super::select::{Selection, has_filters};
 use super::state::Row;
 use crate::pb::range_request::{SortOrder, SortTarget};
@@ -58,7 +58,7 @@ async fn whole(
 ) -> Result<pb::RangeResponse> {
     let values = if request.sort_target() == SortTarget::Value { Values::Whole } else { Values::Sizes };
     let (call, mut scan, mut selection) = (view.call, Scan::new(view, keys, values), Selection::new(request));
-    let is_stored = |row: &Found| changes.binary_search_by_key(&&stored_key(&row.kv.key), |(key, _)| key).is_err();
+    let is_stored = |row: &ScannedRow| changes.binary_search_by_key(&&stored_key(&row.kv.key), |(key, _)| key).is_err();
     while let Some(rows) = scan.next(call).await? {
         call.hold(rows.into_iter().filter(is_stored).map(|row| selection.add(row)).sum())?;
     }
@@ -118,7 +118,7 @@ struct Listed {
 async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
     let (mut kvs, mut kept_bytes) = (Vec::new(), 0);
     while let Some(rows) = scan.next(view.call).await? {
-        let bytes = rows.iter().map(Found::memory_bytes).sum();
+        let bytes = rows.iter().map(ScannedRow::memory_bytes).sum();
         if bytes > 0 && !view.call.keep(bytes)? {
             view.call.release(kept_bytes);
             return Ok(None);
@@ -138,7 +138,7 @@ async fn defer(view: View<'_>, scan: Scan) -> Result<Listed> {
     }
     while let Some(mut rows) = sizing.next(view.call).await? {
         read += rows.len() as u64;
-        bytes += rows.iter().map(Found::encoded_bytes).sum::<usize>();
+        bytes += rows.iter().map(ScannedRow::encoded_bytes).sum::<usize>();
         last = rows.pop().map(|row| row.detached().kv.key).or(last);
         view.call.check_response(bytes)?;
     }

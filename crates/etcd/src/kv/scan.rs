@@ -10,19 +10,19 @@ use prost::{Message, length_delimiter_len};
 use crate::{Call, Result, View, pb};
 
 /// A row whose value may have been left unread.
-pub(super) struct Found {
+pub(super) struct ScannedRow {
     pub kv: pb::KeyValue,
     /// The length of the value if `kv` lacks it, and otherwise zero.
     pub unread_bytes: usize,
 }
 
-impl From<pb::KeyValue> for Found {
+impl From<pb::KeyValue> for ScannedRow {
     fn from(kv: pb::KeyValue) -> Self {
         Self { kv, unread_bytes: 0 }
     }
 }
 
-impl Found {
+impl ScannedRow {
     /// The size of the whole row as an item of a response's list.
     pub fn encoded_bytes(&self) -> usize {
         let field_bytes = |length| if length == 0 { 0 } else { 1 + length_delimiter_len(length) + length };
@@ -83,7 +83,7 @@ impl Scan {
     }
 
     /// Reads the next page, which may be empty. The caller must charge its memory, and may retry after an error.
-    pub async fn next(&mut self, call: &Call) -> Result<Option<Vec<Found>>> {
+    pub async fn next(&mut self, call: &Call) -> Result<Option<Vec<ScannedRow>>> {
         if self.has_ended {
             return Ok(None);
         }
@@ -103,11 +103,11 @@ impl Scan {
             let mut kv = call.store.key_value(&key, version)?;
             let unread_bytes = match (self.values, cut_bytes) {
                 (Values::Omitted, _) => 0,
-                (_, 0) => return Ok(Found::from(kv)),
+                (_, 0) => return Ok(ScannedRow::from(kv)),
                 _ => kv.value.len() + cut_bytes,
             };
             kv.value = Bytes::new();
-            Ok(Found { kv, unread_bytes }.detached())
+            Ok(ScannedRow { kv, unread_bytes }.detached())
         };
         page.entries.into_iter().map(decode).collect::<Result<_>>().map(Some)
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::scan::Found;
+use super::scan::ScannedRow;
 use crate::pb;
 use crate::pb::range_request::{SortOrder, SortTarget};
 
@@ -10,7 +10,7 @@ pub(super) struct Selection<'a> {
     request: &'a pb::RangeRequest,
     limit: usize,
     response: pb::RangeResponse,
-    rows: Vec<Found>,
+    rows: Vec<ScannedRow>,
     bytes: usize,
     peak_bytes: usize,
 }
@@ -23,7 +23,7 @@ impl<'a> Selection<'a> {
 
     /// Adds a row; rows may come in any order. Returns the growth of the selection's peak memory, in bytes, for the
     /// caller to charge.
-    pub fn add(&mut self, row: Found) -> usize {
+    pub fn add(&mut self, row: ScannedRow) -> usize {
         let (request, kv) = (self.request, &row.kv);
         self.response.count += 1;
         let is_within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
@@ -45,7 +45,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns the response with an empty `kvs`, and the selected rows separately.
-    pub fn finish(mut self) -> (pb::RangeResponse, Vec<Found>) {
+    pub fn finish(mut self) -> (pb::RangeResponse, Vec<ScannedRow>) {
         self.truncate();
         if self.request.keys_only {
             self.rows.iter_mut().for_each(|row| (row.kv.value, row.unread_bytes) = (Bytes::new(), 0));
@@ -56,7 +56,7 @@ impl<'a> Selection<'a> {
     /// Sorts, with ties in ascending key order, and keeps the first rows.
     fn truncate(&mut self) {
         let (target, order, rows) = (self.request.sort_target(), self.request.sort_order(), &mut self.rows);
-        rows.sort_unstable_by(|Found { kv: a, .. }, Found { kv: b, .. }| {
+        rows.sort_unstable_by(|ScannedRow { kv: a, .. }, ScannedRow { kv: b, .. }| {
             let ascending = match target {
                 SortTarget::Key => a.key.cmp(&b.key),
                 SortTarget::Version => a.version.cmp(&b.version),
@@ -68,7 +68,7 @@ impl<'a> Selection<'a> {
         });
         self.response.more |= rows.len() > self.limit;
         rows.truncate(self.limit);
-        self.bytes = rows.iter().map(Found::memory_bytes).sum();
+        self.bytes = rows.iter().map(ScannedRow::memory_bytes).sum();
     }
 }
 

@@ -7,10 +7,10 @@ use drover_kv::Update;
 use prost::Message;
 
 use super::path::Path;
-use super::scan::Found;
+use super::scan::ScannedRow;
 use super::select::Selection;
 use super::state::{Rows, mutations};
-use super::{Counts, validate};
+use super::{CountCache, validate};
 use crate::pb::range_request::SortTarget;
 use crate::{Error, pb};
 
@@ -94,7 +94,7 @@ fn a_sorted_range_counts_all_rows_but_keeps_only_twice_its_limit() {
     let request = pb::RangeRequest { limit: 2, sort_target, min_mod_revision: 10, ..Default::default() };
     let mut selection = Selection::new(&request);
     let grown: usize = (0..101).map(|index| selection.add(row(index * 37 % 101).into())).sum();
-    assert_eq!(grown, 4 * Found::from(row(0)).memory_bytes());
+    assert_eq!(grown, 4 * ScannedRow::from(row(0)).memory_bytes());
     let (response, rows) = selection.finish();
     assert_eq!((response.more, response.count), (true, 101));
     assert!(rows.into_iter().map(|row| row.kv).eq([row(10), row(11)]));
@@ -106,7 +106,7 @@ fn a_row_has_the_same_size_without_its_value() {
         let kv = pb::KeyValue { key: "k".into(), version: 1, ..Default::default() };
         let kvs = vec![pb::KeyValue { value: vec![0; unread_bytes].into(), ..kv.clone() }];
         assert_eq!(
-            Found { kv, unread_bytes }.encoded_bytes(),
+            ScannedRow { kv, unread_bytes }.encoded_bytes(),
             pb::RangeResponse { kvs, ..Default::default() }.encoded_len()
         );
     }
@@ -114,7 +114,7 @@ fn a_row_has_the_same_size_without_its_value() {
 
 #[test]
 fn a_count_serves_only_its_own_revision_and_range() {
-    let (counts, at) = (Counts::default(), Timestamp::from_raw);
+    let (counts, at) = (CountCache::default(), Timestamp::from_raw);
     counts.insert(at(512), &Interval::prefix("a"), 7);
     assert_eq!([0, 512, 1_024].map(|raw| counts.get(at(raw), &Interval::prefix("a"))), [None, Some(7), None]);
     assert_eq!(counts.get(at(512), &Interval::point("a")), None);

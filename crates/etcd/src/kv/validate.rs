@@ -43,7 +43,7 @@ pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<Access> {
     access.add_txn(request, max_ops)?;
     require(access.operations <= MAX_NESTED_OPS.max(3 * max_ops), Error::TOO_MANY_OPS)?;
     if access.writes.len() > 1 {
-        Written::by_txn(request)?;
+        WriteSet::by_txn(request)?;
     }
     Ok(access)
 }
@@ -107,13 +107,13 @@ impl Access {
 /// The keys that some operations write, for etcd's `duplicate key` check: a key that one operation puts may not be
 /// written by another that can run with it.
 #[derive(Default)]
-struct Written {
+struct WriteSet {
     puts: BTreeSet<Bytes>,
     /// The deleted ranges, by start key. None covers another, so their ends ascend too.
     deletes: BTreeMap<Bytes, Interval>,
 }
 
-impl Written {
+impl WriteSet {
     fn by_txn(txn: &pb::TxnRequest) -> Result<Self> {
         Ok(Self::by_branch(&txn.success)?.union(Self::by_branch(&txn.failure)?))
     }

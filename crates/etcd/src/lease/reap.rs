@@ -57,12 +57,12 @@ async fn take_turns(store: Arc<Store>, metrics: &Metrics) {
 
 /// A version of the clock row, and when this node first read it.
 #[derive(Clone, Copy)]
-struct Seen {
+struct ObservedClock {
     version: Option<Timestamp>,
     at: Instant,
 }
 
-impl Seen {
+impl ObservedClock {
     fn now(version: Option<Timestamp>) -> Self {
         Self { version, at: Instant::now() }
     }
@@ -74,11 +74,11 @@ impl Seen {
 
 /// Waits until this node may become the reaper: the clock row is absent, has stopped changing, or already names this
 /// node.
-async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Seen> {
-    let (mut seen, mut polls, mut first) = (Seen::now(None), 0, None);
+async fn stand_by(store: &Arc<Store>, id: u64) -> Result<ObservedClock> {
+    let (mut seen, mut polls, mut first) = (ObservedClock::now(None), 0, None);
     while let Some(row) = read_latest(&Call::background(store), CLOCK_KEY.into()).await? {
         let version = Some(row.commit_ts);
-        (seen, polls) = if seen.version == version { (seen, polls + 1) } else { (Seen::now(version), 0) };
+        (seen, polls) = if seen.version == version { (seen, polls + 1) } else { (ObservedClock::now(version), 0) };
         let Clock { reaper, now_ms, .. } = Clock::of(&row);
         first = first.filter(|(earlier, _)| *earlier == reaper).or(Some((reaper, now_ms)));
         let max_polls = if first == Some((reaper, now_ms)) { NEW_REAPER_POLLS } else { TAKEOVER_POLLS };
@@ -87,11 +87,11 @@ async fn stand_by(store: &Arc<Store>, id: u64) -> Result<Seen> {
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(Seen::now(None))
+    Ok(ObservedClock::now(None))
 }
 
 /// Runs a reaper until it is deposed, unless the clock row has changed since it was `seen`.
-async fn run(store: &Arc<Store>, id: u64, seen: Seen, metrics: &Metrics) -> Result<()> {
+async fn run(store: &Arc<Store>, id: u64, seen: ObservedClock, metrics: &Metrics) -> Result<()> {
     let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, seen).await? else { return Ok(()) };
     let mut ticks = interval(Duration::from_millis(HEARTBEAT_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -132,7 +132,7 @@ async fn run(store: &Arc<Store>, id: u64, seen: Seen, metrics: &Metrics) -> Resu
 }
 
 /// Reads all leases at one snapshot, and watches their changes from there.
-async fn load(call: &Call, id: u64, seen: Seen) -> Result<Option<(Reaper, WatchUpdates)>> {
+async fn load(call: &Call, id: u64, seen: ObservedClock) -> Result<Option<(Reaper, WatchUpdates)>> {
     let view = call.now().await?;
     let clock = view.get(CLOCK_KEY.into()).await?;
     if clock.as_ref().map(|row| row.commit_ts) != seen.version {

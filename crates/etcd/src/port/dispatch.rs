@@ -21,7 +21,7 @@ use tonic::Code;
 use super::connection::Connection;
 use super::methods::Handler;
 use super::reader::{PUBLIC_BYTES, Reader};
-use super::{Endpoint, Long, Node, PROTOCOL};
+use super::{Endpoint, LongResponse, Node, PROTOCOL};
 use crate::schema::decode;
 use crate::{Call, Error, Responses, Result, auth};
 
@@ -32,7 +32,7 @@ const LOCAL_WAIT: Duration = Duration::from_secs(5);
 pub(crate) enum Reply {
     /// A single response, with its memory charge if it is large.
     One(Bytes, Option<Charge>),
-    Long(Box<Long>),
+    Long(Box<LongResponse>),
     Stream(Responses<Bytes>),
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn run(
 async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMap, body: Reader) -> Result<Reply> {
     let Connection { server, slot, info, .. } = connection;
     server.acceptor.check_transport(info, "an https:// endpoint and the cluster's ca.crt")?;
-    let head = Head { connection, node: server.started_node().await?, headers, timeout: grpc::timeout(headers) };
+    let head = RequestHead { connection, node: server.started_node().await?, headers, timeout: grpc::timeout(headers) };
     let read = |body: Reader, limit| body.into_one(endpoint.request, limit, slot.memory());
     match endpoint.method.handler {
         Handler::Unary(handler) => {
@@ -73,7 +73,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
                 if deferred.is_empty() {
                     return charged(&call, message).await;
                 }
-                Ok(Reply::Long(Box::new(Long { message, schema: endpoint.response, deferred, call })))
+                Ok(Reply::Long(Box::new(LongResponse { message, schema: endpoint.response, deferred, call })))
             });
             match backstop {
                 Some(backstop) => tokio::time::timeout(backstop, running).await.unwrap_or(Err(Error::TIMED_OUT)),
@@ -117,7 +117,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
 
 /// Fails `LeaseLeases` with a non-retryable code if it has no timeout and there is no leader. etcd lists leases without
 /// a leader, so etcdctl sets no timeout, and would retry `Unavailable` for the whole outage.
-fn refuse_endless_retries(head: &Head<'_>, endpoint: &Endpoint) -> Result<()> {
+fn refuse_endless_retries(head: &RequestHead<'_>, endpoint: &Endpoint) -> Result<()> {
     if head.timeout.is_none() && endpoint.method.request == "LeaseLeasesRequest" && head.node.is_leaderless() {
         trace::blame_server();
         let message = "etcdserver: no leader; listing leases needs a majority; run `drover status`";
@@ -139,15 +139,15 @@ async fn charged(call: &Call, message: Bytes) -> Result<Reply> {
     }
 }
 
-/// What is known of a call before its body.
-struct Head<'a> {
+/// A call's request head: its headers and its connection, which are known before its body is read.
+struct RequestHead<'a> {
     connection: &'a Connection,
     node: &'a Arc<Node>,
     headers: &'a HeaderMap,
     timeout: Option<Duration>,
 }
 
-impl Head<'_> {
+impl RequestHead<'_> {
     async fn admit(&self, timeout: Option<Duration>) -> Result<Call> {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         let remaining = || deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));

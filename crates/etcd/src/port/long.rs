@@ -22,7 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A response that has placeholders for deferred rows.
-pub(crate) struct Long {
+pub(crate) struct LongResponse {
     /// The gRPC message header and the encoded response. Its memory stays charged to `call`.
     pub message: Bytes,
     pub schema: &'static Schema,
@@ -35,11 +35,11 @@ pub(crate) type Encoder = Box<dyn FnMut(Vec<pb::KeyValue>) -> Bytes + Send>;
 
 pub(crate) enum Part {
     Encoded(Bytes),
-    /// An index into [`Long::deferred`].
+    /// An index into [`LongResponse::deferred`].
     Rows(usize, Encoder),
 }
 
-impl Long {
+impl LongResponse {
     /// Streams the parts. An error leaves the message incomplete, and is always reported as a timeout, because the call
     /// may have committed a write.
     pub fn send(self, flow: &Arc<Flow>, parts: Vec<Part>) -> Responses<Chunk> {

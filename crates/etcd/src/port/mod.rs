@@ -39,7 +39,7 @@ use tonic::Code;
 use crate::schema::Schema;
 use crate::{Cluster, Error, Result};
 pub(crate) use dispatch::Reply;
-pub(crate) use long::{Long, Part};
+pub(crate) use long::{LongResponse, Part};
 use methods::{METHODS, Method};
 pub(crate) use node::Node;
 

@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// that error ends Kubernetes' watches and makes it list everything again.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
 /// The time between polls of the members.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the port may be unable to serve its keyspace before it logs a warning. A short failure is normal until a
 /// new cluster has set its cluster version.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -68,7 +68,12 @@ impl Node {
 
     /// Runs the background tasks. Never returns.
     pub async fn run(self: Arc<Self>, metrics: Arc<Metrics>) {
-        tokio::join!(self.stores.maintain(&metrics), self.keep_probing(), self.keep_surveying(), self.log_start());
+        tokio::join!(
+            self.stores.maintain(&metrics),
+            self.keep_probing(),
+            self.keep_polling_members(),
+            self.log_start()
+        );
     }
 
     /// The result of the last background probe. Health checks return this cached result, so that unauthenticated
@@ -151,9 +156,9 @@ impl Node {
         }
     }
 
-    async fn keep_surveying(&self) {
+    async fn keep_polling_members(&self) {
         loop {
-            sleep(SURVEY_INTERVAL).await;
+            sleep(MEMBERS_INTERVAL).await;
             // Refresh the cached list. A member that is down can be listed only if it was seen while it was up.
             self.cluster.members().await;
         }

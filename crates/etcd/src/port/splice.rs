@@ -5,12 +5,12 @@ use drover_socket::grpc::HEADER_BYTES;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, message};
 
-use super::{Long, Part};
+use super::{LongResponse, Part};
 use crate::pb;
 use crate::schema::{Encoded, Kind, Schema, next_field};
 
 /// The parts of a gRPC message, with its header.
-pub(super) fn parts(long: &Long) -> Vec<Part> {
+pub(super) fn parts(long: &LongResponse) -> Vec<Part> {
     let splicer = Splicer { long, key_value: Schema::named("KeyValue") };
     let (parts, length) =
         splicer.message(long.schema, &long.message[HEADER_BYTES..]).expect("a long response has a placeholder");
@@ -22,7 +22,7 @@ pub(super) fn parts(long: &Long) -> Vec<Part> {
 type Spliced = Option<(Vec<Part>, usize)>;
 
 struct Splicer<'a> {
-    long: &'a Long,
+    long: &'a LongResponse,
     key_value: &'static Schema,
 }
 

@@ -8,7 +8,7 @@ const INDEX: &[u8] = b"\0\0k";
 const LEASE: &[u8] = b"\0\0l";
 const RENEWAL: &[u8] = b"\0\0r";
 /// The length of a row's tag and its lease id.
-const HEAD_BYTES: usize = LEASE.len() + size_of::<i64>();
+const PREFIX_BYTES: usize = LEASE.len() + size_of::<i64>();
 
 /// The key of the compaction mark, which stores the revision of the last `Compact`.
 pub const MARK_KEY: &[u8] = b"\0\0c";
@@ -83,7 +83,7 @@ pub fn index_range(id: i64) -> Interval {
 
 /// The stored key that an index row names.
 pub fn indexed_key(index: &Bytes) -> Option<Bytes> {
-    (index.starts_with(INDEX) && index.len() > HEAD_BYTES).then(|| index.slice(HEAD_BYTES..))
+    (index.starts_with(INDEX) && index.len() > PREFIX_BYTES).then(|| index.slice(PREFIX_BYTES..))
 }
 
 /// The lease id in the key of a lease row, a renewal row or an index row.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest, heads};
-use drover_mvcc::{Head, HeadKey, Stored};
+use drover_mvcc::{HeadKey, Stored, VersionHead};
 
 use super::Visibility;
 use crate::gate::conditions::live;
@@ -85,12 +85,13 @@ impl<'a> PageBuilder<'a> {
     pub(super) fn visit_head(
         &mut self,
         key: HeadKey<'_>,
-        version: Option<(Timestamp, Head)>,
+        version: Option<(Timestamp, VersionHead)>,
         read_bytes: usize,
     ) -> ControlFlow<()> {
         let is_omitted = self.request.keys_only || self.request.count_only;
-        let value =
-            |head: &Head| if is_omitted { Bytes::new() } else { heads::encode(head.first(), head.value_bytes()) };
+        let value = |head: &VersionHead| {
+            if is_omitted { Bytes::new() } else { heads::encode(head.first(), head.value_bytes()) }
+        };
         self.visit_lazily(
             key.stored_bytes(),
             key,

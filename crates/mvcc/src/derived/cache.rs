@@ -12,7 +12,7 @@ use drover_keys::KeyFamily;
 
 use super::chunk::{CHUNK_ROWS, Chunk, Row};
 use super::pool::Share;
-use super::{Head, Sequence};
+use super::{Sequence, VersionHead};
 use crate::bounds::PhysicalRange;
 use crate::error::StoreError;
 use crate::gc::EffectiveRules;
@@ -124,7 +124,7 @@ impl HeadCache {
 
 /// Decodes a stored version. Returns `None` unless its key is plain.
 fn plain_row(key: &[u8], value: &[u8], sequence: Sequence) -> Result<Option<Row>, StoreError> {
-    let ((prefix, commit_ts), head) = (split(key)?, Head::decode(key, value)?);
+    let ((prefix, commit_ts), head) = (split(key)?, VersionHead::decode(key, value)?);
     let is_plain = RowPrefix::decode(prefix)?.family == KeyFamily::PLAIN;
     Ok(is_plain.then(|| Row { prefix: prefix.into(), commit_ts, head, sequence }))
 }

@@ -1,8 +1,8 @@
-//! The heads of all plain keys in a short range.
+//! The version heads of all plain keys in a short range.
 
 use drover_hlc::Timestamp;
 
-use super::{Head, Sequence};
+use super::{Sequence, VersionHead};
 use crate::bounds::PhysicalRange;
 
 /// The rows of a new chunk. One that grows to twice as many is split.
@@ -21,7 +21,7 @@ pub(super) struct Row {
     /// The physical key without its timestamp.
     pub prefix: Box<[u8]>,
     pub commit_ts: Timestamp,
-    pub head: Head,
+    pub head: VersionHead,
     /// An older snapshot may lack the version.
     pub sequence: Sequence,
 }

@@ -12,7 +12,7 @@ use crate::value::{Stored, unframed};
 
 /// A visitor that receives a route key, its visible version if any, and the bytes of values that the store had to
 /// read for it. It breaks to stop the scan.
-pub type VisitHead<'v> = dyn FnMut(HeadKey<'_>, Option<(Timestamp, Head)>, usize) -> ControlFlow<()> + 'v;
+pub type VisitHead<'v> = dyn FnMut(HeadKey<'_>, Option<(Timestamp, VersionHead)>, usize) -> ControlFlow<()> + 'v;
 
 /// A route key in its stored form. Decoding it would take most of the time of a count.
 #[derive(Clone, Copy)]
@@ -31,17 +31,17 @@ impl From<HeadKey<'_>> for Bytes {
     }
 }
 
-/// A version's expiry, the length of its value, and the first [`Head::BYTES`] of it.
+/// A version's expiry, the length of its value, and the first [`VersionHead::BYTES`] of it.
 #[derive(Debug, Clone, Copy)]
-pub struct Head {
-    first: [u8; Head::BYTES],
+pub struct VersionHead {
+    first: [u8; VersionHead::BYTES],
     /// `None` for a tombstone.
     length: Option<u32>,
     expire_at: Option<Timestamp>,
 }
 
-impl Head {
-    /// How much of a value a head keeps.
+impl VersionHead {
+    /// How much of a value a version head keeps.
     pub const BYTES: usize = 64;
 
     /// Decodes a stored value. `key` is only used in the error message.

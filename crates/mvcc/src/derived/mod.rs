@@ -3,7 +3,7 @@
 //! | Part | Holds | Serves |
 //! |---|---|---|
 //! | `recent` | the keys and timestamps of the last writes | a watch after a change of leader or owner |
-//! | `cache` | the *head* of each key's newest version, in ranges of large values | scans that need no whole values |
+//! | `cache` | each key's newest [`VersionHead`], in ranges of large values | scans that need no whole values |
 //! | `usage` | the live bytes of chosen ranges | quotas |
 //!
 //! # Invariants
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use drover_hlc::Timestamp;
 
 use self::cache::HeadCache;
-pub use self::head::{Head, HeadKey, VisitHead};
+pub use self::head::{HeadKey, VersionHead, VisitHead};
 pub(crate) use self::pool::Pools;
 use self::recent::RecentWrites;
 pub(crate) use self::scan::HeadScan;

@@ -1,4 +1,4 @@
-//! Scans heads: from the cache where it has them, and elsewhere from the store, which fills the cache.
+//! Scans version heads: from the cache where it has them, and elsewhere from the store, which fills the cache.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{KeyFamily, LogicalKey, ShardId, key_prefix, shard_prefix};
 
 use super::chunk::{CHUNK_ROWS, Chunk, Row};
-use super::{Head, HeadKey, Sequence, VisitHead};
+use super::{HeadKey, Sequence, VersionHead, VisitHead};
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
@@ -73,13 +73,13 @@ impl HeadScan<'_, '_> {
         if newest.commit_ts <= self.at && newest.sequence <= self.view.sequence() {
             return Ok(visit(key, Some((newest.commit_ts, newest.head)), read_bytes));
         }
-        let version = self.view.decoded_version(&newest.prefix, self.at, Head::decode)?;
+        let version = self.view.decoded_version(&newest.prefix, self.at, VersionHead::decode)?;
         Ok(visit(key, version, read_bytes + version.map_or(0, |(_, head)| head.value_bytes())))
     }
 
     fn stored(&self, range: PhysicalRange, visit: &mut VisitHead<'_>) -> Scanned {
         let (mut rest, mut rows, mut result) = (range.clone(), Vec::new(), Ok(ControlFlow::Continue(())));
-        let mut on_key = |route_key: Bytes, newest: Option<(Timestamp, Head)>| {
+        let mut on_key = |route_key: Bytes, newest: Option<(Timestamp, VersionHead)>| {
             let (commit_ts, head) = newest.expect("no version lies above the highest timestamp");
             let key = LogicalKey::plain(route_key);
             let prefix = key_prefix(self.shard, &key).as_slice().into();
@@ -101,8 +101,8 @@ impl HeadScan<'_, '_> {
         };
         let mut cursor = self.view.rows(Family::Data, &range, Caching::Fill);
         match self.reverse {
-            true => scan::reverse(&mut cursor, Timestamp::MAX, Head::decode, &mut on_key)?,
-            false => scan::forward(&mut cursor, &range, Timestamp::MAX, Head::decode, &mut on_key)?,
+            true => scan::reverse(&mut cursor, Timestamp::MAX, VersionHead::decode, &mut on_key)?,
+            false => scan::forward(&mut cursor, &range, Timestamp::MAX, VersionHead::decode, &mut on_key)?,
         }
         if result == Ok(ControlFlow::Continue(())) {
             self.offer(rest, rows)?;
@@ -129,7 +129,7 @@ impl HeadScan<'_, '_> {
         }
         let latest = View::latest(self.store.db());
         for prefix in changed.into_iter().filter(|_| guards::on(Guard::HeadsCatchUp)) {
-            let newest = latest.decoded_version(prefix, Timestamp::MAX, Head::decode)?;
+            let newest = latest.decoded_version(prefix, Timestamp::MAX, VersionHead::decode)?;
             // A sweep may already have removed the key.
             let Some((commit_ts, head)) = newest else { return Ok(()) };
             if RowPrefix::decode(prefix)?.family == KeyFamily::PLAIN {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyFamily, ShardId, shard_prefix};
 
-use super::Head;
+use super::VersionHead;
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
@@ -45,7 +45,7 @@ impl Count {
         *self = Self::new(self.shard, self.range.clone());
     }
 
-    fn add(&mut self, key_bytes: usize, (commit_ts, head): (Timestamp, Head), sign: i64) {
+    fn add(&mut self, key_bytes: usize, (commit_ts, head): (Timestamp, VersionHead), sign: i64) {
         if !head.is_tombstone() {
             let bytes = self.bytes.entry(expiry_ms(commit_ts, &head)).or_default();
             // Only a sum that has expired can lack the version.
@@ -57,10 +57,10 @@ impl Count {
     fn replace(&mut self, before: &View<'_>, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let (prefix, commit_ts) = scan::split(key)?;
         let row = RowPrefix::decode(prefix)?;
-        let old = before.decoded_version(prefix, Timestamp::MAX, Head::decode)?;
+        let old = before.decoded_version(prefix, Timestamp::MAX, VersionHead::decode)?;
         if row.family == KeyFamily::PLAIN && old.is_none_or(|(old_ts, _)| old_ts <= commit_ts) {
             old.into_iter().for_each(|old| self.add(row.route_key.len(), old, -1));
-            self.add(row.route_key.len(), (commit_ts, Head::decode(key, value)?), 1);
+            self.add(row.route_key.len(), (commit_ts, VersionHead::decode(key, value)?), 1);
         }
         Ok(())
     }
@@ -68,7 +68,7 @@ impl Count {
     fn scan(&mut self, view: &View<'_>) -> Result<(), StoreError> {
         let Some(lower) = self.unscanned.take() else { return Ok(()) };
         let (rest, mut cost) = (PhysicalRange { lower, upper: self.range.upper.clone() }, 0);
-        let mut visit = |key: Bytes, newest: Option<(Timestamp, Head)>| {
+        let mut visit = |key: Bytes, newest: Option<(Timestamp, VersionHead)>| {
             if cost >= STEP_BYTES {
                 self.unscanned = Some(shard_prefix(self.shard, &key));
                 return ControlFlow::Break(());
@@ -79,12 +79,12 @@ impl Count {
             ControlFlow::Continue(())
         };
         let mut rows = view.rows(Family::Data, &rest, Caching::Bypass);
-        scan::forward(&mut rows, &rest, Timestamp::MAX, Head::decode, &mut visit).inspect_err(|_| self.restart())
+        scan::forward(&mut rows, &rest, Timestamp::MAX, VersionHead::decode, &mut visit).inspect_err(|_| self.restart())
     }
 }
 
 /// When a version stops counting. Rounding up by a second, or by under 1% of a longer TTL, bounds the number of sums.
-fn expiry_ms(commit_ts: Timestamp, head: &Head) -> u64 {
+fn expiry_ms(commit_ts: Timestamp, head: &VersionHead) -> u64 {
     head.absent_from().map_or(u64::MAX, |at| {
         let at_ms = at.physical().unix_ms();
         let ttl_ms = at_ms.saturating_sub(commit_ts.physical().unix_ms());

@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_keys::{End, Interval, KeyFamily, LogicalKey};
-use drover_mvcc::{ExportBudget, GroupStore, Head, HeadKey, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir};
+use drover_mvcc::{
+    ExportBudget, GroupStore, HeadKey, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir, VersionHead,
+};
 
 use crate::support::*;
 
@@ -29,7 +31,7 @@ fn fill(store: &GroupStore, keys: impl IntoIterator<Item = u64>, at: u64, versio
 /// The first `limit` live rows.
 fn heads(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, limit: usize) -> Vec<Row> {
     let mut rows = Vec::new();
-    let mut visit = |key: HeadKey<'_>, version: Option<(drover_hlc::Timestamp, Head)>, _| {
+    let mut visit = |key: HeadKey<'_>, version: Option<(drover_hlc::Timestamp, VersionHead)>, _| {
         let row = version.map(|(at, head)| {
             (key.into(), at.raw(), head.with_value(head.first().to_vec().into()), head.value_bytes())
         });
@@ -45,7 +47,7 @@ fn expected(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, 
     let mut rows = Vec::new();
     let mut visit = |key, commit_ts: drover_hlc::Timestamp, version: Stored| {
         if let (false, Stored::Put { value, expire_at }) = (version.is_absent_at(ts(at)), version) {
-            let cut = Stored::Put { value: value.slice(..value.len().min(Head::BYTES)), expire_at };
+            let cut = Stored::Put { value: value.slice(..value.len().min(VersionHead::BYTES)), expire_at };
             rows.push((key, commit_ts.raw(), cut, value.len()));
         }
         if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -57,7 +59,7 @@ fn expected(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, 
 /// Counts the live keys. Also returns the bytes of values that the store has read.
 fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
     let (mut rows, mut bytes) = (0, 0);
-    let mut visit = |_: HeadKey<'_>, version: Option<(_, Head)>, read_bytes| {
+    let mut visit = |_: HeadKey<'_>, version: Option<(_, VersionHead)>, read_bytes| {
         rows += usize::from(version.is_some_and(|(_, head)| head.value_bytes() > 0));
         bytes += read_bytes;
         ControlFlow::Continue(())

@@ -7,9 +7,9 @@ use futures::TryStreamExt;
 
 use super::Call;
 use crate::error::{Error, Result};
-use crate::store::{self, CHUNK_BYTES, Digests, Found, Metadata, Object, Path, Writer};
+use crate::store::{self, CHUNK_BYTES, Digests, Metadata, Object, ObjectReader, Path, Writer};
 use crate::wire::checksum::{self, Algorithm, Hasher};
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
@@ -24,7 +24,7 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     let mut conditions = conditions::of_put(head, user.caller().name(), &given)?;
     // Check first whether an earlier attempt has succeeded, because the source may have changed or gone since.
     if conditions.is_resend
-        && let Some(own) = storage.find_own(user, &head.path()?, conditions.clone()).await?
+        && let Some(own) = storage.find_published(user, &head.path()?, conditions.clone()).await?
     {
         return Ok(result(&own));
     }
@@ -82,7 +82,7 @@ pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
     Ok(Xml::new("CopyPartResult").digests(&part.digests).time("LastModified", part.modified_ms).into())
 }
 
-async fn open(call: &Call<'_>, path: &Path) -> Result<Found> {
+async fn open(call: &Call<'_>, path: &Path) -> Result<ObjectReader> {
     let has_stray_range =
         call.head.header("x-amz-copy-source-range").is_some() && call.head.parameter("uploadId").is_none();
     if call.body.checksum.is_some() || call.body.size > Some(0) || has_stray_range {
@@ -98,7 +98,7 @@ async fn open(call: &Call<'_>, path: &Path) -> Result<Found> {
 
 async fn transfer(
     call: &Call<'_>,
-    from: &Found,
+    from: &ObjectReader,
     range: Range<u64>,
     to: &mut Writer,
     algorithm: Option<Algorithm>,
@@ -115,7 +115,7 @@ async fn transfer(
     Ok(hasher.finish())
 }
 
-fn replaces(head: &Head, directive: &str) -> Result<bool> {
+fn replaces(head: &RequestHead, directive: &str) -> Result<bool> {
     match head.header(directive) {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::{Call, multipart, page_size};
 use crate::error::{Error, Result};
 use crate::store::{Listing, Object, Query};
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 
@@ -22,7 +22,7 @@ struct Page {
 }
 
 impl Page {
-    fn new(head: &Head, after: &str, limit: &str) -> Result<Self> {
+    fn new(head: &RequestHead, after: &str, limit: &str) -> Result<Self> {
         let encodes = match head.text("encoding-type") {
             "" => false,
             "url" => true,

@@ -17,14 +17,14 @@ use tokio::sync::Notify;
 use crate::body::{Body, missing_length};
 use crate::error::Result;
 use crate::store::{self, Storage, Writer};
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 
 /// The most entries in a page of a listing, and the most keys in a batch.
 const MAX_ENTRIES: usize = 1000;
 
 /// An authenticated request.
 pub(crate) struct Call<'a> {
-    pub head: &'a Head,
+    pub head: &'a RequestHead,
     pub body: Body<'a>,
     pub user: &'a Session,
     pub storage: &'a Storage,
@@ -56,6 +56,6 @@ impl Call<'_> {
     }
 }
 
-fn page_size(head: &Head, parameter: &str) -> Result<usize> {
+fn page_size(head: &RequestHead, parameter: &str) -> Result<usize> {
     Ok(head.number(parameter)?.map_or(MAX_ENTRIES, |size| MAX_ENTRIES.min(size as usize)))
 }

@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::store::{self, Completion, Digests, MAX_PARTS, Part, Upload};
 use crate::wire::checksum::{self, Algorithm, type_name};
 use crate::wire::document::Element;
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
@@ -93,7 +93,7 @@ pub(super) fn describe<'a>(xml: &'a mut Xml, id: &str, upload: &Upload) -> &'a m
     xml.text("UploadId", id).open("Initiator").account().close().owner().text("StorageClass", "STANDARD")
 }
 
-fn result(root: &'static str, head: &Head) -> Xml {
+fn result(root: &'static str, head: &RequestHead) -> Xml {
     let mut xml = Xml::new(root);
     xml.text("Bucket", &head.bucket).text("Key", &head.key);
     xml

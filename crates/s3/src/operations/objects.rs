@@ -8,7 +8,7 @@ use super::Call;
 use crate::body::SHORT_XML_BYTES;
 use crate::error::{Error, Result};
 use crate::store::Object;
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::reply::{Content, Reply};
 use crate::wire::xml::Xml;
 use crate::wire::{conditions, metadata, range};
@@ -51,7 +51,7 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     Ok(reply)
 }
 
-fn describe(mut reply: Reply, head: &Head, object: &Object) -> Result<Reply> {
+fn describe(mut reply: Reply, head: &RequestHead, object: &Object) -> Result<Reply> {
     let mut headers = object.metadata.headers.clone();
     headers.entry("content-type".into()).or_insert_with(|| "binary/octet-stream".into());
     for (parameter, value) in &head.parameters {

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use super::absent::{self, Answer};
 use super::{Call, buckets, copy, delete, listing, multipart, objects};
 use crate::error::{Error, Result};
-use crate::wire::head::{COPY_SOURCE, Head, is_amz};
+use crate::wire::head::{COPY_SOURCE, RequestHead, is_amz};
 use crate::wire::reply::Reply;
 
 #[derive(PartialEq)]
@@ -105,7 +105,7 @@ pub fn operations() -> impl Iterator<Item = &'static str> {
 }
 
 impl Operation {
-    pub fn find(head: &Head) -> Result<&'static Self> {
+    pub fn find(head: &RequestHead) -> Result<&'static Self> {
         let target = match (head.bucket.is_empty(), head.key.is_empty()) {
             (true, true) => Target::Service,
             (false, true) => Target::Bucket,

@@ -27,7 +27,7 @@ use super::{Server, UNKNOWN};
 use crate::body::Body;
 use crate::error::{Error, Result};
 use crate::operations::{Call, Operation};
-use crate::wire::head::Head;
+use crate::wire::head::RequestHead;
 use crate::wire::reply::{Content, Reply};
 use crate::wire::supported;
 
@@ -90,7 +90,8 @@ impl Connection {
         let mut body = Inbound::new(Arc::clone(&self.flow), body);
         body.linger();
         self.slot.name_client(|| Some(parts.headers.get(USER_AGENT)?.as_bytes()));
-        let routed = Head::parse(parts, &self.server.domains).and_then(|head| Ok((Operation::find(&head)?, head)));
+        let routed =
+            RequestHead::parse(parts, &self.server.domains).and_then(|head| Ok((Operation::find(&head)?, head)));
         let name = routed.as_ref().map_or(UNKNOWN, |(operation, _)| operation.name);
         let (timer, mut command) = (self.server.time(name), Command::start(self.slot.memory(), S3.name, name));
         let result = match routed {
@@ -104,7 +105,7 @@ impl Connection {
     async fn run(
         &self,
         operation: &Operation,
-        mut head: Head,
+        mut head: RequestHead,
         inbound: &mut Inbound,
         accepted: &Notify,
     ) -> Result<Reply> {
@@ -122,7 +123,7 @@ impl Connection {
 
     /// Authenticates a request. One from a browser must be signed, because any web page could otherwise use the
     /// browser's network access and client certificate.
-    async fn authenticate(&self, head: &Head) -> Result<Authenticated> {
+    async fn authenticate(&self, head: &RequestHead) -> Result<Authenticated> {
         let how = "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE";
         self.server.acceptor.check_transport(&self.info, how)?;
         let mut info = ConnectionInfo::clone(&self.info);

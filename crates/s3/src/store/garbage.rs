@@ -15,7 +15,7 @@ use drover_keys::{End, Interval};
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
-use super::records::{self, Marker};
+use super::records::{self, GcMarker};
 use super::{Error, Object, Result, Storage, keys, load, now_ms, save};
 
 /// How long a pending marker lasts without a renewal.
@@ -29,18 +29,18 @@ const STEP_ROWS: usize = 64;
 /// Marks the data under `prefix` for deletion. No chunk may be added to it later, unless that has its own marker.
 /// `object` is the row key of the object that may have used the data.
 pub(super) fn discard(txn: &mut Txn, prefix: &[u8], object: Option<Bytes>) -> Result<()> {
-    save(txn, keys::marker(prefix), &Marker { is_dead: true, object, ..Marker::default() })
+    save(txn, keys::marker(prefix), &GcMarker { is_dead: true, object, ..GcMarker::default() })
 }
 
 /// Writes a pending marker, and returns its deadline.
-pub(crate) fn keep(txn: &mut Txn, prefix: &[u8], marker: Marker) -> Result<u64> {
+pub(crate) fn write_pending(txn: &mut Txn, prefix: &[u8], marker: GcMarker) -> Result<u64> {
     let deadline_ms = now_ms(txn) + PENDING_MS;
-    save(txn, keys::marker(prefix), &Marker { deadline_ms, ..marker }).map(|()| deadline_ms)
+    save(txn, keys::marker(prefix), &GcMarker { deadline_ms, ..marker }).map(|()| deadline_ms)
 }
 
 /// Reads a blob's pending marker. Fails if it is dead or gone, since the sweeper may then have deleted chunks.
-pub(super) async fn pending(txn: &mut Txn, prefix: &[u8]) -> Result<Marker> {
-    let marker = load::<Marker>(txn, &keys::marker(prefix)).await?;
+pub(super) async fn read_pending(txn: &mut Txn, prefix: &[u8]) -> Result<GcMarker> {
+    let marker = load::<GcMarker>(txn, &keys::marker(prefix)).await?;
     marker.filter(|marker| !marker.is_dead || !guards::on(Guard::SweptBlobUnpublished)).ok_or(Error::Abandoned)
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn pending(txn: &mut Txn, prefix: &[u8]) -> Result<Marker> {
 pub(crate) async fn abandon(txn: &mut Txn, prefix: &[u8]) -> Result<()> {
     txn.admit_as(Purpose::Frees);
     let Some(marker) = load(txn, &keys::marker(prefix)).await? else { return Ok(()) };
-    save(txn, keys::marker(prefix), &Marker { is_dead: true, ..marker })
+    save(txn, keys::marker(prefix), &GcMarker { is_dead: true, ..marker })
 }
 
 /// The sweep of one marker.
@@ -69,7 +69,7 @@ impl Sweep {
     pub async fn step(&self, txn: &mut Txn) -> Result<Option<Self>> {
         txn.admit_as(Purpose::Frees);
         let key = keys::marker(&self.prefix);
-        let Some(marker) = load::<Marker>(txn, &key).await? else { return Ok(None) };
+        let Some(marker) = load::<GcMarker>(txn, &key).await? else { return Ok(None) };
         let started_ms = self.started_ms.unwrap_or(now_ms(txn));
         let is_overdue = marker.deadline_ms < started_ms;
         match (marker.is_dead, is_overdue) {
@@ -92,7 +92,7 @@ impl Sweep {
 
     /// Whether the marker's object uses the data, which can happen only after a recovery. The object's row needs no
     /// validation: a concurrent delete or replacement writes a new marker for its data.
-    async fn is_in_use(&self, txn: &mut Txn, marker: &Marker) -> Result<bool> {
+    async fn is_in_use(&self, txn: &mut Txn, marker: &GcMarker) -> Result<bool> {
         let Some(key) = &marker.object else { return Ok(false) };
         let Some(row) = txn.peek(key).await? else { return Ok(false) };
         Ok(Object::from_row(&row.value)?.blobs.iter().any(|blob| blob.id.starts_with(&self.prefix)))
@@ -129,7 +129,7 @@ impl Storage {
             // Pause for as long as the read took, so that scanning the tombstones of old markers leaves capacity for
             // clients.
             sleep(started.elapsed()).await;
-            let is_due = |marker: Marker| marker.is_dead || marker.deadline_ms < page.read_ts.physical().unix_ms();
+            let is_due = |marker: GcMarker| marker.is_dead || marker.deadline_ms < page.read_ts.physical().unix_ms();
             let mut due = page.entries;
             due.retain(|entry| records::decode(&entry.version.value).is_ok_and(is_due));
             futures::stream::iter(due).for_each_concurrent(PARALLEL, |entry| self.sweep_marker(entry.key)).await;

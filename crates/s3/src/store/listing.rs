@@ -65,7 +65,7 @@ impl Entry for Object {
     }
 
     fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)> {
-        Some((row.to_vec(), Self::from_head(value).ok()?))
+        Some((row.to_vec(), Self::from_summary(value).ok()?))
     }
 }
 

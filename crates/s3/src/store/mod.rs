@@ -9,7 +9,7 @@
 //! | `00 00 u` memcomparable `bucket/key`, upload id | an [`Upload`] |
 //! | `00 00 d` blob id, index | a chunk of 512 KiB |
 //! | `00 00 d` area, `p`, number | a [`Part`] |
-//! | `00 00 m` prefix | a marker: nothing owns the rows under `00 00 d` and that prefix |
+//! | `00 00 m` prefix | a GC marker: nothing owns the rows under `00 00 d` and that prefix |
 //!
 //! A *blob* is the immutable data of one put or part, stored as chunks. An *area* is a random prefix of 16 bytes that
 //! all blob ids of one object or upload share, so that one GC marker can delete them all. A put's blob id is just its
@@ -50,7 +50,7 @@ pub(crate) use keys::Path;
 pub(crate) use listing::{Listing, Query};
 pub(crate) use objects::Conditions;
 use parking_lot::Mutex;
-pub(crate) use reader::Found;
+pub(crate) use reader::ObjectReader;
 use records::Bucket;
 pub(crate) use records::{Checksum, Digests, Metadata, Object, Part, Upload};
 use tokio::sync::Semaphore;

@@ -54,7 +54,7 @@ impl Target {
     }
 
     /// The object, if an earlier attempt of this write has published it.
-    pub async fn own(&self, txn: &mut Txn) -> Result<Option<Object>> {
+    pub async fn published(&self, txn: &mut Txn) -> Result<Option<Object>> {
         if !self.conditions.is_resend {
             return Ok(None);
         }
@@ -106,18 +106,18 @@ impl Storage {
     }
 
     /// The object, if an earlier attempt of this write has published it.
-    pub async fn find_own(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Option<Object>> {
+    pub async fn find_published(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Option<Object>> {
         let target = self.target(user, path, conditions).await?;
-        self.run(user, vec![path.row()], target, |txn, target| Box::pin(target.own(txn))).await
+        self.run(user, vec![path.row()], target, |txn, target| Box::pin(target.published(txn))).await
     }
 
     /// Fails if the write's conditions would refuse it now.
     pub async fn check_conditions(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<()> {
         let target = self.target(user, path, conditions).await?;
         let checked = self.run(user, vec![path.row()], target, |txn, target| {
-            Box::pin(
-                async move { if target.own(txn).await?.is_some() { Ok(()) } else { target.open(txn).await.map(drop) } },
-            )
+            Box::pin(async move {
+                if target.published(txn).await?.is_some() { Ok(()) } else { target.open(txn).await.map(drop) }
+            })
         });
         checked.await
     }

@@ -24,7 +24,7 @@ const WINDOW: usize = 3;
 const BLOB_BYTES: usize = 128;
 
 /// An object that the user may read.
-pub(crate) struct Found {
+pub(crate) struct ObjectReader {
     pub object: Object,
     /// `None` if the data is inline.
     source: Option<Source>,
@@ -43,11 +43,11 @@ impl Storage {
         self.downloads.available_permits() < CHUNK_BYTES
     }
 
-    pub async fn get(&self, user: &Session, path: &Path) -> Result<Found> {
+    pub async fn get(&self, user: &Session, path: &Path) -> Result<ObjectReader> {
         // Try a read without a snapshot first, which is cheaper and suffices for an object with inline data.
         let latest = self.store.get(user, path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?;
         if let Some(object) = latest.filter(|object| object.blobs.is_empty()) {
-            return Ok(Found { object, source: None });
+            return Ok(ObjectReader { object, source: None });
         }
         let session = self.bind(user);
         let (mut rows, at) = self.reader(&session).get_many(&[path.row()]).await?;
@@ -55,11 +55,11 @@ impl Storage {
             return self.check_existed(user, path.bucket(), Some(at)).await.and(Err(Error::NoSuchKey));
         };
         let object = Object::from_row(&row.value)?;
-        Ok(Found { source: object.area().map(|_| Source { storage: self.clone(), session, at }), object })
+        Ok(ObjectReader { source: object.area().map(|_| Source { storage: self.clone(), session, at }), object })
     }
 }
 
-impl Found {
+impl ObjectReader {
     /// Streams exactly the bytes of `range`, or ends with an error. It first waits for memory if many downloads are
     /// running.
     pub async fn read(&self, range: Range<u64>) -> Result<BoxStream<'static, Result<Bytes>>> {
@@ -73,12 +73,12 @@ impl Found {
         let window = if has_spare { WINDOW } else { 1 };
         let largest = self.object.blobs.iter().map(|blob| blob.size.min(CHUNK_BYTES as u64)).max().unwrap_or(0);
         let window_bytes = pieces.clone().take(window).count() * largest as usize;
-        let turn = downloads.acquire_many_owned(window_bytes as u32);
-        let Ok(Ok(turn)) = timeout(source.storage.store.attachment().default_timeout(), turn).await else {
+        let permit = downloads.acquire_many_owned(window_bytes as u32);
+        let Ok(Ok(permit)) = timeout(source.storage.store.attachment().default_timeout(), permit).await else {
             let message = "this node serves too many downloads; nothing was changed; try again";
             return Err(drover_kv::Error::definite(Reason::Overloaded, message).into());
         };
-        let charge = (Arc::new(turn), memory.receive(window_bytes + self.object.blobs.len() * BLOB_BYTES)?);
+        let charge = (Arc::new(permit), memory.receive(window_bytes + self.object.blobs.len() * BLOB_BYTES)?);
         // Each read is a task, or it would time out while a slow client keeps the stream from being polled.
         let reads = stream::iter(pieces).map(move |piece| {
             let (source, charge) = (source.clone(), charge.clone());

@@ -11,7 +11,7 @@ use super::keys::AREA_BYTES;
 
 const FORMAT: u8 = 1;
 /// The limit of the summary at the start of an object's row. A listing's scan returns only this much of each value.
-const HEAD_BYTES: usize = 64;
+const SUMMARY_BYTES: usize = 64;
 
 /// The headers and tags that a client stores with an object.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -90,7 +90,7 @@ impl Object {
     /// (6), whether the checksum is composite (1), and then the ETag and the checksum's algorithm, each after its
     /// length (1). A protobuf message with the other fields follows.
     pub fn to_row(&self) -> Bytes {
-        let (mut rest, mut value) = (self.clone(), Vec::with_capacity(HEAD_BYTES + self.encoded_len()));
+        let (mut rest, mut value) = (self.clone(), Vec::with_capacity(SUMMARY_BYTES + self.encoded_len()));
         let kind = rest.digests.checksum.as_mut().map(|sum| (take(&mut sum.algorithm), take(&mut sum.is_composite)));
         let (algorithm, is_composite) = kind.unwrap_or_default();
         value.put_u8(FORMAT);
@@ -101,22 +101,22 @@ impl Object {
             value.put_u8(text.len() as u8);
             value.put_slice(text.as_bytes());
         }
-        assert!(value.len() <= HEAD_BYTES, "an ETag has at most 38 bytes, and an algorithm 9");
+        assert!(value.len() <= SUMMARY_BYTES, "an ETag has at most 38 bytes, and an algorithm 9");
         rest.encode(&mut value).expect("a vector grows");
         value.into()
     }
 
     pub fn from_row(value: &Bytes) -> Result<Self, Error> {
-        let (mut object, rest) = Self::split_head(value).ok_or_else(malformed)?;
+        let (mut object, rest) = Self::split_summary(value).ok_or_else(malformed)?;
         if object.merge(value.slice_ref(rest)).is_ok() && object.is_valid() { Ok(object) } else { Err(malformed()) }
     }
 
     /// Decodes only the summary at the start of a row.
-    pub fn from_head(head: &[u8]) -> Result<Self, Error> {
-        Ok(Self::split_head(head).ok_or_else(malformed)?.0)
+    pub fn from_summary(head: &[u8]) -> Result<Self, Error> {
+        Ok(Self::split_summary(head).ok_or_else(malformed)?.0)
     }
 
-    fn split_head(value: &[u8]) -> Option<(Self, &[u8])> {
+    fn split_summary(value: &[u8]) -> Option<(Self, &[u8])> {
         let (mut fixed, mut rest) = value.strip_prefix(&[FORMAT])?.split_at_checked(14)?;
         let (size, modified_ms, is_composite) = (fixed.get_uint(7), fixed.get_uint(6), fixed.get_u8() != 0);
         let mut text = || {
@@ -173,7 +173,7 @@ pub(crate) struct Part {
 
 /// Records that no object or upload owns the data under a prefix, so that the sweeper can find it.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Marker {
+pub(crate) struct GcMarker {
     /// When a pending marker expires. No chunk commits after this time.
     #[prost(uint64, tag = "1")]
     pub deadline_ms: u64,

@@ -10,7 +10,7 @@ use super::garbage::{PENDING_MS, Sweep};
 use super::keys::UploadKeys;
 use super::listing::{Entry, Walk};
 use super::objects::Target;
-use super::records::{Blob, Marker};
+use super::records::{Blob, GcMarker};
 use super::uploads::MIN_PART_BYTES;
 use super::writer::Body;
 use super::*;
@@ -49,8 +49,8 @@ impl World {
     /// Does a writer's work, with one byte for each chunk.
     fn body(&mut self, id: Bytes, stored_chunks: u64) -> Body {
         for index in 0..stored_chunks {
-            let marker = Marker { object: Some(self.target.path.row()), ..Marker::default() };
-            garbage::keep(&mut self.txn, &id, marker).unwrap();
+            let marker = GcMarker { object: Some(self.target.path.row()), ..GcMarker::default() };
+            garbage::write_pending(&mut self.txn, &id, marker).unwrap();
             self.txn.put(keys::chunk(&id, index), "x".into(), None).unwrap();
         }
         Body { blob: Blob { id, size: stored_chunks * CHUNK + 4 }, stored_chunks, tail: "tail".into() }
@@ -249,7 +249,7 @@ fn ten_thousand_parts_complete_in_one_ordinary_transaction() {
     let mut object = world.complete(&upload, &parts).unwrap();
     object.digests.checksum = Some(Checksum { algorithm: "CRC64NVME".into(), ..Checksum::default() });
     assert!(object.blobs.len() == parts.len() && object.to_row().len() < CHUNK_BYTES);
-    assert_eq!(Object::from_head(&object.to_row()[..64]).unwrap().digests, object.digests);
+    assert_eq!(Object::from_summary(&object.to_row()[..64]).unwrap().digests, object.digests);
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
             b"\x01\x08\x01\x10\x02\x1a\x03\n\x01e\x22\x14\n\x10AAAAAAAAAAAAAAAA\x10\x05",
         ),
         (
-            records::encode(&Marker {
+            records::encode(&GcMarker {
                 deadline_ms: 1,
                 is_dead: true,
                 copy: vec![3],

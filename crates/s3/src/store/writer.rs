@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::keys::{self, UploadKeys};
 use super::objects::Target;
-use super::records::{Blob, Marker};
+use super::records::{Blob, GcMarker};
 use super::{
     CHUNK_BYTES, Conditions, Digests, Error, Metadata, Object, Part, Path, Result, Storage, Upload, garbage, timestamp,
     uploads,
@@ -84,17 +84,17 @@ impl Storage {
     async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, deadline_ms: u64) -> Result<()> {
         let started = Instant::now();
         loop {
-            let (error, may_pass) =
+            let (error, is_retryable) =
                 match self.store.try_put(&user, key.clone(), data.clone(), None, timestamp(deadline_ms)).await {
                     Ok(true) => return Ok(()),
                     Ok(false) => (Error::Abandoned, true),
                     Err(error) => {
                         let is_brief = error.is_transient() && error.reason != Reason::DiskFull;
-                        let may_pass = is_brief || error.is_unknown() || error.reason == Reason::Timeout;
-                        (error.for_read().into(), may_pass)
+                        let is_retryable = is_brief || error.is_unknown() || error.reason == Reason::Timeout;
+                        (error.for_read().into(), is_retryable)
                     }
                 };
-            if !may_pass || started.elapsed() > CHUNK_TIMEOUT {
+            if !is_retryable || started.elapsed() > CHUNK_TIMEOUT {
                 return Err(error);
             }
             sleep(RETRY_PAUSE).await;
@@ -158,12 +158,12 @@ impl Writer {
         if let Some((deadline_ms, _)) = self.marker.filter(|(_, set)| set.elapsed() < RENEW) {
             return Ok(deadline_ms);
         }
-        let new = self.marker.is_none().then(|| Marker { object: Some(self.path.row()), ..Marker::default() });
+        let new = self.marker.is_none().then(|| GcMarker { object: Some(self.path.row()), ..GcMarker::default() });
         let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), new));
         let renewed = self.storage.run(&self.user, rows, arguments, |txn, (id, new)| {
             Box::pin(async move {
-                let marker = if let Some(new) = new { new.clone() } else { garbage::pending(txn, id).await? };
-                garbage::keep(txn, id, marker)
+                let marker = if let Some(new) = new { new.clone() } else { garbage::read_pending(txn, id).await? };
+                garbage::write_pending(txn, id, marker)
             })
         });
         match renewed.await {
@@ -208,7 +208,7 @@ pub(super) struct Body {
 
 impl Body {
     pub async fn put(&self, txn: &mut Txn, target: &Target, mut object: Object) -> Result<Object> {
-        if let Some(own) = target.own(txn).await?.filter(|own| own.digests == object.digests) {
+        if let Some(own) = target.published(txn).await?.filter(|own| own.digests == object.digests) {
             return garbage::abandon(txn, &self.blob.id).await.map(|()| own);
         }
         object.size = self.blob.size;
@@ -225,7 +225,7 @@ impl Body {
     pub async fn claim(&self, txn: &mut Txn) -> Result<Blob> {
         self.check_size()?;
         if self.stored_chunks > 0 {
-            garbage::pending(txn, &self.blob.id).await?;
+            garbage::read_pending(txn, &self.blob.id).await?;
             txn.delete(keys::marker(&self.blob.id))?;
         }
         if !self.tail.is_empty() {

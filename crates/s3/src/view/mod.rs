@@ -31,7 +31,7 @@ impl View for Objects {
     ) -> Call<'a, Page<drover_objects::Object>> {
         call(async move {
             let (page, rest) = past(snapshot).page(rows, false, limit).await?;
-            let objects = page.iter().map(|(name, row)| Ok(describe(name, &Object::from_head(&row.value)?)));
+            let objects = page.iter().map(|(name, row)| Ok(describe(name, &Object::from_summary(&row.value)?)));
             Ok((objects.collect::<Result<_>>()?, rest.map(|rest| rest.start().clone())))
         })
     }

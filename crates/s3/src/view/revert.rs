@@ -17,7 +17,7 @@ use futures::future::try_join_all;
 use super::{fetch, past, valid_path};
 use crate::store::keys::{self, AREA_BYTES};
 use crate::store::reader::{Piece, pieces};
-use crate::store::records::Marker;
+use crate::store::records::GcMarker;
 use crate::store::{CHUNK_BYTES, Error, Object, Path, Result, Storage, buckets, garbage, load, objects};
 
 const PAGE_ROWS: usize = 128;
@@ -151,7 +151,7 @@ impl Unit {
         let present = objects::find(txn, &self.path).await?;
         let verdict = self.decide(txn, &present).await?;
         let copy = [self.old.as_ref().and_then(Object::area).unwrap_or(&[0; AREA_BYTES]), &self.path.row()].concat();
-        let started = load::<Marker>(txn, &keys::marker(area)).await?.filter(|it| !it.is_dead && it.copy == copy);
+        let started = load::<GcMarker>(txn, &keys::marker(area)).await?.filter(|it| !it.is_dead && it.copy == copy);
         let Some(old) = self.old.as_ref().filter(|_| self.revert.writes(verdict.0)) else {
             if let Some(present) = present.filter(|_| self.revert.writes(verdict.0)) {
                 objects::remove(txn, &self.path, &present)?;
@@ -174,7 +174,11 @@ impl Unit {
         if let Some(piece) = chunks_of(old).nth(index as usize) {
             if index > 0 {
                 let object = Some(self.path.row());
-                garbage::keep(txn, &area, Marker { object, copy, copied_chunks: index, ..Marker::default() })?;
+                garbage::write_pending(
+                    txn,
+                    &area,
+                    GcMarker { object, copy, copied_chunks: index, ..GcMarker::default() },
+                )?;
             }
             return Ok(Progress::Needs { area, index, piece });
         }

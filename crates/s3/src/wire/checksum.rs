@@ -9,7 +9,7 @@ use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
 use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-use super::head::Head;
+use super::head::RequestHead;
 use crate::error::{Error, Result};
 use crate::store::{self, Checksum, Digests, Part};
 
@@ -57,7 +57,7 @@ impl Algorithm {
     }
 
     /// The algorithm that the request asks the server to compute.
-    pub fn requested(head: &Head) -> Result<Option<Self>> {
+    pub fn requested(head: &RequestHead) -> Result<Option<Self>> {
         let name = head.header(ALGORITHM).or(head.header("x-amz-sdk-checksum-algorithm"));
         name.filter(|name| !name.is_empty()).map(Self::named).transpose()
     }
@@ -81,7 +81,7 @@ impl Algorithm {
 }
 
 /// The checksum in the request's headers.
-pub(crate) fn given(head: &Head) -> Result<Option<Checksum>> {
+pub(crate) fn given(head: &RequestHead) -> Result<Option<Checksum>> {
     let mut all = ALL.iter().filter_map(|one| Some(one.parse(head.header(one.header)?)));
     match (all.next(), all.next()) {
         (first, None) => first.transpose(),
@@ -94,7 +94,7 @@ pub(crate) fn several() -> Error {
 }
 
 /// The algorithm and type of a new upload.
-pub(crate) fn for_upload(head: &Head) -> Result<Option<Checksum>> {
+pub(crate) fn for_upload(head: &RequestHead) -> Result<Option<Checksum>> {
     let (algorithm, is_composite) = match (Algorithm::requested(head)?, head.header(TYPE)) {
         (None, None) => return Ok(None),
         (Some(one), None | Some("COMPOSITE")) if one.function != Function::Crc(CrcAlgorithm::Crc64Nvme) => (one, true),
@@ -116,7 +116,7 @@ pub(super) fn text(digests: &Digests) -> Option<(&Checksum, String)> {
 }
 
 /// The ETag that `Content-MD5` stands for.
-pub(crate) fn given_etag(head: &Head) -> Result<Option<String>> {
+pub(crate) fn given_etag(head: &RequestHead) -> Result<Option<String>> {
     let Some(text) = head.header("content-md5") else { return Ok(None) };
     let md5 = BASE64_STANDARD.decode(text).ok().and_then(|md5| md5.try_into().ok());
     Ok(Some(etag(md5.ok_or_else(|| Error::bad("InvalidDigest", "Content-MD5 has 16 bytes in Base64"))?)))

@@ -4,7 +4,7 @@ use chrono::DateTime;
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
-use super::head::{COPY_SOURCE, Head};
+use super::head::{COPY_SOURCE, RequestHead};
 use crate::error::{Error, Result};
 use crate::store::{Conditions, Metadata, Object};
 
@@ -17,13 +17,13 @@ pub(crate) fn unquote(etag: &str) -> String {
 }
 
 /// The conditions of a write, which its transaction evaluates.
-pub(crate) fn of_write(head: &Head) -> Result<Conditions> {
+pub(crate) fn of_write(head: &RequestHead) -> Result<Conditions> {
     etags(head, "")
 }
 
 /// The conditions of a put or a copy, with a digest by which its retries are recognized. AWS's SDKs send the same
 /// random invocation id in all attempts of a call.
-pub(crate) fn of_put(head: &Head, user: Option<&str>, metadata: &Metadata) -> Result<Conditions> {
+pub(crate) fn of_put(head: &RequestHead, user: Option<&str>, metadata: &Metadata) -> Result<Conditions> {
     let conditions = of_write(head)?;
     let Some(id) = head.header("amz-sdk-invocation-id").filter(|id| id.len() >= MIN_ID_BYTES) else {
         return Ok(conditions);
@@ -40,7 +40,7 @@ pub(crate) fn of_put(head: &Head, user: Option<&str>, metadata: &Metadata) -> Re
     Ok(Conditions { request: digest.finish().as_ref()[..16].to_vec(), is_resend: !is_first, ..conditions })
 }
 
-fn etags(head: &Head, prefix: &str) -> Result<Conditions> {
+fn etags(head: &RequestHead, prefix: &str) -> Result<Conditions> {
     let list = |name, weak_mark| match head.header(&format!("{prefix}{name}")) {
         None => Ok(Vec::new()),
         Some("") => Err(Error::argument(format!("{prefix}{name} needs an ETag or *"))),
@@ -57,7 +57,7 @@ fn etags(head: &Head, prefix: &str) -> Result<Conditions> {
 }
 
 /// Evaluates the four conditions of a read, whose names start with `prefix`. False means "not modified".
-pub(crate) fn is_wanted(head: &Head, prefix: &str, object: &Object) -> Result<bool> {
+pub(crate) fn is_wanted(head: &RequestHead, prefix: &str, object: &Object) -> Result<bool> {
     let Conditions { if_match, if_none_match, .. } = etags(head, prefix)?;
     let matches = |etags: &[String]| {
         (!etags.is_empty()).then(|| etags.iter().any(|one| one == "*" || *one == object.digests.etag))

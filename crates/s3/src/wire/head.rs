@@ -17,8 +17,9 @@ const CRC32: &str = "x-amz-checksum-crc32";
 /// Limits the parsed query, which is not charged to the memory budget.
 const MAX_PARAMETERS: usize = 100;
 
-pub(crate) struct Head {
-    /// The raw method, URL and headers. They stay as they were signed until [`Head::adopt_parameters`].
+/// A request's method, URL and headers, with the bucket and the key that they name.
+pub(crate) struct RequestHead {
+    /// The raw method, URL and headers. They stay as they were signed until [`RequestHead::adopt_parameters`].
     pub parts: Parts,
     /// Empty if the request is for the service.
     pub bucket: String,
@@ -27,7 +28,7 @@ pub(crate) struct Head {
     pub parameters: BTreeMap<String, String>,
 }
 
-impl Head {
+impl RequestHead {
     /// Parses a path-style request, or a virtual-hosted one if its host is a subdomain of one of the lower-case
     /// `domains`.
     pub fn parse(parts: Parts, domains: &[String]) -> Result<Self> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::head::{Head, pairs};
+use super::head::{RequestHead, pairs};
 use crate::error::{Error, Result};
 use crate::store::Metadata;
 
@@ -18,7 +18,7 @@ const MAX_TAGS: usize = 10;
 const MAX_TAG_KEY_CHARS: usize = 128;
 const MAX_TAG_VALUE_CHARS: usize = 256;
 
-pub(crate) fn read(head: &Head) -> Result<Metadata> {
+pub(crate) fn read(head: &RequestHead) -> Result<Metadata> {
     let (mut headers, mut user_bytes, mut bytes) = (BTreeMap::new(), 0, 0);
     let names = head.parts.headers.keys().map(|name| name.as_str());
     for name in names.filter(|name| name.starts_with(USER_PREFIX) || CONTENT_HEADERS.contains(name)) {

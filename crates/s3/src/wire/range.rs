@@ -3,17 +3,17 @@
 use std::ops::Range;
 
 use super::conditions::unquote;
-use super::head::Head;
+use super::head::RequestHead;
 use crate::error::{Error, Result};
 use crate::store::{MAX_PARTS, Object};
 
-pub(crate) fn part_number(head: &Head) -> Result<u32> {
+pub(crate) fn part_number(head: &RequestHead) -> Result<u32> {
     let number = head.number("partNumber")?.filter(|number| (1..=MAX_PARTS).contains(number));
     number.ok_or_else(|| Error::argument(format!("partNumber must be from 1 to {MAX_PARTS}")))
 }
 
 /// `None` selects the whole object. So does a malformed `Range`, or one with several ranges, as in S3.
-pub(crate) fn of_read(head: &Head, object: &Object) -> Result<Option<Range<u64>>> {
+pub(crate) fn of_read(head: &RequestHead, object: &Object) -> Result<Option<Range<u64>>> {
     // `If-Range` matches only an ETag, because a date cannot tell apart two versions from the same second.
     let is_current = head.header("if-range").is_none_or(|etag| unquote(etag) == object.digests.etag);
     let (bounds, size) = match (head.header("range"), head.parameter("partNumber")) {
@@ -42,7 +42,7 @@ fn of_part(number: usize, object: &Object) -> Result<Option<Range<u64>>> {
     Ok((object.size > 0).then_some(range))
 }
 
-pub(crate) fn of_copy(head: &Head, size: u64) -> Result<Range<u64>> {
+pub(crate) fn of_copy(head: &RequestHead, size: u64) -> Result<Range<u64>> {
     match head.header("x-amz-copy-source-range").map(bounds) {
         None => Ok(0..size),
         Some(Some([Some(_), Some(last)])) if last >= size => Err(outside(400, size)),

@@ -3,12 +3,12 @@
 
 use super::ACCOUNT;
 use super::checksum::Algorithm;
-use super::head::{Head, check_version};
+use super::head::{RequestHead, check_version};
 use super::metadata::USER_PREFIX;
 use crate::error::{Error, Result};
 
 /// `takes_conditions` says whether a write evaluates `If-Match` and `If-None-Match`.
-pub(crate) fn check(head: &Head, takes_conditions: bool) -> Result<()> {
+pub(crate) fn check(head: &RequestHead, takes_conditions: bool) -> Result<()> {
     let is_version_2 = head.header("authorization").is_some_and(|value| value.starts_with("AWS "));
     if is_version_2 || head.parameter("AWSAccessKeyId").is_some() {
         return Err(Error::unsupported("Signature Version 2; in boto3, set signature_version=\"s3v4\""));

@@ -27,7 +27,7 @@ pub(super) struct Echoed {
 
 impl Echoed {
     pub async fn read(txn: &mut Txn, request: &Request, queue: &Queue) -> Result<Self> {
-        let echo = Echo::new(request.conditions.echoes_protections, txn.has_version(Echo::SINCE).await?);
+        let echo = Echo::new(request.environment.echoes_protections, txn.has_version(Echo::SINCE).await?);
         let values: Option<Tags> = rows::read(txn, &rows::echoed_key(&queue.name)).await?;
         Ok(Self { values: values.into_iter().flatten().collect(), echo })
     }

@@ -12,7 +12,7 @@ use crate::error;
 use crate::name::{self, Name};
 use crate::queue::Queue;
 use crate::request::{Request, bounded};
-use crate::rows::{self, Head};
+use crate::rows::{self, QueueMeta};
 
 const MAX_RESULTS: u64 = 1000;
 const PAGES_PER_STEP: usize = 32;
@@ -44,8 +44,8 @@ async fn list(txn: &mut Txn, request: &Request, progress: &Progress, target: Opt
         Progress::Listing(listing) => listing.clone(),
         _ => Listing::new(request)?,
     };
-    let is_listed = |name: &Name, head: &Bytes| {
-        Ok((request.may_list)(name) && target.map_or(Ok(true), |target| is_source(head, target))?)
+    let is_listed = |name: &Name, meta: &Bytes| {
+        Ok((request.may_list)(name) && target.map_or(Ok(true), |target| is_source(meta, target))?)
     };
     if !listing.step(txn, limit, &is_listed).await? {
         return Ok(Step::Continue(Progress::Listing(listing)));
@@ -65,8 +65,8 @@ async fn list(txn: &mut Txn, request: &Request, progress: &Progress, target: Opt
 }
 
 /// Whether the queue with this encoded metadata sends its dead letters to `target`.
-pub(super) fn is_source(head: &Bytes, target: &Name) -> Result<bool> {
-    Ok(rows::decode::<Head>(head)?.settings.dead_letter_queue().as_ref() == Some(target))
+pub(super) fn is_source(meta: &Bytes, target: &Name) -> Result<bool> {
+    Ok(rows::decode::<QueueMeta>(meta)?.settings.dead_letter_queue().as_ref() == Some(target))
 }
 
 impl Listing {
@@ -80,9 +80,9 @@ impl Listing {
         for _ in 0..PAGES_PER_STEP {
             let Some(range) = self.rest.clone().filter(|_| self.names.len() <= limit) else { return Ok(true) };
             let (rows, rest) = txn.page(range, false, 1).await?;
-            self.rest = rest.and_then(skip_to_head);
+            self.rest = rest.and_then(skip_to_meta);
             if let Some((key, row)) = rows.first()
-                && let Some(name) = rows::name_of(key).filter(|name| rows::head_key(name) == key)
+                && let Some(name) = rows::name_of(key).filter(|name| rows::meta_key(name) == key)
                 && filter(&name, &row.value)?
             {
                 self.names.push(name);
@@ -105,8 +105,8 @@ impl Listing {
 }
 
 /// If `range` starts after a queue's metadata row, advances it past that queue's other rows and tombstones.
-fn skip_to_head(range: Interval) -> Option<Interval> {
-    match rows::name_of(range.start()).filter(|name| rows::head_key(name) != range.start()) {
+fn skip_to_meta(range: Interval) -> Option<Interval> {
+    match rows::name_of(range.start()).filter(|name| rows::meta_key(name) != range.start()) {
         Some(name) => Interval::new(rows::queue_range(&name).end().as_key()?.clone(), range.end().clone()).ok(),
         None => Some(range),
     }

@@ -17,7 +17,7 @@ use listing::Listing;
 pub(crate) use receipts::delivery_keys;
 use serde_json::{Map, Value};
 
-use crate::queue::Census;
+use crate::queue::MessageCounter;
 use crate::request::Request;
 
 /// The grants that an operation needs on its queue.
@@ -44,7 +44,7 @@ pub(crate) enum Actor {
 #[derive(Clone)]
 pub(crate) enum Progress {
     Start,
-    Counting(Census),
+    Counting(MessageCounter),
     Listing(Listing),
     /// A long poll has waited without getting a message.
     Idle,

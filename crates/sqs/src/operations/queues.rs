@@ -8,11 +8,11 @@ use super::echoed::{self, Echoed};
 use super::{Progress, Step, add_map, select, tags};
 use crate::error;
 use crate::name::Name;
-use crate::queue::{Census, Queue};
+use crate::queue::{MessageCounter, Queue};
 use crate::request::Request;
 use crate::rows::{self, Settings, now_ms};
 
-/// In the order of [`Census::step`].
+/// In the order of [`MessageCounter::step`].
 const COUNTS: [&str; 3] =
     ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible", "ApproximateNumberOfMessagesDelayed"];
 
@@ -24,10 +24,10 @@ pub(super) async fn create(txn: &mut Txn, request: &Request, _: &Progress) -> Re
         return Err(Error::validation("The name of a queue must end with .fifo if and only if FifoQueue is true."));
     }
     if let Some(queue) = Queue::find(txn, name.clone()).await? {
-        let mut settings = queue.head.settings.clone();
+        let mut settings = queue.meta.settings.clone();
         for &(attribute, value) in &attributes {
             settings.set(&name, attribute, value)?;
-            if settings != queue.head.settings {
+            if settings != queue.meta.settings {
                 return Err(error::queue_exists(attribute));
             }
         }
@@ -45,8 +45,8 @@ pub(super) async fn create(txn: &mut Txn, request: &Request, _: &Progress) -> Re
 /// Deletes a queue. It does not decode the metadata row, so it also works on a damaged queue.
 pub(super) async fn delete(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
     let name = request.queue()?;
-    txn.get(&rows::head_key(&name)).await?.ok_or_else(error::no_queue)?;
-    txn.delete(rows::head_key(&name))?;
+    txn.get(&rows::meta_key(&name)).await?.ok_or_else(error::no_queue)?;
+    txn.delete(rows::meta_key(&name))?;
     txn.delete(rows::tags_key(&name))?;
     for key in [rows::echoed_key(&name), rows::tasks_key(&name)] {
         if txn.peek(&key).await?.is_some() {
@@ -73,11 +73,11 @@ fn url_of(request: &Request, name: &Name) -> Step {
 pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
     let queue = Queue::open(txn, request.queue()?).await?;
     let names = request.params().strings("AttributeNames")?.unwrap_or_default();
-    let mut all = queue.head.settings.show(&queue.name);
+    let mut all = queue.meta.settings.show(&queue.name);
     all.extend([
         ("QueueArn", Some(queue.name.arn(&request.region))),
-        ("CreatedTimestamp", Some((queue.head.created_ms / 1000).to_string())),
-        ("LastModifiedTimestamp", Some((queue.head.modified_ms / 1000).to_string())),
+        ("CreatedTimestamp", Some((queue.meta.created_ms / 1000).to_string())),
+        ("LastModifiedTimestamp", Some((queue.meta.modified_ms / 1000).to_string())),
     ]);
     if names.iter().any(|name| *name == "All" || echoed::NAMES.contains(name)) {
         all.extend(Echoed::read(txn, request, &queue).await?.show());
@@ -87,14 +87,14 @@ pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Prog
         return Err(error::unknown_attribute(name));
     }
     if names.iter().any(|name| needs_count(name)) {
-        let mut census = match progress {
-            Progress::Counting(census) => census.clone(),
+        let mut counter = match progress {
+            Progress::Counting(counter) => counter.clone(),
             _ if names.iter().all(|name| *name == COUNTS[0] || !needs_count(name)) => {
-                Census::new(txn, &queue).only_visible()
+                MessageCounter::new(txn, &queue).only_visible()
             }
-            _ => Census::new(txn, &queue),
+            _ => MessageCounter::new(txn, &queue),
         };
-        let Some(counts) = census.step(txn).await? else { return Ok(Step::Continue(Progress::Counting(census))) };
+        let Some(counts) = counter.step(txn).await? else { return Ok(Step::Continue(Progress::Counting(counter))) };
         all.extend(COUNTS.into_iter().zip(counts.map(|count| Some(count.to_string()))));
     }
     let mut response = json!({});
@@ -105,10 +105,10 @@ pub(super) async fn attributes(txn: &mut Txn, request: &Request, progress: &Prog
 pub(super) async fn set_attributes(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
     let mut queue = Queue::open(txn, request.queue()?).await?;
     let attributes = request.params().string_map("Attributes")?.ok_or_else(|| Error::missing("Attributes"))?;
-    let retention_s = queue.head.settings.retention_s;
+    let retention_s = queue.meta.settings.retention_s;
     configure(txn, request, &mut queue, &attributes).await?;
-    if queue.head.settings.retention_s != retention_s {
-        queue.start_renewal(txn).await?;
+    if queue.meta.settings.retention_s != retention_s {
+        queue.start_retention_change(txn).await?;
         queue.save(txn)?;
     }
     Ok(Step::done())
@@ -116,15 +116,15 @@ pub(super) async fn set_attributes(txn: &mut Txn, request: &Request, _: &Progres
 
 async fn configure(txn: &mut Txn, request: &Request, queue: &mut Queue, attributes: &[(&str, &str)]) -> Result<()> {
     for &(name, value) in attributes {
-        queue.head.settings.set(&queue.name, name, value)?;
+        queue.meta.settings.set(&queue.name, name, value)?;
         if name == "RedrivePolicy"
-            && let Some(target) = queue.head.settings.dead_letter_queue()
+            && let Some(target) = queue.meta.settings.dead_letter_queue()
         {
             check_redrive(txn, &queue.name, target, value).await?;
         }
     }
     Echoed::read(txn, request, queue).await?.update(txn, queue, attributes)?;
-    queue.head.modified_ms = now_ms(txn);
+    queue.meta.modified_ms = now_ms(txn);
     queue.save(txn)
 }
 
@@ -140,7 +140,7 @@ async fn check_redrive(txn: &mut Txn, source: &Name, target: Name, policy: &str)
         Some(target) if target.name.is_fifo() != source.is_fifo() => {
             "Dead-letter queue must be same type of queue as the source"
         }
-        Some(target) if !target.head.settings.allows(source) => "The target's RedriveAllowPolicy excludes this queue",
+        Some(target) if !target.meta.settings.allows(source) => "The target's RedriveAllowPolicy excludes this queue",
         Some(_) => return Ok(()),
     };
     Err(error::invalid("RedrivePolicy", policy, reason))

@@ -22,7 +22,7 @@ const MAX_NAMES: usize = 256;
 
 pub(super) async fn run(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
     let mut queue = Queue::open(txn, request.queue()?).await?;
-    let (params, settings) = (request.params(), &queue.head.settings);
+    let (params, settings) = (request.params(), &queue.meta.settings);
     let wanted = bounded(params, "MaxNumberOfMessages", 1..=MAX_MESSAGES as u64)?.unwrap_or(1) as usize;
     let timeout_s = bounded(params, "VisibilityTimeout", VISIBILITY_S)?.unwrap_or(settings.visibility_s);
     let wait_ms = bounded(params, "WaitTimeSeconds", WAIT_S)?.unwrap_or(settings.wait_s) * 1000;
@@ -39,7 +39,7 @@ pub(super) async fn run(txn: &mut Txn, request: &Request, progress: &Progress) -
         queue.save(txn)?;
         return Ok(view.reply(&queue.name, messages));
     }
-    match (Receive::new(&mut queue, &request.conditions, wanted, timeout_s).run(txn).await?, progress) {
+    match (Receive::new(&mut queue, &request.environment, wanted, timeout_s).run(txn).await?, progress) {
         (None, Progress::Idle) => Ok(Step::Empty { wait_ms, retry_ms: queue.next_due_in(txn, HORIZON_MS).await? }),
         (None, _) => Ok(Step::Empty { wait_ms, retry_ms: FIRST_WAIT_MS }),
         (Some(messages), _) if messages.is_empty() => Ok(Step::Skipped),

@@ -43,7 +43,7 @@ pub(super) async fn many(txn: &mut Txn, request: &Request, _: &Progress) -> Resu
 fn require_fifo_ids(queue: &Queue, params: Params) -> Result<()> {
     if queue.name.is_fifo() {
         params.required_string("MessageGroupId")?;
-        if params.get("MessageDeduplicationId").is_none() && !queue.head.settings.deduplicates_content {
+        if params.get("MessageDeduplicationId").is_none() && !queue.meta.settings.deduplicates_content {
             return Err(Error::validation(
                 "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly",
             ));
@@ -69,7 +69,7 @@ fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
 }
 
 async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Params<'_>) -> Result<Value> {
-    let (settings, is_fifo) = (&queue.head.settings, queue.name.is_fifo());
+    let (settings, is_fifo) = (&queue.meta.settings, queue.name.is_fifo());
     if message.bytes() as u64 > settings.max_message_bytes {
         return Err(Error::validation(format!(
             "One or more parameters are invalid. Reason: Message must be shorter than {} bytes.",

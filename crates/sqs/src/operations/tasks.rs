@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::listing::{Listing, is_source};
 use super::{Progress, Step};
 use crate::name::Name;
-use crate::queue::{Census, Queue};
+use crate::queue::{MessageCounter, Queue};
 use crate::request::{Request, bounded};
 use crate::rows::{self, Status, Task, now_ms};
 use crate::{digest, error};
@@ -32,10 +32,10 @@ pub(super) async fn start(txn: &mut Txn, request: &Request, progress: &Progress)
     if tasks.first().is_some_and(Task::is_running) {
         return Err(Error::validation("There is already a task running for this source queue. Cancel it, or wait."));
     }
-    let Progress::Counting(mut census) = progress.clone() else {
+    let Progress::Counting(mut counter) = progress.clone() else {
         return check_origins(txn, request, progress, &queue, destination.is_none()).await.map(Step::Continue);
     };
-    let Some(counts) = census.step(txn).await? else { return Ok(Step::Continue(Progress::Counting(census))) };
+    let Some(counts) = counter.step(txn).await? else { return Ok(Step::Continue(Progress::Counting(counter))) };
     let task = Task {
         id: digest::random(txn),
         status: Status::Running,
@@ -44,7 +44,7 @@ pub(super) async fn start(txn: &mut Txn, request: &Request, progress: &Progress)
         started_ms: now_ms(txn),
         total: counts.iter().sum(),
         moved: 0,
-        end: queue.head.next,
+        end: queue.meta.next,
         cursor: Bytes::new(),
         stamp: None,
         next_ms: 0,
@@ -109,7 +109,7 @@ async fn check_origins(
 ) -> Result<Progress> {
     let mut listing = if let Progress::Listing(listing) = progress { listing.clone() } else { Listing::all() };
     let limit = if returns { usize::MAX } else { 0 };
-    if !listing.step(txn, limit, &|_, head| is_source(head, &queue.name)).await? {
+    if !listing.step(txn, limit, &|_, meta| is_source(meta, &queue.name)).await? {
         return Ok(Progress::Listing(listing));
     }
     if listing.names.is_empty() {
@@ -118,7 +118,7 @@ async fn check_origins(
     if returns && !listing.names.iter().all(&request.may_write) {
         return Err(error::denied(format!("the queues that send dead letters to {}", queue.name.as_str())));
     }
-    Ok(Progress::Counting(Census::new(txn, queue).only_visible()))
+    Ok(Progress::Counting(MessageCounter::new(txn, queue).only_visible()))
 }
 
 fn handle(queue: &Queue, task: &Task) -> String {

@@ -13,7 +13,7 @@ use crate::settings::VISIBILITY_S;
 impl Queue {
     /// The latest delivery of the message that a receipt handle names, if the message still exists.
     async fn delivery(&self, txn: &mut Txn, receipt: Receipt) -> Result<Option<Delivery>> {
-        if receipt.generation != self.head.generation {
+        if receipt.generation != self.meta.generation {
             return Ok(None);
         }
         rows::read(txn, &self.keys.delivery(receipt.sequence)).await
@@ -83,7 +83,7 @@ impl Queue {
         let Some(attempt) = rows::read::<Attempt>(txn, &self.keys.attempt(id)).await? else { return Ok(None) };
         let mut messages = Vec::new();
         for (sequence, token) in attempt {
-            let receipt = Receipt { generation: self.head.generation, sequence, token };
+            let receipt = Receipt { generation: self.meta.generation, sequence, token };
             let delivery = match self.delivery(txn, receipt).await? {
                 Some(delivery) if delivery.token == token && delivery.until_ms > now_ms(txn) => delivery,
                 _ => return Ok(None),

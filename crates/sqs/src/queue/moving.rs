@@ -11,7 +11,7 @@ use drover_keys::{End, Interval};
 
 use super::Queue;
 use super::retention::{STEP_BYTES, STEP_MESSAGES, sequences};
-use crate::conditions::Conditions;
+use crate::environment::Environment;
 use crate::name::Name;
 use crate::rows::{self, Delivery, Group, Message, Sequence, Status, Task, Token, now_ms};
 use crate::{digest, error};
@@ -24,7 +24,7 @@ const ROW_BYTES: usize = 256;
 
 /// What a node needs for a task's next step: the current stamp, and how long to wait.
 #[derive(Clone, Copy)]
-pub(crate) struct Turn {
+pub(crate) struct NextStep {
     pub stamp: Token,
     /// The delay that the task's rate requires, from the snapshot of the last step.
     pub wait_ms: u64,
@@ -48,8 +48,8 @@ impl Queue {
         txn: &mut Txn,
         name: Name,
         stamp: Option<Token>,
-        conditions: &Conditions,
-    ) -> Result<Option<Turn>> {
+        environment: &Environment,
+    ) -> Result<Option<NextStep>> {
         let (marker, now) = (rows::moving_key(&name), now_ms(txn));
         let queue = Self::find(txn, name).await?;
         let mut tasks = if let Some(queue) = &queue { queue.tasks(txn).await? } else { Vec::new() };
@@ -59,11 +59,11 @@ impl Queue {
         };
         match task.stamp {
             Some(other) if stamp != Some(other) && now < task.next_ms + ABANDONED_MS => return Ok(None),
-            Some(stamp) if now < task.next_ms => return Ok(Some(Turn { stamp, wait_ms: task.next_ms - now })),
+            Some(stamp) if now < task.next_ms => return Ok(Some(NextStep { stamp, wait_ms: task.next_ms - now })),
             _ => {}
         }
         let before = task.cursor.clone();
-        let step = Move { source: &mut queue, task, conditions, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
+        let step = Move { source: &mut queue, task, environment, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
         let moved = step.run(txn).await?;
         txn.admit_as(if moved > 0 { Purpose::Adds } else { Purpose::Frees });
         if task.is_running() && task.cursor == before {
@@ -73,7 +73,7 @@ impl Queue {
         let stamp = Token(digest::random(txn));
         (task.moved, task.stamp, task.next_ms) = (task.moved + moved, Some(stamp), now + wait_ms);
         queue.save_tasks(txn, tasks)?;
-        Ok(Some(Turn { stamp, wait_ms }))
+        Ok(Some(NextStep { stamp, wait_ms }))
     }
 }
 
@@ -81,7 +81,7 @@ impl Queue {
 struct Move<'a> {
     source: &'a mut Queue,
     task: &'a mut Task,
-    conditions: &'a Conditions,
+    environment: &'a Environment,
     targets: Vec<Queue>,
     /// The messages that have left the source, each with its index in `targets`.
     messages: Vec<(usize, Message)>,
@@ -107,7 +107,7 @@ impl Move<'_> {
     fn remaining(&self, now_ms: u64) -> Option<Interval> {
         let all = match self.source.name.is_fifo() {
             true => self.source.keys.bodies(Sequence(0), self.task.end.0),
-            false => self.source.due_rows(self.source.head.floor, now_ms)?,
+            false => self.source.due_rows(self.source.meta.floor, now_ms)?,
         };
         all.intersection(&Interval::new(self.task.cursor.clone(), End::Unbounded).ok()?)
     }
@@ -139,7 +139,7 @@ impl Move<'_> {
         let group = message.group.as_ref().filter(|_| self.source.name.is_fifo());
         let is_hidden = match (rows::read::<Delivery>(txn, &keys.delivery(sequence)).await?, group) {
             (Some(last), _) => {
-                last.until_ms > now || last.has_timeout() && self.conditions.remainder_ms(now, last.until_ms).is_some()
+                last.until_ms > now || last.has_timeout() && self.environment.remainder_ms(now, last.until_ms).is_some()
             }
             (None, Some(id)) => rows::read::<u64>(txn, &keys.member(id, sequence)).await? > Some(now),
             (None, None) => false,
@@ -173,7 +173,7 @@ impl Move<'_> {
         }
         // Without an explicit destination, the user's grants were checked only on the queues whose redrive policy names
         // the source. Write to no other.
-        let is_checked = |target: &Queue| target.head.settings.dead_letter_queue().as_ref() == Some(&self.source.name);
+        let is_checked = |target: &Queue| target.meta.settings.dead_letter_queue().as_ref() == Some(&self.source.name);
         let reason = match Queue::find(txn, name).await? {
             Some(target) if self.task.destination.is_some() || is_checked(&target) => {
                 self.targets.push(target);
@@ -198,7 +198,7 @@ impl Move<'_> {
         for (index, message) in self.messages {
             let message = Message { id: digest::random(txn), sent_ms: now_ms(txn), source: None, ..message };
             let target = &mut self.targets[index];
-            target.append(txn, &message, target.head.settings.delay_s).await?;
+            target.append(txn, &message, target.meta.settings.delay_s).await?;
         }
         self.targets.iter().try_for_each(|target| target.save(txn)).map(|()| count)
     }

@@ -5,7 +5,7 @@ use drover_adapter::{Row, Txn};
 use drover_aws::Result;
 
 use super::Queue;
-use crate::conditions::Conditions;
+use crate::environment::Environment;
 use crate::name::Name;
 use crate::receipt::Receipt;
 use crate::rows::{self, Delivery, Due, Group, Message, Sequence, Token, now_ms};
@@ -32,7 +32,7 @@ pub(crate) struct Received {
 /// The work of one receive in one transaction.
 pub(crate) struct Receive<'a> {
     queue: &'a mut Queue,
-    conditions: &'a Conditions,
+    environment: &'a Environment,
     wanted: usize,
     timeout_s: u64,
     messages: Vec<Received>,
@@ -41,24 +41,24 @@ pub(crate) struct Receive<'a> {
 }
 
 impl<'a> Receive<'a> {
-    pub fn new(queue: &'a mut Queue, conditions: &'a Conditions, wanted: usize, timeout_s: u64) -> Self {
-        Self { queue, conditions, wanted, timeout_s, messages: Vec::new(), bytes: 0, dead_letters: 0 }
+    pub fn new(queue: &'a mut Queue, environment: &'a Environment, wanted: usize, timeout_s: u64) -> Self {
+        Self { queue, environment, wanted, timeout_s, messages: Vec::new(), bytes: 0, dead_letters: 0 }
     }
 
     /// Returns `None` if nothing is due. An empty list means that the receive has only passed tombstones, dead letters or
     /// postponed messages, and should run again. Saves the queue.
     pub async fn run(mut self, txn: &mut Txn) -> Result<Option<Vec<Received>>> {
-        let (now, floor) = (now_ms(txn), self.queue.head.floor);
+        let (now, floor) = (now_ms(txn), self.queue.meta.floor);
         let Some(range) = self.queue.due_rows(floor, now) else { return Ok(None) };
         let (rows, rest) = txn.page(range, false, MAX_MESSAGES).await?;
         let is_idle = rows.is_empty() && rest.is_none();
         // The floor rises first, because rescheduling a row may have to lower it again.
-        self.queue.head.floor = rest.map_or(Due::after(now), |rest| self.queue.keys.due_at(rest.start()));
+        self.queue.meta.floor = rest.map_or(Due::after(now), |rest| self.queue.keys.due_at(rest.start()));
         self.read_ahead(txn, &rows).await?;
         for (key, row) in rows {
             let due = self.queue.keys.due_at(&key);
             if self.is_full() {
-                self.queue.head.floor = self.queue.head.floor.min(due);
+                self.queue.meta.floor = self.queue.meta.floor.min(due);
                 break;
             } else if self.queue.name.is_fifo() {
                 self.take_group(txn, rows::decode(&row.value)?).await?;
@@ -145,8 +145,8 @@ impl<'a> Receive<'a> {
         let now = now_ms(txn);
         let (count, first_received_ms) =
             previous.as_ref().map_or((0, now), |previous| (previous.count, previous.first_received_ms));
-        let is_dead = self.queue.head.settings.redrive.as_ref().is_some_and(|redrive| count >= redrive.max_receives);
-        let target = is_dead.then(|| self.queue.head.settings.dead_letter_queue()).flatten();
+        let is_dead = self.queue.meta.settings.redrive.as_ref().is_some_and(|redrive| count >= redrive.max_receives);
+        let target = is_dead.then(|| self.queue.meta.settings.dead_letter_queue()).flatten();
         if let Some(previous) = previous
             && let Some(delay_ms) = self.delay_ms(now, &previous, target.as_ref())
         {
@@ -167,15 +167,15 @@ impl<'a> Receive<'a> {
         let delivery =
             Delivery { token, count: count + 1, first_received_ms, received_ms: now, until_ms, expiry_ms, group };
         rows::write(txn, keys[1].clone(), &delivery, expiry_ms)?;
-        let receipt = Receipt { generation: self.queue.head.generation, sequence, token };
+        let receipt = Receipt { generation: self.queue.meta.generation, sequence, token };
         self.messages.push(Received { receipt, message, delivery });
         Ok(Some(until_ms))
     }
 
     /// How long to postpone a message: for the rest of a timeout that ended early, or while its `target` is suspended.
     fn delay_ms(&self, now_ms: u64, previous: &Delivery, target: Option<&Name>) -> Option<u64> {
-        let remainder_ms = self.conditions.remainder_ms(now_ms, previous.until_ms).filter(|_| previous.has_timeout());
-        remainder_ms.or_else(|| target.filter(|target| !self.conditions.try_target(target)).map(|_| POSTPONE_MS))
+        let remainder_ms = self.environment.remainder_ms(now_ms, previous.until_ms).filter(|_| previous.has_timeout());
+        remainder_ms.or_else(|| target.filter(|target| !self.environment.try_target(target)).map(|_| POSTPONE_MS))
     }
 
     /// Appends a dead letter to `target`. It bypasses deduplication, which could drop the message.

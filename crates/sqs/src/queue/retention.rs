@@ -13,55 +13,55 @@ use super::Queue;
 use crate::error;
 use crate::rows::{self, Delivery, Due, Message, Ranges, Sequence, now_ms};
 
-const RENEWAL_SINCE: Version = Version::new(0, 5);
+const RETENTION_CHANGES_SINCE: Version = Version::new(0, 5);
 pub(super) const STEP_MESSAGES: usize = 256;
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
 impl Queue {
     /// Starts to apply the queue's retention period to its messages. This replaces any such change in progress.
-    pub async fn start_renewal(&mut self, txn: &mut Txn) -> Result<()> {
-        if !txn.has_version(RENEWAL_SINCE).await? {
+    pub async fn start_retention_change(&mut self, txn: &mut Txn) -> Result<()> {
+        if !txn.has_version(RETENTION_CHANGES_SINCE).await? {
             return Ok(());
         }
         // A standard queue is scanned by its due rows, since their keys cannot be derived from the bodies. A consumer
         // can move a due row out of the scan's way, but the message then has a delivery row, so those are scanned next.
         let ranges = match self.name.is_fifo() {
-            true => vec![self.keys.bodies(Sequence(0), self.head.next.0)],
+            true => vec![self.keys.bodies(Sequence(0), self.meta.next.0)],
             false => {
-                let due = self.due_rows(self.head.floor, self.head.ceiling_ms);
-                due.into_iter().chain([self.keys.deliveries(self.head.next)]).collect()
+                let due = self.due_rows(self.meta.floor, self.meta.ceiling_ms);
+                due.into_iter().chain([self.keys.deliveries(self.meta.next)]).collect()
             }
         };
-        if self.renew_ranges(txn, ranges).await? {
+        if self.update_ranges(txn, ranges).await? {
             txn.discard(rows::queue_range(&self.name));
         }
         Ok(())
     }
 
     /// Takes a step and saves the queue, if a retention change is in progress. Returns whether it still is.
-    pub async fn continue_renewal(&mut self, txn: &mut Txn) -> Result<bool> {
-        let Some(ranges) = rows::read::<Ranges>(txn, &self.keys.renewal()).await? else { return Ok(false) };
+    pub async fn continue_retention_change(&mut self, txn: &mut Txn) -> Result<bool> {
+        let Some(ranges) = rows::read::<Ranges>(txn, &self.keys.retention_change()).await? else { return Ok(false) };
         let ranges = ranges.into_iter().map(|(start, end)| Interval::new(start, End::Key(end)).ok());
         let ranges = ranges.collect::<Option<_>>().ok_or_else(error::damaged)?;
-        let continues = self.renew_ranges(txn, ranges).await?;
+        let continues = self.update_ranges(txn, ranges).await?;
         self.save(txn).map(|()| continues)
     }
 
-    async fn renew_ranges(&mut self, txn: &mut Txn, ranges: Vec<Interval>) -> Result<bool> {
+    async fn update_ranges(&mut self, txn: &mut Txn, ranges: Vec<Interval>) -> Result<bool> {
         let mut remaining = Ranges::new();
         for range in ranges {
-            let rest = if remaining.is_empty() { self.renew_page(txn, range).await? } else { Some(range) };
+            let rest = if remaining.is_empty() { self.update_page(txn, range).await? } else { Some(range) };
             remaining.extend(rest.and_then(|rest| Some((rest.start().clone(), rest.end().as_key()?.clone()))));
         }
         match remaining.is_empty() {
-            true => txn.delete(self.keys.renewal())?,
-            false => txn.put(self.keys.renewal(), rows::encode(&remaining), None)?,
+            true => txn.delete(self.keys.retention_change())?,
+            false => txn.put(self.keys.retention_change(), rows::encode(&remaining), None)?,
         }
         Ok(!remaining.is_empty())
     }
 
     /// Updates one page of messages, and returns the rest of `range`. Each key in it must end with a sequence number.
-    async fn renew_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Interval>> {
+    async fn update_page(&mut self, txn: &mut Txn, range: Interval) -> Result<Option<Interval>> {
         let (keys, rest) = txn.key_page(range.clone(), false, STEP_MESSAGES).await?;
         let sequences = sequences(&keys)?;
         self.prefetch(txn, &sequences).await?;
@@ -72,7 +72,7 @@ impl Queue {
             }
             let body = txn.peek(&self.keys.body(sequence)).await?.ok_or_else(error::damaged)?;
             bytes += body.value.len();
-            self.renew(txn, &key, sequence, body).await?;
+            self.update_expiry(txn, &key, sequence, body).await?;
         }
         Ok(rest)
     }
@@ -91,9 +91,9 @@ impl Queue {
 
     /// Rewrites all rows of one message with its new expiry. `found` is the due row's key if the queue is standard and
     /// the message has no delivery.
-    async fn renew(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence, body: Row) -> Result<()> {
+    async fn update_expiry(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence, body: Row) -> Result<()> {
         let (message, old_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
-        let retention_ms = self.head.settings.retention_s * 1000;
+        let retention_ms = self.meta.settings.retention_s * 1000;
         let mut expiry_ms = message.sent_ms + retention_ms;
         if message.source.is_some() && !self.name.is_fifo() {
             // A dead letter's retention period began when it was moved. That time is not stored, so use its old expiry,

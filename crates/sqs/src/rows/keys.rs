@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_adapter::Layout;
 use drover_keys::{End, Interval};
 
-use super::{Due, Generation, Group, Head, Sequence, decode};
+use super::{Due, Generation, Group, QueueMeta, Sequence, decode};
 use crate::name::Name;
 
 /// The terminator of a queue's name in a key. A name has no zero byte, so this makes it equal to its memcomparable
@@ -15,7 +15,7 @@ pub(crate) const MOVING: &[u8] = b"\0\0m";
 /// The highest number that a value can store.
 const MAX_NUMBER: u64 = (1 << super::codec::INTEGER_BITS) - 1;
 
-pub(crate) fn head_key(name: &Name) -> Bytes {
+pub(crate) fn meta_key(name: &Name) -> Bytes {
     [name.as_str().as_bytes(), NAME_END].concat().into()
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn moving_key(name: &Name) -> Bytes {
 
 /// All rows of a queue.
 pub(crate) fn queue_range(name: &Name) -> Interval {
-    Interval::prefix(head_key(name))
+    Interval::prefix(meta_key(name))
 }
 
 /// The queue that a key belongs to.
@@ -91,7 +91,7 @@ impl Keys {
         [&self.0[..], b"a", id.as_bytes()].concat().into()
     }
 
-    pub fn renewal(&self) -> Bytes {
+    pub fn retention_change(&self) -> Bytes {
         [&self.0[..], b"r"].concat().into()
     }
 
@@ -141,12 +141,12 @@ pub(crate) struct Generations;
 
 impl Layout for Generations {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        let head = head_key(&name_of(row)?);
-        let end = head.len() + 1 + size_of::<Generation>();
-        (row.len() >= end && row[head.len()] == b'g').then(|| (head, row.slice(..end)))
+        let meta = meta_key(&name_of(row)?);
+        let end = meta.len() + 1 + size_of::<Generation>();
+        (row.len() >= end && row[meta.len()] == b'g').then(|| (meta, row.slice(..end)))
     }
 
-    fn is_live(&self, prefix: &[u8], head: Bytes) -> bool {
-        decode::<Head>(&head).ok().is_none_or(|head| prefix.ends_with(&head.generation.0))
+    fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
+        decode::<QueueMeta>(&meta).ok().is_none_or(|meta| prefix.ends_with(&meta.generation.0))
     }
 }

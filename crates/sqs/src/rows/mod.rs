@@ -6,8 +6,8 @@
 //! | Key | Value | Expires |
 //! |---|---|---|
 //! | `00 00 m Q` | Empty: the queue may have a running task | never |
-//! | `Q` | [`Head`] | never |
-//! | `Q 00 "receipt" …` | The adapter's receipt of a forwarded request | soon |
+//! | `Q` | [`QueueMeta`] | never |
+//! | `Q 00 "receipt" …` | The adapter's reply record of a forwarded request | soon |
 //! | `Q e` | The attributes that are only reported, in the form of [`Tags`] | never |
 //! | `Q m` | The latest [`Task`]s, newest first | never |
 //! | `Q t` | [`Tags`] | never |
@@ -33,7 +33,7 @@ use drover_adapter::{Row, Txn};
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
 pub(crate) use keys::{
-    Generations, Keys, MOVING, echoed_key, head_key, moving_key, name_of, queue_range, tags_key, tasks_key,
+    Generations, Keys, MOVING, echoed_key, meta_key, moving_key, name_of, queue_range, tags_key, tasks_key,
 };
 pub(crate) use records::*;
 

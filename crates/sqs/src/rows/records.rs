@@ -34,7 +34,8 @@ impl Due {
     }
 }
 
-pub(crate) struct Head {
+/// The value of a queue's metadata row.
+pub(crate) struct QueueMeta {
     pub generation: Generation,
     pub next: Sequence,
     /// A lower bound on the due rows. Scans start here, and so skip the tombstones of received messages.
@@ -45,7 +46,7 @@ pub(crate) struct Head {
     pub modified_ms: u64,
     pub settings: Settings,
 }
-fields!(Head: generation, next, floor, ceiling_ms, created_ms, modified_ms, settings);
+fields!(QueueMeta: generation, next, floor, ceiling_ms, created_ms, modified_ms, settings);
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Settings {

@@ -24,7 +24,7 @@ fn assert_golden<T: Field>(value: T, bytes: &'static [u8]) {
 }
 
 #[test]
-fn a_head_and_its_tags_keep_their_bytes() {
+fn metadata_and_tags_keep_their_bytes() {
     let settings = Settings {
         delay_s: 7,
         retention_s: 8,
@@ -36,7 +36,7 @@ fn a_head_and_its_tags_keep_their_bytes() {
     };
     let (generation, next) = (GENERATION, Sequence(300));
     assert_golden(
-        Head { generation, next, floor: DUE, ceiling_ms: 4, created_ms: 5, modified_ms: 6, settings },
+        QueueMeta { generation, next, floor: DUE, ceiling_ms: 4, created_ms: 5, modified_ms: 6, settings },
         VALUES[0],
     );
     assert_golden::<Tags>(vec![("k".into(), "v".into())], VALUES[1]);
@@ -100,7 +100,7 @@ fn tasks_keep_their_keys_and_bytes() {
 
 #[test]
 fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
-    let (keys, head, prefix) = (Keys::new(&queue(), GENERATION), "q\0\x01", "q\0\x01g12345678");
+    let (keys, meta, prefix) = (Keys::new(&queue(), GENERATION), "q\0\x01", "q\0\x01g12345678");
     for (key, suffix) in [
         (keys.body(Sequence(3)), "b\0\0\0\0\0\0\0\x03"),
         (keys.delivery(Sequence(3)), "s\0\0\0\0\0\0\0\x03"),
@@ -112,9 +112,9 @@ fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
         (keys.returned(*b"0123456789abcdef"), "v0123456789abcdef"),
     ] {
         assert_eq!(key, format!("{prefix}{suffix}"));
-        assert_eq!(Generations.generation(&key), Some((head.into(), prefix.into())));
+        assert_eq!(Generations.generation(&key), Some((meta.into(), prefix.into())));
     }
-    for (key, bytes) in [(head_key(&queue()), head), (tags_key(&queue()), "q\0\x01t")] {
+    for (key, bytes) in [(meta_key(&queue()), meta), (tags_key(&queue()), "q\0\x01t")] {
         assert_eq!((Generations.generation(&key), key), (None, bytes.into()));
     }
     assert!(Generations.is_live(prefix.as_bytes(), VALUES[0].into()));

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use prost::Message;
 
 use super::{Driver, Poll, Run};
-use crate::conditions::Conditions;
+use crate::environment::Environment;
 use crate::operations::{self, Operation, Progress, Step};
 
 #[derive(Clone, PartialEq, Message)]
@@ -45,7 +45,7 @@ struct Output {
 
 /// Whether an operation can be forwarded. Only those on messages can, since they keep no progress between steps and
 /// return no URL.
-pub(super) fn takes(operation: &Operation) -> bool {
+pub(super) fn is_forwardable(operation: &Operation) -> bool {
     let name = operation.name.trim_end_matches("Batch");
     matches!(name, "SendMessage" | "ReceiveMessage" | "DeleteMessage" | "ChangeMessageVisibility")
 }
@@ -93,7 +93,7 @@ fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCom
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
     let (operation, body) = (operations::find(&operation)?, serde_json::from_slice(&body).ok()?);
     let user = (user.clone(), user.caller().permissions().ok()?);
-    let driver = Driver::new(store, user, operation, body, (String::new(), region), Conditions::forwarded()).ok()?;
+    let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::forwarded()).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };
     Some(ForwardedCommand::new(driver.actor.clone(), Forwarded { driver, progress, is_parked }))
 }
@@ -110,7 +110,7 @@ impl Command<Option<Bytes>> for Forwarded {
         Box::pin(async move {
             self.driver.authorize().await.map_err(|_| returned())?;
             let output = match operations::step(txn, &self.driver.request, &self.progress).await {
-                _ if self.driver.request.conditions.has_tried_target() => return Err(returned()),
+                _ if self.driver.request.environment.has_tried_target() => return Err(returned()),
                 Err(_) | Ok(Step::Continue(_)) => return Err(returned()),
                 Ok(Step::Empty { .. }) if self.is_parked => return Ok(None),
                 Ok(Step::Empty { wait_ms, retry_ms }) => Output { reply: None, wait_ms: Some(wait_ms), retry_ms },

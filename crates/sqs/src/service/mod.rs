@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::attributes::TRACE_MEMBER;
-use crate::conditions::{Conditions, Suspended};
+use crate::environment::{Environment, Suspended};
 use crate::name::Name;
 use crate::operations::{self, Actor, Grants, OPERATIONS, Operation, Progress, Step};
 use crate::request::Request;
@@ -89,9 +89,9 @@ impl Driver {
             }
             _ => user.caller().permissions()?,
         };
-        let mut conditions = Conditions::new(Arc::clone(suspended));
-        conditions.echoes_protections = call.echoes_protections;
-        Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), conditions)? })
+        let mut environment = Environment::new(Arc::clone(suspended));
+        environment.echoes_protections = call.echoes_protections;
+        Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), environment)? })
     }
 
     fn new(
@@ -100,7 +100,7 @@ impl Driver {
         operation: &'static Operation,
         body: Map<String, Value>,
         (endpoint, region): (String, String),
-        conditions: Conditions,
+        environment: Environment,
     ) -> Result<Self> {
         let (keyspace, kept) = (store.attachment().id(), Arc::clone(&rights));
         let may_write = Box::new(move |name: &Name| kept.keys.of(keyspace).write.covers(&rows::queue_range(name)));
@@ -109,7 +109,7 @@ impl Driver {
             grants.read.covers(&range) || grants.write.covers(&range)
         });
         let sender = user.caller().name().unwrap_or_default().to_owned();
-        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, conditions };
+        let request = Request { operation, body, endpoint, region, sender, may_list, may_write, environment };
         let queue = (operation.grants != Grants::None).then(|| request.queue()).transpose()?;
         drover_front::trace::key(queue.as_ref().map_or("", Name::as_str).as_bytes());
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
@@ -121,7 +121,7 @@ impl Driver {
         let started = Instant::now();
         let result = self.run_steps(started).await;
         match result.as_ref().err().and_then(Error::cluster) {
-            Some(cause) if self.request.conditions.suspend_target(&self.store) && !cause.is_unknown() => {
+            Some(cause) if self.request.environment.suspend_target(&self.store) && !cause.is_unknown() => {
                 Box::pin(self.run_steps(started)).await
             }
             _ => result,
@@ -175,9 +175,9 @@ impl Driver {
         self.authorize().await?;
         let (reads, writes) = match (&self.queue, self.request.operation.grants) {
             (Some(name), Grants::Write | Grants::Both) => {
-                (operations::delivery_keys(&self.request, name), vec![rows::head_key(name)])
+                (operations::delivery_keys(&self.request, name), vec![rows::meta_key(name)])
             }
-            (name, _) => (name.iter().map(rows::head_key).collect(), Vec::new()),
+            (name, _) => (name.iter().map(rows::meta_key).collect(), Vec::new()),
         };
         Ok(self.store.run_one(&self.actor, Job::new(reads, writes, Run(Arc::clone(self), progress))).await?)
     }
@@ -188,15 +188,15 @@ impl Driver {
         if !self.has_time(until) {
             return Ok(None);
         }
-        let heads = self.queue.iter().map(rows::head_key).collect();
-        let waiting = self.store.wait(&self.actor, heads, after, RECEIVERS, Poll(Arc::clone(self)))?;
+        let meta_keys = self.queue.iter().map(rows::meta_key).collect();
+        let waiting = self.store.wait(&self.actor, meta_keys, after, RECEIVERS, Poll(Arc::clone(self)))?;
         Ok(waiting.until(async { _ = timeout_at(until, self.stopping.cancelled()).await }).await?)
     }
 }
 
 /// Separates cluster errors, which fail the job at once, from SQS's own. Those depend on the rows that were read, so
 /// they become the job's output, which is returned only after the commit.
-fn separate<T>(result: Result<T>) -> drover_adapter::Result<Result<T>> {
+fn lift_cluster_error<T>(result: Result<T>) -> drover_adapter::Result<Result<T>> {
     match result.as_ref().err().and_then(Error::cluster) {
         Some(error) => Err(error.clone()),
         None => Ok(result),
@@ -207,11 +207,11 @@ struct Run(Arc<Driver>, Progress);
 
 impl Command<Result<Step>> for Run {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Step>>> {
-        Box::pin(async move { separate(operations::step(txn, &self.0.request, &self.1).await) })
+        Box::pin(async move { lift_cluster_error(operations::step(txn, &self.0.request, &self.1).await) })
     }
 
     fn forwardable(&self) -> Option<&dyn Forwardable> {
-        forward::takes(self.0.request.operation).then_some(self)
+        forward::is_forwardable(self.0.request.operation).then_some(self)
     }
 
     fn read_output(&self, output: Bytes) -> Option<Result<Step>> {
@@ -230,7 +230,7 @@ impl Command<Option<Result<Step>>> for Poll {
                 Ok(()) => operations::step(txn, &self.0.request, &Progress::Start).await,
                 Err(error) => Err(error),
             };
-            Ok(Some(separate(result)?).filter(|result| !matches!(result, Ok(Step::Empty { .. }))))
+            Ok(Some(lift_cluster_error(result)?).filter(|result| !matches!(result, Ok(Step::Empty { .. }))))
         })
     }
 

@@ -10,10 +10,10 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::separate;
-use crate::conditions::{Conditions, Suspended};
+use super::lift_cluster_error;
+use crate::environment::{Environment, Suspended};
 use crate::name::Name;
-use crate::queue::{Queue, Turn};
+use crate::queue::{NextStep, Queue};
 use crate::rows::{self, MOVING, Token};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -53,23 +53,23 @@ async fn drive(store: &Arc<Store>, steps: &Semaphore, name: Name) -> Name {
     let mut stamp = None;
     loop {
         let (permit, started) = (steps.acquire().await, Instant::now());
-        let turn = step(store, name.clone(), stamp).await.unwrap_or_else(|error| {
+        let next = step(store, name.clone(), stamp).await.unwrap_or_else(|error| {
             tracing::info!(queue = name.as_str(), %error, "a message move task was interrupted, and will continue");
             None
         });
         drop(permit);
-        let (Some(turn), took) = (turn, started.elapsed()) else { return name };
-        stamp = Some(turn.stamp);
+        let (Some(next), took) = (next, started.elapsed()) else { return name };
+        stamp = Some(next.stamp);
         // Keep to the task's rate, and also pause for about as long as the step took, to leave capacity for clients.
-        sleep(Duration::from_millis(turn.wait_ms).saturating_sub(took).max(took.min(MAX_REST))).await;
+        sleep(Duration::from_millis(next.wait_ms).saturating_sub(took).max(took.min(MAX_REST))).await;
     }
 }
 
 /// Runs one step. The job declares no write, so no request queues behind a step whose destination is unavailable.
-async fn step(store: &Arc<Store>, name: Name, stamp: Option<Token>) -> drover_aws::Result<Option<Turn>> {
-    let job = Job::from_fn(vec![rows::head_key(&name), rows::tasks_key(&name)], Vec::new(), move |txn| {
-        let (name, conditions) = (name.clone(), Conditions::new(Suspended::default()));
-        Box::pin(async move { separate(Queue::continue_task(txn, name, stamp, &conditions).await) })
+async fn step(store: &Arc<Store>, name: Name, stamp: Option<Token>) -> drover_aws::Result<Option<NextStep>> {
+    let job = Job::from_fn(vec![rows::meta_key(&name), rows::tasks_key(&name)], Vec::new(), move |txn| {
+        let (name, environment) = (name.clone(), Environment::new(Suspended::default()));
+        Box::pin(async move { lift_cluster_error(Queue::continue_task(txn, name, stamp, &environment).await) })
     });
     store.run_one(&store.attachment().background(), job).await?.output
 }

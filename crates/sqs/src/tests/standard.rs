@@ -38,7 +38,7 @@ fn a_stale_receipt_does_not_change_a_later_delivery() {
         assert_refused(q.change(latest, 43_000), "beyond the limit");
         q.delete(latest).unwrap();
         q.delete(latest).unwrap();
-        assert_eq!(q.sqs.rows(Interval::all()).len(), 1, "only the head is left");
+        assert_eq!(q.sqs.rows(Interval::all()).len(), 1, "only the metadata row is left");
     }
 }
 

@@ -75,7 +75,7 @@ impl View for Queues {
         call(async move {
             let name = valid_name(&name)?;
             past(snapshot).check(&[rows::queue_range(&name)], &[]).await?;
-            Ok(rows::head_key(&name))
+            Ok(rows::meta_key(&name))
         })
     }
 
@@ -115,7 +115,7 @@ fn describe(queue: &Queue, depth: &Depth) -> Object {
     attributes.extend((!depth.is_exact).then(|| attribute("estimated", true)));
     attributes.extend(depth.age_ms.map(|ms| attribute("oldest_age_seconds", ms / 1000)));
     attributes
-        .extend(queue.head.settings.dead_letter_queue().map(|name| attribute("dead_letter_queue", name.as_str())));
+        .extend(queue.meta.settings.dead_letter_queue().map(|name| attribute("dead_letter_queue", name.as_str())));
     let (name, length) = (queue.name.as_str().to_owned().into(), depth.is_exact.then(|| depth.total()));
     Object { name, kind: "queue".into(), length, attributes, ..Object::default() }
 }

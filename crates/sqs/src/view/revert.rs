@@ -41,7 +41,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
         Err(error) if error.cluster().is_some_and(|error| error.reason == Reason::SnapshotTooOld) => None,
         found => found?,
     };
-    let is_intact = revert.is_in_place() && at_cutoff == Some(queue.head.generation);
+    let is_intact = revert.is_in_place() && at_cutoff == Some(queue.meta.generation);
     if revert.is_in_place() && !is_intact {
         later.at = before_purge(revert, &queue).await?;
     }
@@ -53,16 +53,16 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     .await?;
     messages.retain(|_, [_, later]| !is_intact || later.is_none());
 
-    let (head, is_first) = (rows::head_key(&target), position.start.is_empty());
+    let (meta, is_first) = (rows::meta_key(&target), position.start.is_empty());
     let batch = Batch { revert: revert.clone(), old: queue, target, at_cutoff, messages, is_first, next };
     let store = Store::new(revert.target.attachment.clone());
-    let (reports, next) = store.run_one(&revert.target.session, Job::new(Vec::new(), vec![head], batch)).await?.output;
+    let (reports, next) = store.run_one(&revert.target.session, Job::new(Vec::new(), vec![meta], batch)).await?.output;
     Ok((reports, position.cursor(next)))
 }
 
 async fn generation(keyspace: &Snapshot, at: Timestamp, name: &Name) -> Result<Option<Generation>> {
     let mut txn = Txn::past(&keyspace.attachment, &keyspace.session, at);
-    Ok(Queue::find(&mut txn, name.clone()).await?.map(|queue| queue.head.generation))
+    Ok(Queue::find(&mut txn, name.clone()).await?.map(|queue| queue.meta.generation))
 }
 
 /// The last timestamp before the queue was purged or deleted. A generation is never reused, so a binary search over
@@ -71,7 +71,7 @@ async fn before_purge(revert: &Revert, old: &Queue) -> Result<Timestamp> {
     let (mut live, mut dead) = (revert.old.at.raw(), revert.target.at.raw());
     while live + 1 < dead {
         let middle = live.midpoint(dead);
-        match generation(&revert.old, Timestamp::from_raw(middle), &old.name).await? == Some(old.head.generation) {
+        match generation(&revert.old, Timestamp::from_raw(middle), &old.name).await? == Some(old.meta.generation) {
             true => live = middle,
             false => dead = middle,
         }
@@ -101,7 +101,7 @@ impl Command<Page<RevertedObject>> for Batch {
                 Some(queue) if queue.name.is_fifo() != self.old.name.is_fifo() => {
                     (RevertOutcome::Lost, "only one of the two queues is a FIFO queue; choose one of the same type")
                 }
-                Some(queue) if self.at_cutoff.is_some_and(|earlier| earlier != queue.head.generation) => {
+                Some(queue) if self.at_cutoff.is_some_and(|earlier| earlier != queue.meta.generation) => {
                     (RevertOutcome::Newer, "the queue was purged or deleted after the cutoff")
                 }
                 Some(queue) => return self.write(txn, queue).await,
@@ -113,9 +113,9 @@ impl Command<Page<RevertedObject>> for Batch {
 
 impl Batch {
     async fn write(&self, txn: &mut Txn, mut queue: Queue) -> Result<Page<RevertedObject>> {
-        let (is_copy, is_unpurged) = (self.revert.rename.is_some(), queue.head.generation == self.old.head.generation);
+        let (is_copy, is_unpurged) = (self.revert.rename.is_some(), queue.meta.generation == self.old.meta.generation);
         let (mut reports, mut messages, mut keys, mut groups) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        if self.is_first && !is_copy && queue.head.settings != self.old.head.settings {
+        if self.is_first && !is_copy && queue.meta.settings != self.old.meta.settings {
             let note = "the queue had other attributes, which a revert does not change; use SetQueueAttributes";
             reports.push(report(&self.old, RevertOutcome::Lost, note));
         }
@@ -140,13 +140,13 @@ impl Batch {
                 (RevertOutcome::Lost, CONSUMED)
             } else if old_expiry_ms <= now_ms(txn) {
                 (RevertOutcome::Lost, "the message's retention period has ended")
-            } else if message.bytes() as u64 > queue.head.settings.max_message_bytes {
+            } else if message.bytes() as u64 > queue.meta.settings.max_message_bytes {
                 (RevertOutcome::Lost, "the message is too large for the queue; raise its MaximumMessageSize")
             } else {
                 (RevertOutcome::Created, "")
             };
             if self.revert.writes(outcome) {
-                let expiry_ms = old_expiry_ms.min(now_ms(txn) + queue.head.settings.retention_s * 1000);
+                let expiry_ms = old_expiry_ms.min(now_ms(txn) + queue.meta.settings.retention_s * 1000);
                 queue.append_until(txn, &message, 0, expiry_ms).await?;
                 rows::write(txn, queue.keys.returned(message.id), &true, old_expiry_ms)?;
                 queue.save(txn)?;

@@ -15,7 +15,7 @@ use drover_kv::Reason;
 use drover_objects::{self as objects, Object, ObjectEntry, PAGE_BYTES, Page, Revert, RevertedObject, Snapshot};
 use futures::future::{BoxFuture, TryFutureExt, ready};
 
-use super::scan::{Found, Scan, Values};
+use super::scan::{Scan, ScannedRow, Values};
 use crate::{Call, Error, Result, Store};
 
 type Reply<'a, T> = BoxFuture<'a, objects::Result<T>>;
@@ -46,7 +46,7 @@ impl objects::View for Keys {
         reply(async move {
             let (call, key) = (call(snapshot)?, stored_key(&name));
             let Some(version) = call.at(snapshot.at).get(key.clone()).await? else { return Ok(None) };
-            let found = Found::from(call.store.key_value(&key, version)?);
+            let found = ScannedRow::from(call.store.key_value(&key, version)?);
             let start = cursor.map_or(Some(0), |offset| str::from_utf8(&offset).ok()?.parse::<usize>().ok());
             let start = start.filter(|start| *start <= found.kv.value.len()).ok_or_else(objects::bad_cursor)?;
             let end = found.kv.value.len().min(start + PAGE_BYTES);
@@ -77,7 +77,7 @@ fn call(snapshot: &Snapshot) -> Result<Call> {
 }
 
 /// Reads the first page of `rows`. Also returns the stored key at which the next page starts.
-async fn page(snapshot: &Snapshot, rows: &Interval, values: Values, limit: usize) -> Result<Page<Found>> {
+async fn page(snapshot: &Snapshot, rows: &Interval, values: Values, limit: usize) -> Result<Page<ScannedRow>> {
     let call = call(snapshot)?;
     let mut scan =
         Scan::new(call.at(snapshot.at), rows, values).limited(false, limit as u64).with_page_bytes(PAGE_BYTES);
@@ -85,7 +85,7 @@ async fn page(snapshot: &Snapshot, rows: &Interval, values: Values, limit: usize
     Ok((found, scan.page_end.filter(|end| rows.contains(end))))
 }
 
-fn describe(Found { kv, unread_bytes }: &Found) -> Object {
+fn describe(ScannedRow { kv, unread_bytes }: &ScannedRow) -> Object {
     let numbers = [("create_revision", kv.create_revision), ("mod_revision", kv.mod_revision), ("version", kv.version)];
     // In hexadecimal, as etcdctl takes it.
     let lease = (kv.lease != 0).then(|| objects::attribute("lease", format!("{:x}", kv.lease)));

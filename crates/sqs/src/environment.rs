@@ -21,7 +21,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 
 /// The node-local state for one request.
-pub(crate) struct Conditions {
+pub(crate) struct Environment {
     pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The setting `aws.echo_protections`.
     pub echoes_protections: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Conditions {
     tried: Mutex<Option<Name>>,
 }
 
-impl Conditions {
+impl Environment {
     pub fn new(suspended: Suspended) -> Self {
         let wall_ms = Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         Self { wall_ms, echoes_protections: false, suspended: Some(suspended), tried: Mutex::default() }
@@ -81,7 +81,7 @@ impl Conditions {
 async fn resume(store: Arc<Store>, suspended: Weak<Mutex<Vec<Name>>>, target: Name) {
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;
-        let responds = store.get(&store.attachment().background(), rows::head_key(&target)).await.is_ok();
+        let responds = store.get(&store.attachment().background(), rows::meta_key(&target)).await.is_ok();
         let Some(suspended) = suspended.upgrade() else { return };
         if responds {
             return suspended.lock().retain(|name| *name != target);

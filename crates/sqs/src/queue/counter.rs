@@ -27,7 +27,7 @@ enum Kind {
 
 /// A count in progress. It is exact if it takes one step, or if the queue does not change and nothing is estimated.
 #[derive(Clone)]
-pub(crate) struct Census {
+pub(crate) struct MessageCounter {
     keys: Keys,
     at_ms: u64,
     /// The unread ranges. They are read round-robin, so that the messages in flight are counted even behind a long
@@ -67,13 +67,13 @@ impl Depth {
 impl Queue {
     /// Measures the queue with a bounded number of reads.
     pub async fn depth(&self, txn: &mut Txn) -> Result<Depth> {
-        let mut census = Census::new(txn, self);
-        let exact = census.step(txn).await?;
-        let (is_exact, first) = (exact.is_some(), census.first);
-        let counts = exact.unwrap_or_else(|| census.estimate());
+        let mut counter = MessageCounter::new(txn, self);
+        let exact = counter.step(txn).await?;
+        let (is_exact, first) = (exact.is_some(), counter.first);
+        let counts = exact.unwrap_or_else(|| counter.estimate());
         let mut age_ms = is_exact.then_some(0);
-        if first < self.head.next {
-            let (bodies, _) = txn.page(self.keys.bodies(first, self.head.next.0 - first.0), false, 1).await?;
+        if first < self.meta.next {
+            let (bodies, _) = txn.page(self.keys.bodies(first, self.meta.next.0 - first.0), false, 1).await?;
             let oldest = bodies.first().map(|(_, row)| rows::decode::<Message>(&row.value)).transpose()?;
             age_ms = oldest.map(|message| now_ms(txn).saturating_sub(message.sent_ms));
         }
@@ -81,12 +81,12 @@ impl Queue {
     }
 }
 
-impl Census {
+impl MessageCounter {
     pub fn new(txn: &Txn, queue: &Queue) -> Self {
-        let (at_ms, next) = (now_ms(txn), queue.head.next);
+        let (at_ms, next) = (now_ms(txn), queue.meta.next);
         let kinds = if queue.name.is_fifo() { [Kind::Groups; 2] } else { [Kind::Backlog, Kind::Hidden] };
         let ranges =
-            [queue.due_rows(queue.head.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.head.ceiling_ms)];
+            [queue.due_rows(queue.meta.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.meta.ceiling_ms)];
         let ranges = kinds.into_iter().zip(ranges).filter_map(|(kind, range)| Some((kind, range?))).collect();
         Self {
             keys: queue.keys.clone(),

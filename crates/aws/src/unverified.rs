@@ -13,8 +13,9 @@ use crate::body::MAX_BODY_BYTES;
 
 const TOTAL_BYTES: usize = 2 * MAX_BODY_BYTES;
 
+/// The buffer that all unverified bodies of a port share.
 #[derive(Default)]
-pub(crate) struct Strangers(Mutex<Bodies>);
+pub(crate) struct UnverifiedBodies(Mutex<Bodies>);
 
 #[derive(Default)]
 struct Bodies {
@@ -24,14 +25,14 @@ struct Bodies {
     bytes: usize,
 }
 
-impl Strangers {
+impl UnverifiedBodies {
     /// Starts a body of at most `max_bytes`.
-    pub fn start(&self, max_bytes: usize) -> Unverified<'_> {
+    pub fn start(&self, max_bytes: usize) -> UnverifiedBody<'_> {
         let mut bodies = self.lock();
         bodies.last_id += 1;
         let id = bodies.last_id;
         bodies.by_age.insert(id, Vec::new());
-        Unverified { strangers: self, id, max_bytes }
+        UnverifiedBody { unverified: self, id, max_bytes }
     }
 
     fn lock(&self) -> MutexGuard<'_, Bodies> {
@@ -40,15 +41,15 @@ impl Strangers {
 }
 
 /// A handle to one buffered body, which may be evicted at any time.
-pub(crate) struct Unverified<'a> {
-    strangers: &'a Strangers,
+pub(crate) struct UnverifiedBody<'a> {
+    unverified: &'a UnverifiedBodies,
     id: u64,
     max_bytes: usize,
 }
 
-impl Unverified<'_> {
+impl UnverifiedBody<'_> {
     pub fn append(&self, part: &[u8]) {
-        let bodies = &mut *self.strangers.lock();
+        let bodies = &mut *self.unverified.lock();
         let Some(text) = bodies.by_age.get_mut(&self.id) else { return };
         let (before, capacity) = (text.capacity(), (text.len() + part.len()).next_power_of_two().min(self.max_bytes));
         text.reserve_exact(capacity.saturating_sub(text.len()));
@@ -62,17 +63,17 @@ impl Unverified<'_> {
     }
 
     pub fn kept_bytes(&self) -> usize {
-        self.strangers.lock().by_age.get(&self.id).map_or(0, Vec::len)
+        self.unverified.lock().by_age.get(&self.id).map_or(0, Vec::len)
     }
 
     /// Returns `None` if the body was discarded.
     pub fn take(&self) -> Option<Vec<u8>> {
-        let mut bodies = self.strangers.lock();
+        let mut bodies = self.unverified.lock();
         bodies.by_age.remove(&self.id).inspect(|text| bodies.bytes -= text.capacity())
     }
 }
 
-impl Drop for Unverified<'_> {
+impl Drop for UnverifiedBody<'_> {
     fn drop(&mut self) {
         self.take();
     }
@@ -84,15 +85,15 @@ mod tests {
 
     #[test]
     fn only_bytes_that_arrive_displace_a_body_and_the_oldest_goes_first() {
-        let strangers = Strangers::default();
-        let bodies = [(); 4].map(|()| strangers.start(MAX_BODY_BYTES));
+        let unverified = UnverifiedBodies::default();
+        let bodies = [(); 4].map(|()| unverified.start(MAX_BODY_BYTES));
         bodies.iter().for_each(|body| body.append(b"{"));
         bodies[0].append(&vec![0; MAX_BODY_BYTES - 1]);
-        assert_eq!(bodies.each_ref().map(Unverified::kept_bytes), [MAX_BODY_BYTES, 1, 1, 1]);
+        assert_eq!(bodies.each_ref().map(UnverifiedBody::kept_bytes), [MAX_BODY_BYTES, 1, 1, 1]);
         bodies[2].append(&vec![0; MAX_BODY_BYTES - 1]);
         bodies[..2].iter().for_each(|body| body.append(b"}"));
         assert_eq!([bodies[0].take(), bodies[1].take()], [None, Some(b"{}".to_vec())]);
         drop(bodies);
-        assert_eq!(strangers.lock().bytes, 0);
+        assert_eq!(unverified.lock().bytes, 0);
     }
 }

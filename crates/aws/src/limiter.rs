@@ -15,12 +15,12 @@ const LARGE_BYTES: usize = 256 << 10;
 /// The semaphore's capacity. It represents half of the memory for large requests.
 const SHARES: usize = 1024;
 
-pub(crate) struct Turns {
+pub(crate) struct LargeBodyLimiter {
     shares: Semaphore,
     timeout: Duration,
 }
 
-impl Turns {
+impl LargeBodyLimiter {
     pub fn new(timeout: Duration) -> Self {
         Self { shares: Semaphore::new(SHARES), timeout }
     }
@@ -31,11 +31,11 @@ impl Turns {
             return Ok(None);
         }
         let shares = (2 * bytes).div_ceil(memory.request_capacity() / 2 / SHARES).min(SHARES);
-        let turn = timeout(self.timeout, self.shares.acquire_many(shares as u32)).await.map_err(|_| {
+        let permit = timeout(self.timeout, self.shares.acquire_many(shares as u32)).await.map_err(|_| {
             let message = "other large requests take this node's memory (limits.inflight_bytes); nothing was changed, try \
                            again later";
             Error::definite(Reason::Overloaded, message)
         })?;
-        Ok(Some(turn.expect("the semaphore is never closed")))
+        Ok(Some(permit.expect("the semaphore is never closed")))
     }
 }
