@@ -653,7 +653,7 @@ mod tests {
         Guard::SignatureVerified,
         Guard::RevertKeepsNewerObject,
         Guard::IncompleteEntriesWait,
-        Guard::OwnWritesByReceipt,
+        Guard::OwnWritesByMarker,
         Guard::TxnSpansResolved,
         Guard::FailedJobRolledBack,
         Guard::JobWritesAuthorized,

@@ -56,6 +56,14 @@ pub struct Read {
     /// If set, every version above this timestamp. Otherwise the live rows.
     pub since: Option<Timestamp>,
     pub after: Option<Cursor>,
+    /// With `since`, also the hidden markers of reverts.
+    pub(crate) with_markers: bool,
+}
+
+impl Read {
+    pub(crate) fn new(interval: Interval, at: Timestamp, since: Option<Timestamp>) -> Self {
+        Self { interval, at, since, after: None, with_markers: false }
+    }
 }
 
 /// A step in the restore of a served keyspace. Each is safe to repeat.
@@ -116,6 +124,10 @@ pub trait Cluster: Send + Sync {
     /// The cluster version, or `None` if the cluster does not tell it to this caller. That is the default.
     async fn version(&self) -> Result<Option<Version>, Error> {
         Ok(None)
+    }
+    /// Whether a revert may write hidden markers. Needs only read access to `range`. The default is that it may not.
+    async fn hides_revert_markers(&self, _range: &Interval) -> Result<bool, Error> {
+        Ok(false)
     }
     /// One row for each key, without a value if the key is absent. The default refuses.
     async fn get(&self, _keys: &[Bytes], _at: Timestamp) -> Result<Vec<Row>, Error> {
@@ -274,9 +286,13 @@ impl Cluster for Connection {
         retry!(self.client.release_hold(name, &self.actor)).map(drop)
     }
 
-    fn read(&self, Read { interval, at, since, after }: Read) -> BoxStream<'static, Result<Vec<Row>, Error>> {
+    fn read(
+        &self,
+        Read { interval, at, since, after, with_markers }: Read,
+    ) -> BoxStream<'static, Result<Vec<Row>, Error>> {
         if let Some(since) = since {
             let mut query = ChangesQuery::new(interval, since, at).page(0, PAGE_BYTES);
+            query.with_revert_markers = with_markers;
             if let Some(after) = after {
                 query = query.resume(ChangesCursor::new(after.key, after.commit_ts));
             }
@@ -311,6 +327,14 @@ impl Cluster for Connection {
         let transaction = self.client.begin_at(snapshot);
         transaction.add_read_range(between(&first.key, &last.key));
         commit(transaction, rows).await
+    }
+
+    async fn hides_revert_markers(&self, range: &Interval) -> Result<bool, Error> {
+        let now = self.now().await?;
+        let mut query = ChangesQuery::new(range.clone(), now, now);
+        query.with_revert_markers = true;
+        let mut changes = self.client.changes(query);
+        Ok(retry!(changes.next_page())?.is_some_and(|page| page.hides_revert_markers))
     }
 
     async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error> {

@@ -41,11 +41,11 @@ mod format;
 #[doc(hidden)]
 pub mod fuzzing;
 mod location;
+mod markers;
 mod patch;
 mod plan;
 mod progress;
 mod prune;
-mod receipts;
 mod repair;
 mod repository;
 mod restore;

@@ -3,7 +3,7 @@
 //! An attempt takes a snapshot, leaves out the keys with a version between the cutoff and that snapshot, and commits the
 //! rest with those keys as its read set. So each write is the key's first after the cutoff: it overwrites no other
 //! client's, and an attempt is safe to repeat, in any process and however late. An undo writes only the second,
-//! and only after a first that the job's [`Receipts`] show to be its own.
+//! and only after a first that the job's [`Markers`] show to be its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,20 +12,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Error, Interval, Reason, Timestamp};
+use drover_kv::revert_marker::Form;
 use futures::TryStreamExt;
 
 use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::format::block::between;
+use crate::markers::Markers;
 use crate::plan::batch::BATCH_BYTES;
 use crate::plan::patch::{Edit, Later, Rules};
-use crate::receipts::Receipts;
 use crate::{Cluster, Read, Row, Tally};
 
 pub struct Patcher {
     pub cluster: Arc<dyn Cluster>,
     pub rules: Rules,
     /// A restore needs none, because it cannot be undone.
-    pub receipts: Option<Receipts>,
+    pub markers: Option<Markers>,
     pub dry_run: bool,
 }
 
@@ -97,31 +98,38 @@ impl Patcher {
 
     async fn attempt(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
         let Some((first, last)) = writes.first().zip(writes.last()) else { return Ok(Tally::default()) };
-        let receipts = self.receipts.iter().flat_map(|job| writes.iter().map(|edit| job.of(&edit.wanted.key)));
-        let mut missing: BTreeMap<Bytes, usize> = receipts.zip(0..).collect();
+        let mut expected = BTreeMap::new();
+        if let Some(markers) = &self.markers {
+            for (index, edit) in writes.iter().enumerate() {
+                expected.extend(Form::ALL.map(|form| (markers.of(&edit.wanted.key, form), index)));
+            }
+        }
         let keys = between(&first.wanted.key, &last.wanted.key);
-        let interval = missing.keys().fold(keys, |all, receipt| all.hull(&Interval::point(receipt.clone())));
-        let snapshot = self.cluster.now().await?;
-        let mut pages = self.cluster.read(Read { interval, at: snapshot, since: Some(self.rules.cutoff), after: None });
+        let interval = expected.keys().fold(keys, |all, marker| all.hull(&Interval::point(marker.clone())));
+        let (snapshot, with_markers) = (self.cluster.now().await?, self.markers.is_some());
+        let mut pages =
+            self.cluster.read(Read { with_markers, ..Read::new(interval, snapshot, Some(self.rules.cutoff)) });
         let mut later = vec![Later::default(); writes.len()];
         while let Some(page) = pages.try_next().await? {
             for version in page {
                 if let Ok(index) = writes.binary_search_by(|edit| edit.wanted.key.cmp(&version.key)) {
                     self.rules.observe(&writes[index], &mut later[index], &version);
-                } else if let Some((index, receipts)) = missing.remove(&version.key).zip(self.receipts.as_ref()) {
-                    later[index].receipt = Some(version.commit_ts);
-                    receipts.any_found.store(true, Relaxed);
+                } else if let Some((&index, markers)) = expected.get(&version.key).zip(self.markers.as_ref()) {
+                    // Runs with different forms may each mark a key. Only the first can have written it.
+                    later[index].marker = later[index].marker.into_iter().chain([version.commit_ts]).min();
+                    markers.any_found.store(true, Relaxed);
                 }
             }
         }
         let (mut tally, mut rows) = (Tally::default(), Vec::new());
         for (edit, later) in writes.iter().zip(later) {
-            let (outcome, is_due) = self.rules.decide(edit, later, self.receipts.is_some());
+            let (outcome, is_due) = self.rules.decide(edit, later, with_markers);
             tally.add(outcome, &edit.wanted.key);
             rows.extend(is_due.then(|| self.rules.row(edit).clone()));
-        }
-        if !self.rules.undo {
-            rows.extend(missing.into_keys().map(|key| Row { key, commit_ts: snapshot, value: None, expire_at: None }));
+            if let (Some(markers @ Markers { form: Some(form), .. }), None) = (&self.markers, later.marker) {
+                let key = markers.of(&edit.wanted.key, *form);
+                rows.push(Row { key, commit_ts: snapshot, value: None, expire_at: None });
+            }
         }
         if !self.dry_run && !rows.is_empty() {
             self.cluster.replace(snapshot, &rows).await?;

@@ -5,16 +5,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, Timestamp};
-use drover_kv::receipt::is_receipt;
+use drover_kv::revert_marker::RevertMarker;
 use futures::TryStreamExt;
 use tokio::task::JoinSet;
 
 use crate::error::refuse;
+use crate::markers::Markers;
 use crate::patch::{Patcher, get_some};
 use crate::plan::patch::Rules;
 use crate::plan::restore::dated;
 use crate::plan::revert::check_existed;
-use crate::receipts::Receipts;
 use crate::{Cluster, Connection, Existing, Outcome, Progress, Read, Result, Tally};
 
 const BATCH_KEYS: usize = 1_024;
@@ -94,7 +94,7 @@ impl Revert {
     }
 
     async fn had_keys(&self) -> Result<bool> {
-        let mut pages = self.cluster.read(Read { interval: self.range.clone(), at: self.to, since: None, after: None });
+        let mut pages = self.cluster.read(Read::new(self.range.clone(), self.to, None));
         while let Some(page) = pages.try_next().await? {
             if !page.is_empty() {
                 return Ok(true);
@@ -128,15 +128,18 @@ impl Revert {
             );
         }
         let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
-        let read = Read { interval: self.range.clone(), at: self.until, since: Some(self.to), after: None };
-        let receipts = Some(Receipts::new(began, self.refused.clone()));
-        let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, receipts, dry_run });
+        let read = Read::new(self.range.clone(), self.until, Some(self.to));
+        let mut markers = Markers::new(began, self.refused.clone());
+        if !dry_run && !self.undo {
+            markers.form = Some(markers.choose_form(&*self.cluster, &self.range).await?);
+        }
+        let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, markers: Some(markers), dry_run });
         let (mut pages, mut last) = (self.cluster.read(read), None);
         let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
         // A page ends with its route, so most batches commit in one group.
         while let Some(page) = pages.try_next().await? {
             let mut keys: Vec<_> = page.into_iter().map(|row| row.key).collect();
-            keys.retain(|key| !is_receipt(key) && last.replace(key.clone()).as_ref() != Some(key));
+            keys.retain(|key| RevertMarker::parse(key).is_none() && last.replace(key.clone()).as_ref() != Some(key));
             for keys in keys.chunks(BATCH_KEYS) {
                 if tasks.len() == PARALLEL {
                     tally.merge(tasks.join_next().await.expect("there are tasks")??);
@@ -147,7 +150,7 @@ impl Revert {
         while let Some(done) = tasks.join_next().await {
             tally.merge(done??);
         }
-        let is_recorded = patcher.receipts.as_ref().is_some_and(|receipts| receipts.any_found.load(Relaxed));
+        let is_recorded = patcher.markers.as_ref().is_some_and(|markers| markers.any_found.load(Relaxed));
         if self.undo && !is_recorded && tally.written() == 0 && tally.count(Outcome::Newer) > 0 {
             refuse!(
                 "keys of this range were written after --until, but none has a record of revert {began}; nothing was \

@@ -50,6 +50,7 @@ mod reads;
 mod registry;
 mod released;
 mod retry;
+mod revert_markers;
 mod route_cache;
 mod routing;
 mod scan;

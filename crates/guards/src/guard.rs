@@ -761,7 +761,7 @@ guards! {
     RevertKeepsNewerObject:
         "drover-e2e::e2e" "redis::revert::a_flush_is_undone_from_history_and_from_a_backup_while_a_client_writes";
     /// H76: an undo would take back a client's write, and miss one of the revert's own.
-    OwnWritesByReceipt:
+    OwnWritesByMarker:
         "drover-backup" "tests::revert::an_undo_keeps_a_clients_write_that_equals_the_planned_one",
         "drover-backup" "tests::revert::an_undo_takes_back_a_value_that_expired_before_the_revert_wrote_it";
 

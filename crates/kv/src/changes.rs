@@ -20,12 +20,14 @@ pub struct ChangesQuery {
     pub cursor: Option<ChangesCursor>,
     /// Per-page limits. Bytes are counted by [`Change::page_bytes`].
     pub limits: ScanLimits,
+    /// Also lists the hidden tombstones by which a revert knows its own writes. Only a revert needs them.
+    pub with_revert_markers: bool,
 }
 
 impl ChangesQuery {
     /// Selects the versions in `interval` that were committed in `(after, through]`.
     pub fn new(interval: Interval, after: Timestamp, through: Timestamp) -> Self {
-        Self { interval, after, through, cursor: None, limits: ScanLimits::default() }
+        Self { interval, after, through, cursor: None, limits: ScanLimits::default(), with_revert_markers: false }
     }
 
     /// Skips everything up to and including `cursor`.
@@ -102,4 +104,6 @@ pub struct ChangesPage {
     pub changes: Vec<Change>,
     /// Where the next page starts, or `None` on the last page.
     pub cursor: Option<ChangesCursor>,
+    /// Whether the cluster version allows hidden revert markers. Set only for [`ChangesQuery::with_revert_markers`].
+    pub hides_revert_markers: bool,
 }

@@ -21,10 +21,10 @@ mod limits;
 pub mod named_key;
 mod outcome;
 mod read;
-#[doc(hidden)]
-pub mod receipt;
 mod released;
 mod reservation;
+#[doc(hidden)]
+pub mod revert_marker;
 mod txn;
 #[doc(hidden)]
 pub mod watch;

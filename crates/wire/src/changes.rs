@@ -19,6 +19,7 @@ pub fn encode_changes_query(query: &ChangesQuery) -> v1::ChangesRequest {
         limit_bytes: query.limits.bytes,
         timeout_ms: 0,
         keyspace_id: 0,
+        with_revert_markers: query.with_revert_markers,
     }
 }
 
@@ -30,6 +31,7 @@ pub(crate) fn decode_changes_query(request: v1::ChangesRequest) -> Result<Change
     }
     let mut query = ChangesQuery::new(decode_key_range(request.range)?, after, through);
     query.cursor = request.cursor.map(decode_cursor);
+    query.with_revert_markers = request.with_revert_markers;
     Ok(query.page(request.limit_rows, request.limit_bytes))
 }
 
@@ -51,7 +53,11 @@ pub fn encode_changes_page(page: ChangesPage) -> v1::ChangesResponse {
         value,
         expire_at: raw_ts(expire_at),
     });
-    v1::ChangesResponse { changes: changes.collect(), cursor: page.cursor.map(encode_cursor) }
+    v1::ChangesResponse {
+        changes: changes.collect(),
+        cursor: page.cursor.map(encode_cursor),
+        hides_revert_markers: page.hides_revert_markers,
+    }
 }
 
 /// Decodes a page.
@@ -61,6 +67,7 @@ pub fn decode_changes_page(response: v1::ChangesResponse) -> ChangesPage {
         Change::new(key, Timestamp::from_raw(commit_ts), value, optional_ts(expire_at))
     }));
     page.cursor = response.cursor.map(decode_cursor);
+    page.hides_revert_markers = response.hides_revert_markers;
     page
 }
 

@@ -257,7 +257,7 @@ impl Runner {
         let spans: Vec<_> = spans.into_iter().map(|(of, keys)| (of.map(|of| of.name.clone()), keys)).collect();
         let copies = stream::iter((0..).zip(spans)).map(|(span, (name, interval))| async move {
             let runner = self.in_keyspace(name.as_deref()).await?;
-            runner.copy_span(&job.id, span, Read { interval, at: job.at, since, after: None }, stored).await
+            runner.copy_span(&job.id, span, Read::new(interval, job.at, since), stored).await
         });
         let mut parts = copies.buffer_unordered(self.parallel.unwrap_or(DEFAULT_PARALLEL)).try_concat().await?;
         parts.sort_by_key(|part| (part.span, part.number));

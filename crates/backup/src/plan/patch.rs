@@ -105,7 +105,7 @@ pub struct Later {
     /// When the oldest committed.
     oldest: Timestamp,
     /// When the job wrote or skipped the key.
-    pub receipt: Option<Timestamp>,
+    pub marker: Option<Timestamp>,
 }
 
 impl Rules {
@@ -136,11 +136,11 @@ impl Rules {
         later.versions += 1;
     }
 
-    /// The final outcome, and whether the key remains to be written. For a job without receipts, the planned state
+    /// The final outcome, and whether the key remains to be written. For a job without markers, the planned state
     /// counts as its own write, which is good enough for a tally.
-    pub fn decide(&self, edit: &Edit<'_>, later: Later, has_receipts: bool) -> (Outcome, bool) {
-        let is_own = match has_receipts && guards::on(Guard::OwnWritesByReceipt) {
-            true => later.receipt == Some(later.oldest),
+    pub fn decide(&self, edit: &Edit<'_>, later: Later, has_markers: bool) -> (Outcome, bool) {
+        let is_own = match has_markers && guards::on(Guard::OwnWritesByMarker) {
+            true => later.marker == Some(later.oldest),
             false => later.is_planned,
         };
         match (self.undo, later) {

@@ -89,7 +89,7 @@ impl Runner {
         let patcher = in_place.map(|how| Patcher {
             cluster: runner.cluster.clone(),
             rules: Rules { existing: how.existing, cutoff: how.began, began: how.began, undo: false },
-            receipts: None,
+            markers: None,
             dry_run: self.is_dry_run,
         });
         Ok(Target { runner, id: job.id.clone(), patcher, snapshot: Arc::clone(snapshot) })

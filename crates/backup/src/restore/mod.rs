@@ -229,7 +229,7 @@ impl Runner {
     async fn first_row(&self, keyspace: Option<&str>, target: &Interval) -> Result<Option<Row>> {
         let at = self.cluster.now().await?;
         let cluster = self.in_keyspace(keyspace).await?.cluster;
-        let mut pages = cluster.read(Read { interval: target.clone(), at, since: None, after: None });
+        let mut pages = cluster.read(Read::new(target.clone(), at, None));
         while let Some(page) = pages.try_next().await? {
             if let Some(row) = page.into_iter().next() {
                 return Ok(Some(row));

@@ -211,8 +211,7 @@ impl Target {
     /// The live rows that the target lacks. Fails if it has any row that does not belong there.
     async fn missing(&self, at: Timestamp, batch: &Batch) -> Result<Vec<Row>> {
         let mut is_missing: Vec<_> = batch.rows.iter().map(|row| row.is_live_at(at)).collect();
-        let mut pages =
-            self.runner.cluster.read(Read { interval: batch.interval.clone(), at, since: None, after: None });
+        let mut pages = self.runner.cluster.read(Read::new(batch.interval.clone(), at, None));
         while let Some(page) = pages.try_next().await? {
             for found in page {
                 let Some(index) = batch.position(&found) else {

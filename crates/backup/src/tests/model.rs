@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{Error, GroupId, Interval, Reason, Timestamp};
+use drover_kv::revert_marker::{Form, RevertMarker};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -271,6 +272,10 @@ impl Cluster for Model {
         self.call(|data| data.keyspaces.clone()).await
     }
 
+    async fn hides_revert_markers(&self, _: &Interval) -> Result<bool, Error> {
+        Ok(self.data().version.is_none_or(|version| version >= Version::new(0, 6)))
+    }
+
     async fn version(&self) -> Result<Option<Version>, Error> {
         Ok(self.data().version)
     }
@@ -322,7 +327,7 @@ fn stored_prefix(keyspace: &Keyspace) -> Bytes {
 fn page(
     data: &Data,
     prefix: &[u8],
-    Read { interval, at, since, after }: &Read,
+    Read { interval, at, since, after, with_markers }: &Read,
     skip: usize,
 ) -> Result<Vec<Row>, Error> {
     if since.unwrap_or(*at) < data.safe_point {
@@ -334,5 +339,6 @@ fn page(
     let mut rows = if since.is_some() { data.versions(prefix).collect() } else { data.scan(prefix, *at) };
     rows.retain(|row| interval.contains(&row.key) && Some(row.commit_ts) > *since && row.commit_ts <= *at);
     rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
+    rows.retain(|row| *with_markers || RevertMarker::parse(&row.key).is_none_or(|marker| marker.form == Form::Listed));
     Ok(rows.into_iter().skip(skip).take(PAGE_ROWS).collect())
 }

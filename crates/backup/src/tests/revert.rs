@@ -1,3 +1,6 @@
+use drover_catalog::Version;
+use drover_kv::revert_marker::{Form, RevertMarker};
+
 use super::*;
 
 /// The range is `a=old b=old c=old d=old` at `to`, and `a=new d=old e=new` at `until`.
@@ -67,6 +70,40 @@ async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
     }
 }
 
+#[tokio::test]
+async fn a_resume_keeps_listed_markers_and_an_undo_reads_both_forms() {
+    use Form::{Hidden, Listed};
+    for (first_minor, resumed, expected) in [
+        (6, Interval::all(), [Hidden; 4]),
+        (5, Interval::all(), [Listed; 4]),
+        (5, range("c", "z"), [Listed, Listed, Hidden, Hidden]),
+    ] {
+        let ((cluster, to, until), progress) = (mistake(), Progress::default());
+        let job = || revert(Arc::new(cluster.clone()), to, until);
+        for (minor, range) in [(first_minor, range("a", "c")), (6, resumed)] {
+            cluster.data().version = Some(Version::new(0, minor));
+            Revert { range, ..job() }.run(until, &progress).await.unwrap();
+        }
+        let versions = cluster.versions();
+        let forms: Vec<_> = versions.iter().filter_map(|row| Some(RevertMarker::parse(&row.key)?.form)).collect();
+        assert_eq!(forms, expected);
+        job().undo(true).run(until, &progress).await.unwrap();
+        assert_eq!(cluster.rows(), cluster.rows_at(until));
+    }
+}
+
+#[tokio::test]
+async fn an_undo_takes_back_a_write_that_release_0_5_marked_again_as_skipped() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let job = || revert(Arc::new(cluster.clone()), to, until);
+    job().run(until, &progress).await.unwrap();
+    let key = crate::markers::Markers::new(until, Vec::new()).of(b"a", Form::Listed);
+    let now = Cluster::now(&cluster).await.unwrap();
+    Cluster::replace(&cluster, now, &[Row { key, commit_ts: now, value: None, expire_at: None }]).await.unwrap();
+    job().undo(true).run(until, &progress).await.unwrap();
+    assert_eq!(cluster.rows(), cluster.rows_at(until));
+}
+
 /// Hazard H76.
 #[tokio::test]
 async fn an_undo_keeps_a_clients_write_that_equals_the_planned_one() {
@@ -107,7 +144,7 @@ async fn an_undo_refuses_a_range_in_which_the_revert_has_neither_written_nor_ski
 }
 
 #[tokio::test]
-async fn keys_that_differ_only_after_a_long_start_have_their_own_receipts() {
+async fn keys_that_differ_only_after_a_long_start_have_their_own_markers() {
     let (cluster, progress) = (Model::default(), Progress::default());
     let [to, _, until] =
         ["a", "b", "c"].map(|end| cluster.write(&format!("{}{end}", "k".repeat(600)), Some("v"), None));

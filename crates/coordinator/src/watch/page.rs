@@ -2,7 +2,7 @@
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_kv::receipt::is_receipt;
+use drover_kv::revert_marker::RevertMarker;
 use drover_kv::watch::{Event, Position, SpanPage};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -62,8 +62,8 @@ pub(super) fn merge(parts: Vec<SpanPage>, through: Timestamp) -> SpanPage {
         merged.events.extend(part.events);
     }
     merged.events.retain(|event| event.position < merged.next);
-    // A revert's receipt is no key of the application.
-    merged.events.retain(|event| event.version.is_some() || !is_receipt(&event.position.key));
+    // A revert marker is no key of the application.
+    merged.events.retain(|event| event.version.is_some() || RevertMarker::parse(&event.position.key).is_none());
     merged.events.sort_by(|a, b| a.position.cmp(&b.position));
     merged
 }
