@@ -36,6 +36,7 @@ mod json;
 mod limiter;
 mod params;
 mod query;
+mod released;
 mod response;
 mod server;
 mod service;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::Metrics;
 use drover_socket::{Acceptor, HttpSettings, Listener};
@@ -37,7 +37,7 @@ pub struct Server {
 
 impl Server {
     /// Serves each API from its keyspace. Until the node has joined its cluster, requests fail and may be retried.
-    pub fn start(
+    pub fn listen(
         config: &Config,
         listener: TcpListener,
         port: Port,
@@ -50,7 +50,7 @@ impl Server {
             apis: apis.into_iter().map(|(api, keyspace)| HostedApi::new(api, keyspace)).collect(),
             acceptor,
             metrics,
-            http: HttpSettings::new(&config.server, STREAM_WINDOW),
+            http: HttpSettings::of(&config.server, STREAM_WINDOW),
             unverified: UnverifiedBodies::default(),
             limiter: LargeBodyLimiter::new(config.limits.default_deadline),
             echoes_protections: config.aws.echo_protections,

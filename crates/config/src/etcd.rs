@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Config;
+use super::node::Config;
 use super::value::{Address, Kind, SettingValue};
 
 /// A release of etcd. It has exactly three numbers, because Patroni parses them as integers.

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::{Config, Sources};
+use crate::Sources;
+use crate::node::Config;
 
 /// Whether the bytes are a configuration file.
 ///

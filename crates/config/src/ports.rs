@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use drover_protocols::Protocol;
 
-use super::Config;
+use super::node::Config;
 use super::value::{Address, Kind, SettingValue};
 
 macro_rules! port {

@@ -1,4 +1,4 @@
-//! Presets of the Raft timers. A preset only supplies the values of other settings, so [`crate::Config`] has no field
+//! Presets of the Raft timers. A preset only supplies the values of other settings, so the configuration has no field
 //! for it.
 
 use super::table::Setting;

@@ -112,7 +112,7 @@ fn reference_section(out: &mut String, section: &Section) {
 }
 
 /// The value of every setting, one per line, for people to read. No setting holds a secret.
-pub fn values(config: &crate::Config) -> String {
+pub fn values(config: &crate::node::Config) -> String {
     let mut out = String::new();
     config.list(&mut out);
     out

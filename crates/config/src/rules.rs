@@ -4,8 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::PORTS;
+use super::node::Config;
 use super::read::Reader;
-use super::{Config, PORTS};
 
 /// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {

@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use super::file::read_file;
+use super::node::Config;
 use super::read::Reader;
-use super::{Address, Config, ConfigError, Sources, read_file, rules};
+use super::{Address, ConfigError, Sources, rules};
 
 /// The settings that a node takes from its data directory if neither is given.
 pub(super) const IDS: [&str; 2] = ["node.id", "cluster.id"];
@@ -92,17 +94,8 @@ impl Startup {
         Self::from_text(sources.file.as_deref().zip(text.as_deref()), sources, short)
     }
 
-    /// The `[log]` section.
-    pub fn log(&self) -> &super::Log {
-        &self.config().log
-    }
-
-    /// The `[server]` section.
-    pub fn server(&self) -> &super::Server {
-        &self.config().server
-    }
-
-    fn config(&self) -> &Config {
+    /// The configuration, whose ids may be placeholders.
+    pub fn config(&self) -> &Config {
         match self {
             Self::WithIds(config) | Self::WithoutIds(WithoutIds { config, .. }) => config,
         }

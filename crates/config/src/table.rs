@@ -1,5 +1,5 @@
-//! The table of all settings. It generates the type of each section, the flags of `drover server`, the variable names,
-//! the example file and the reference page.
+//! The table of all settings. It generates [`Config`] and its sections, the flags of `drover server`, the variable
+//! names, the example file and the reference page.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -16,7 +16,6 @@ use super::patterns::KeyPatterns;
 use super::ports::{KeyspaceName, MasterName};
 use super::preset::PRESET;
 use super::read::Reader;
-use super::sections::sections;
 use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
@@ -94,7 +93,7 @@ macro_rules! optional {
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])+
-        $section:ident: $Section:ident $(in $Parent:ident)? $(with $extra:ident: $Extra:ident)? $(after $first:ident)? {
+        $section:ident: $Section:ident $(after $first:ident)? {
             $(
                 $(#[doc = $doc:literal])+
                 $name:literal => $field:ident: $ty:ty
@@ -105,30 +104,41 @@ macro_rules! settings {
         $(
             $(#[doc = $section_doc])+
             #[derive(Debug, Clone, PartialEq, Eq)]
+            #[non_exhaustive]
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $field: $ty, )+
-                $( pub(super) $extra: $Extra, )?
             }
 
             impl $Section {
                 pub(super) fn read(reader: &mut Reader<'_>) -> Self {
                     Self {
                         $( $field: reader.take::<$ty>(concat!(stringify!($section), ".", $name)), )+
-                        $( $extra: $Extra::read(reader), )?
                     }
                 }
 
-                pub(super) fn list(&self, out: &mut String) {
+                fn list(&self, out: &mut String) {
                     $( super::render::value(out, concat!(stringify!($section), ".", $name), &self.$field); )+
-                    $( self.$extra.list(out); )?
                 }
             }
         )+
 
-        sections! {
-            /// The sections that a [`crate::Config`] dereferences to, as in `config.redis.listen`.
-            #[non_exhaustive]
-            Extensions { $($($section: $Section in $Parent,)?)+ }
+        /// A node's configuration. The setting `section.name_ms` is the [`Duration`] field `section.name`.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct Config {
+            $( $(#[doc = $section_doc])+ pub $section: $Section, )+
+        }
+
+        impl Config {
+            /// Reads all settings. Invalid ones get placeholders, and `reader` records their problems.
+            pub(super) fn read(reader: &mut Reader<'_>) -> Self {
+                Self { $( $section: $Section::read(reader), )+ }
+            }
+
+            /// Appends a line for each setting.
+            pub(super) fn list(&self, out: &mut String) {
+                $( self.$section.list(out); )+
+            }
         }
 
         /// All sections, in documentation order.
@@ -465,7 +475,7 @@ group = 3
     }
 
     /// Access to the HTTP API and the console. Health probes and metrics ignore these settings.
-    admin: Admin with extensions: Extensions {
+    admin: Admin {
         /// Whether a node that does not authenticate callers serves more than loopback. Anyone who reaches the admin
         /// port can then operate the cluster. Keys stay on loopback.
         "allow_remote" => allow_remote: bool, default "false";
@@ -479,7 +489,7 @@ group = 3
     }
 
     /// The port for etcd v3 clients; see `docs/using/etcd.md`.
-    etcd: Etcd in Extensions {
+    etcd: Etcd {
         /// Listen address for etcd's gRPC API and JSON gateway, such as `127.0.0.1:2379`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Address in etcd's member list. Defaults to `etcd.listen`, with the advertised gRPC host for a wildcard.
@@ -497,7 +507,7 @@ group = 3
     }
 
     /// The port for Redis clients; see `docs/using/redis.md`.
-    redis: Redis in Extensions {
+    redis: Redis {
         /// Listen address for Redis's protocol, such as `127.0.0.1:6379`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Address that Sentinel mode names. Defaults to `redis.listen`, with the advertised gRPC host for a wildcard.
@@ -513,13 +523,13 @@ group = 3
     }
 
     /// Scripts on the Redis port; see `docs/using/redis-scripts.md`.
-    lua: Lua in Extensions {
+    lua: Lua {
         /// CPU time of one script, without that of its commands. A script that exceeds it has no effect.
         "time_limit_ms" => time_limit: Duration, default "1m", range SECOND..=4 * MINUTE;
     }
 
     /// The port for DynamoDB and SQS clients; see `docs/using/aws.md`.
-    aws: Aws in Extensions {
+    aws: Aws {
         /// Listen address for DynamoDB's and SQS's APIs, such as `127.0.0.1:8000`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Address in the catalog. Defaults to `aws.listen`, with the advertised gRPC host for a wildcard.
@@ -530,13 +540,13 @@ group = 3
     }
 
     /// DynamoDB on the AWS port; see `docs/using/dynamodb.md`.
-    dynamodb: DynamoDb in Extensions {
+    dynamodb: DynamoDb {
         /// Keyspace of all tables; created if the name is free. Defaults to `dynamodb`.
         "keyspace" => keyspace: Option<KeyspaceName>;
     }
 
     /// SQS on the AWS port; see `docs/using/sqs.md`.
-    sqs: Sqs in Extensions {
+    sqs: Sqs {
         /// Keyspace of all queues; created if the name is free. Defaults to `sqs`.
         "keyspace" => keyspace: Option<KeyspaceName>;
         /// The most queues that get backlog metrics. Monitors see their names; 0 turns the metrics off.
@@ -544,7 +554,7 @@ group = 3
     }
 
     /// The port for S3 clients; see `docs/using/s3.md`.
-    s3: S3 in Extensions {
+    s3: S3 {
         /// Listen address for S3's API, such as `127.0.0.1:9000`. The port is off without it.
         "listen" => listen: Option<SocketAddr>;
         /// Address in the catalog. Defaults to `s3.listen`, with the advertised gRPC host for a wildcard.
@@ -558,7 +568,7 @@ group = 3
     }
 
     /// The slow log of all ports; see `docs/operating/slow.md`.
-    slow: Slow in Extensions {
+    slow: Slow {
         /// A command that takes at least this long is logged. Time that it blocks on purpose does not count.
         "threshold_ms" => threshold: Duration, default "100ms", range 0..=60 * MINUTE;
         /// Commands that each node keeps in memory. A new one replaces the oldest.

@@ -1,5 +1,6 @@
 use std::path::{Path, PathBuf};
 
+use super::node::Config;
 use super::*;
 
 fn example_with(change: impl FnOnce(String) -> String) -> Result<Config, ConfigError> {

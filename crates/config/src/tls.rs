@@ -1,6 +1,6 @@
 //! The meaning of the `[tls]` section.
 
-use super::Config;
+use super::node::Config;
 use super::value::{Kind, SettingValue};
 
 /// How far a node with certificates has moved from plaintext to TLS. Neighbouring stages work together.

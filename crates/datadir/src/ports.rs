@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use drover_config::{Address, Config, KeyspaceName, KeyspaceSpec, PORTS, PortSpec};
+use drover_config::node::Config;
+use drover_config::{Address, KeyspaceName, KeyspaceSpec, PORTS, PortSpec};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, HostNames, TlsStage, Zone};
+use drover_config::node::Config;
+use drover_config::{Address, Addresses, HostNames, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -50,8 +51,9 @@ pub struct StartRecord {
 }
 
 impl StartRecord {
-    pub fn new(role: Role, config: &Config) -> Self {
-        let drover_config::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
+    /// Records a start with `config`.
+    pub fn of(role: Role, config: &Config) -> Self {
+        let drover_config::node::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
             config.node.clone();
         let join = config.cluster.join.0.clone();
         // The next start may have another working directory.
@@ -75,7 +77,7 @@ impl StartRecord {
     }
 
     /// Fills in what `config` omits. The addresses depend on each other, so they are restored only together.
-    pub fn restore(self, config: &mut Config, has_addresses: bool) {
+    pub fn fill_in(self, config: &mut Config, has_addresses: bool) {
         let node = &mut config.node;
         if !has_addresses {
             (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
@@ -123,7 +125,8 @@ fn s3_domains(config: &Config) -> Option<HostNames> {
 
 #[cfg(test)]
 mod tests {
-    use drover_config::{Sources, Startup};
+    use drover_config::Sources;
+    use drover_config::node::Startup;
 
     use super::*;
 
@@ -148,13 +151,13 @@ join = ["a:1", "b:1"]
     #[test]
     fn the_etcd_port_is_restored_with_the_addresses_and_its_keyspace_always() {
         let first = config(&[("etcd.listen", "0.0.0.0:1"), ("etcd.keyspace", "k8s"), ("tls.insecure", "true")]);
-        let saved = toml::to_string(&StartRecord::new(Role::Founder, &first)).unwrap();
+        let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
         for (mut next, has_addresses, port, insecure) in [
             (config(&[]), false, Some(1), true),
             (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(2), false),
             (config(&[]), true, None, false),
         ] {
-            toml::from_str::<StartRecord>(&saved).unwrap().restore(&mut next, has_addresses);
+            toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, has_addresses);
             assert_eq!((next.etcd.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
             assert_eq!(next.etcd_keyspace(), "k8s");
         }
@@ -169,9 +172,9 @@ join = ["a:1", "b:1"]
             (config(&[("redis.listen", "0.0.0.0:2")]), false, Some(2), false),
             (config(&[]), true, None, false),
         ] {
-            StartRecord::new(Role::Founder, &first).restore(&mut next, has_addresses);
+            StartRecord::of(Role::Founder, &first).fill_in(&mut next, has_addresses);
             assert_eq!((next.redis.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
-            assert_eq!(next.redis_keyspaces()[..2], ["jobs", "jobs-1"]);
+            assert_eq!(next.redis.keyspace.unwrap().as_str(), "jobs");
         }
     }
 
@@ -184,9 +187,9 @@ join = ["a:1", "b:1"]
             ("tls.insecure", "true"),
         ]);
         for (mut next, port, insecure) in [(config(&[]), 1, true), (config(&[("aws.listen", "0.0.0.0:2")]), 2, false)] {
-            StartRecord::new(Role::Founder, &first).restore(&mut next, false);
+            StartRecord::of(Role::Founder, &first).fill_in(&mut next, false);
             assert_eq!((next.aws.listen.unwrap().port(), next.tls.insecure), (port, insecure));
-            assert_eq!((next.dynamodb_keyspace(), next.sqs_keyspace()), ("a", "b"));
+            assert_eq!((next.dynamodb.keyspace.unwrap().as_str(), next.sqs.keyspace.unwrap().as_str()), ("a", "b"));
         }
     }
 
@@ -198,7 +201,7 @@ join = ["a:1", "b:1"]
             (config(&[("s3.listen", "[::1]:2")]), true, "old"),
             (config(&[("s3.domains", "new")]), false, "new"),
         ] {
-            StartRecord::new(Role::Founder, &first).restore(&mut next, has_addresses);
+            StartRecord::of(Role::Founder, &first).fill_in(&mut next, has_addresses);
             assert_eq!(Vec::from_iter(next.s3.domains.iter()), [domain]);
         }
     }

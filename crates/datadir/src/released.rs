@@ -1,7 +1,9 @@
-//! Names from releases 0.2 and 0.3.
+//! Names and signatures from earlier releases.
+
+use drover_config::Config;
 
 use crate::disk::{DiskState, DiskUse};
-use crate::{DataDir, DataDirError};
+use crate::{DataDir, DataDirError, Role, StartRecord};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpaceUse {
@@ -33,5 +35,18 @@ impl DataDir {
 
     pub fn note_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
         self.save_promise(election_max_ms)
+    }
+}
+
+#[doc(hidden)]
+impl StartRecord {
+    pub fn new(role: Role, config: &Config) -> Self {
+        Self::of(role, &config.into())
+    }
+
+    pub fn restore(self, config: &mut Config, has_addresses: bool) {
+        let mut filled = (&*config).into();
+        self.fill_in(&mut filled, has_addresses);
+        *config = filled.into();
     }
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
-use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
+use drover_config::node::Startup;
+use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources};
 use drover_keys::ClusterId;
-use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, init_logging, raise_open_files};
+use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
 use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -197,7 +198,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         sources.warnings().iter().for_each(|warning| notice(&format!("warning: {warning}")));
         return check(startup, options);
     }
-    init_logging(startup.log())?;
+    start_logging(&startup.config().log)?;
     abort_on_panic();
     sources.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     match raise_open_files() {
@@ -217,8 +218,9 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
     let ended = runtime.block_on(async {
-        let shutdown = Shutdown::on_signals(startup.server().drain_timeout).context("cannot listen for signals")?;
-        anyhow::Ok(start::run(startup, options, shutdown).await?)
+        let shutdown =
+            Shutdown::on_signals(startup.config().server.drain_timeout).context("cannot listen for signals")?;
+        anyhow::Ok(start::launch(startup, options, shutdown).await?)
     });
     // Any remaining task either missed the drain deadline or is safe to drop.
     runtime.shutdown_timeout(Duration::from_secs(1));

@@ -34,6 +34,7 @@ mod held;
 mod kv;
 mod lease;
 mod port;
+mod released;
 mod schema;
 mod store;
 mod users;

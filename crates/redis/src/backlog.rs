@@ -8,7 +8,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
 use drover_adapter::Txn;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::{Attachment, BacklogReporter, Backlogs};
 use drover_keys::Interval;
 

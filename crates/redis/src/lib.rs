@@ -38,6 +38,7 @@ mod peers;
 mod port;
 mod pubsub;
 mod registry;
+mod released;
 mod rows;
 mod script;
 mod sentinel;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::ServedKeyspace;
 use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::Error;

@@ -1,6 +1,6 @@
 //! Divides the process's file descriptors among the ports.
 
-use drover_config::Config;
+use drover_config::node::Config;
 use rustix::process::{Resource, getrlimit};
 
 /// How many connections a node accepts. Together they take at most half of its file descriptors.

@@ -2,7 +2,7 @@
 //!
 //! # Model
 //!
-//! [`start::run`] opens the data directory, and founds or joins a cluster if the node has no ids. [`node::run`] then
+//! [`start::launch`] opens the data directory, and founds or joins a cluster if the node has no ids. [`node`] then
 //! builds the node and runs it until [`lifecycle::Shutdown`] stops it. All ports reach data through `drover_front`.
 //!
 //! | modules | job |

@@ -1,4 +1,4 @@
-//! Paths and names from releases 0.2 and 0.3.
+//! Paths, names and signatures from earlier releases.
 
 use std::sync::Arc;
 
@@ -16,7 +16,55 @@ use crate::services::{ClusterService, DistributionService, KvService, Sessions, 
 use crate::status::Nodes;
 
 pub mod node {
+    use drover_config::Config;
+    use drover_datadir::DataDir;
+    use futures::future::BoxFuture;
+
+    use crate::lifecycle::Shutdown;
     pub use crate::node::Environment as Surroundings;
+    use crate::node::{Environment, NodeError, Stopped, is_founder, open_and_run};
+
+    pub fn founds(config: &Config) -> bool {
+        is_founder(&config.into())
+    }
+
+    pub fn run(config: Config, data: DataDir, shutdown: Shutdown) -> BoxFuture<'static, Result<Stopped, NodeError>> {
+        run_in(config, data, shutdown, Environment::machine())
+    }
+
+    pub fn run_in(
+        config: Config,
+        data: DataDir,
+        shutdown: Shutdown,
+        environment: Environment,
+    ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
+        open_and_run((&config).into(), data, shutdown, environment)
+    }
+}
+
+pub mod start {
+    use drover_config::Startup;
+    use futures::future::BoxFuture;
+
+    use crate::lifecycle::Shutdown;
+    use crate::node::Stopped;
+    use crate::start::{StartError, StartOptions, launch};
+
+    pub fn run(
+        startup: Startup,
+        options: StartOptions,
+        shutdown: Shutdown,
+    ) -> BoxFuture<'static, Result<Stopped, StartError>> {
+        launch(startup.into(), options, shutdown)
+    }
+}
+
+pub mod lifecycle {
+    use crate::lifecycle::{LoggingError, start_logging};
+
+    pub fn init_logging(log: &drover_config::Log) -> Result<(), LoggingError> {
+        start_logging(&log.into())
+    }
 }
 
 pub mod services {

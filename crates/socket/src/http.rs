@@ -5,7 +5,7 @@ use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use drover_config::Server;
+use drover_config::node::Server;
 use drover_transport::MAX_PENDING_RESETS;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -66,7 +66,7 @@ pub struct HttpSettings {
 
 impl HttpSettings {
     /// Reads the settings. The port chooses the `stream_window`, because peers need a larger one than clients.
-    pub fn new(server: &Server, stream_window: u32) -> Self {
+    pub fn of(server: &Server, stream_window: u32) -> Self {
         let clamp = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         let window = clamp(server.http2_connection_window_bytes.0);
         let mut http2 = http2::Builder::new(TokioExecutor::new());

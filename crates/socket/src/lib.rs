@@ -23,6 +23,7 @@ mod http;
 mod inbound;
 mod listener;
 mod outbound;
+mod released;
 mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};

@@ -138,7 +138,8 @@ fn configuration(
 
 #[cfg(test)]
 mod tests {
-    use drover_config::{Config, Sources};
+    use drover_config::Sources;
+    use drover_config::node::Config;
 
     use super::*;
 

@@ -27,7 +27,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drover_config::{Config, ConfigError, PORTS, Sources};
+use drover_config::node::Config;
+use drover_config::{ConfigError, PORTS, Sources};
 use drover_datadir::durable;
 
 use created::CreatedPaths;

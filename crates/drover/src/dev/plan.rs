@@ -273,7 +273,8 @@ mod as_text {
 
 #[cfg(test)]
 mod tests {
-    use drover_config::{Config, Sources};
+    use drover_config::Sources;
+    use drover_config::node::Config;
     use proptest::prelude::*;
 
     use super::*;

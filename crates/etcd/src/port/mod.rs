@@ -27,7 +27,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_config::{Config, EtcdVersion};
+use drover_config::EtcdVersion;
+use drover_config::node::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics};
 use drover_socket::{Acceptor, HttpSettings, Listener};
@@ -78,8 +79,8 @@ struct Endpoint {
 }
 
 impl Server {
-    /// Starts to accept connections. Until [`Server::open`], calls wait briefly and then fail.
-    pub fn start(
+    /// Starts to accept connections. Until [`Server::serve`], calls wait briefly and then fail.
+    pub fn listen(
         config: &Config,
         listener: TcpListener,
         port: Port,
@@ -105,7 +106,7 @@ impl Server {
         let stream_window = u32::try_from(config.server.http2_stream_window_bytes.0).unwrap_or(u32::MAX);
         let server = Arc::new(Self {
             acceptor,
-            http: HttpSettings::new(&config.server, stream_window),
+            http: HttpSettings::of(&config.server, stream_window),
             metrics,
             message_bytes: config.request_limits().batch_bytes + OVERHEAD_BYTES,
             version: config.etcd.version,
@@ -123,7 +124,7 @@ impl Server {
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn open(&self, config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) {
+    pub fn serve(&self, config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) {
         let node = Arc::new(Node::new(config, keyspace, cluster));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
         self.listener.spawn(node.run(Arc::clone(&self.metrics)));

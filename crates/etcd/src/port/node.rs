@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use bytes::Buf;
-use drover_config::{Config, EtcdVersion};
+use drover_config::EtcdVersion;
+use drover_config::node::Config;
 use drover_front::ServedKeyspace;
 use drover_metrics::Metrics;
 use parking_lot::Mutex;

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_keys::NodeId;
 use drover_metrics::Metrics;
@@ -88,8 +88,8 @@ impl From<io::Error> for End {
 }
 
 impl Server {
-    /// Starts to accept connections. Until [`Server::open`], they wait briefly and are then refused.
-    pub fn start(
+    /// Starts to accept connections. Until [`Server::serve`], they wait briefly and are then refused.
+    pub fn listen(
         config: &Config,
         listener: TcpListener,
         port: Port,
@@ -123,7 +123,7 @@ impl Server {
     ///
     /// # Panics
     /// If it is called twice.
-    pub fn open(&self, config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>) {
+    pub fn serve(&self, config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>) {
         let node = Arc::new(Node::new(config, keyspace, host, Arc::clone(&self.metrics)));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
         self.listener.spawn(node.run());

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_adapter::Store;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::{Attachment, PerAttachment};
 use drover_metrics::{MethodMetrics, Metrics, OpenCall};
 use drover_protocols::S3;
@@ -36,7 +36,7 @@ struct Server {
 /// Serves S3. Until the node has joined its cluster, requests fail and may be retried.
 pub fn start(config: &Config, Bound { socket, port, mut keyspaces, acceptor, metrics, stop, .. }: Bound) -> Listener {
     let open = |attachment: Attachment| (attachment.clone(), Storage::new(Store::new(attachment)));
-    let mut http = HttpSettings::new(&config.server, STREAM_WINDOW);
+    let mut http = HttpSettings::of(&config.server, STREAM_WINDOW);
     http.reads_ahead = true;
     let server = Arc::new(Server {
         storage: PerAttachment::new(keyspaces.remove(0), open),

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::Ingress;
 use drover_kv::{Error, Reason};
 use drover_socket::HttpSettings;
@@ -48,7 +48,7 @@ impl Api {
             origins: OriginPolicy::new(config),
             tls,
             // HTTP/1 has no stream window.
-            http: HttpSettings::new(&config.server, 0),
+            http: HttpSettings::of(&config.server, 0),
             attempts: Attempts::default(),
             ingress,
             services: OnceLock::new(),

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
-use drover_config::Config;
+use drover_config::node::Config;
 
 use crate::tls::ConnectionInfo;
 

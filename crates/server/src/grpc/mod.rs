@@ -20,7 +20,7 @@ mod peer;
 
 use std::sync::Arc;
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_front::{Front, Ingress, Port};
 use drover_keys::ClusterId;
 use drover_socket::{HttpSettings, accept};
@@ -58,7 +58,7 @@ impl GrpcServer {
         tls: Arc<NodeTls>,
     ) -> Arc<Self> {
         let server = &config.server;
-        let mut http = HttpSettings::new(server, tuning.stream_window_bytes);
+        let mut http = HttpSettings::of(server, tuning.stream_window_bytes);
         http.http2
             .keep_alive_interval(server.http2_keepalive_interval)
             .keep_alive_timeout(server.http2_keepalive_timeout);

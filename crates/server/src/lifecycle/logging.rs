@@ -1,6 +1,7 @@
 use std::io::{self, IsTerminal, Write};
 
-use drover_config::{Log, LogFormat};
+use drover_config::LogFormat;
+use drover_config::node::Log;
 use drover_keys::{escape_controls, escape_json_controls};
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
@@ -23,7 +24,7 @@ pub struct LoggingError(#[from] TryInitError);
 ///
 /// # Errors
 /// If logging is already initialized.
-pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
+pub fn start_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
     let layer = layer(&log.format, io::stderr().is_terminal(), || Stderr).and_then(KeepWarnings);
     // Without a hint, the combined filter would lose the maximum level of the configured one.

@@ -13,13 +13,16 @@ mod stderr;
 mod warnings;
 
 pub use drain::{Event, Phase, step};
-pub use logging::{LoggingError, init_logging};
+pub use logging::{LoggingError, start_logging};
 pub use panic::abort_on_panic;
 pub use rlimit::raise_open_files;
 pub use shutdown::{Drain, Ended, Shutdown, ShutdownTrigger};
 pub(crate) use stderr::dropped_log_lines;
 pub use stderr::finish_log;
 pub(crate) use warnings::recent_warnings;
+
+#[doc(hidden)]
+pub use crate::released::lifecycle::*;
 
 /// The exit status when a second signal terminates the process without draining.
 pub const FORCED_EXIT_STATUS: i32 = 130;

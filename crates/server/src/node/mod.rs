@@ -45,7 +45,7 @@ mod version_floor;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_coordinator::{Coordinator, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_datadir::disk::DiskWatch;
 use drover_datadir::{DataDir, Role, StartRecord};
@@ -101,7 +101,7 @@ pub enum Stopped {
 }
 
 /// Whether the configuration gives this node a founding replica.
-pub fn founds(config: &Config) -> bool {
+pub(crate) fn is_founder(config: &Config) -> bool {
     replicas::founding(config).next().is_some()
 }
 
@@ -115,19 +115,11 @@ pub(crate) fn check_files(root: &std::path::Path, peers: std::path::PathBuf) -> 
 /// Timeout for stopping the node's components after the drain.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a node until shutdown. `data` stays locked throughout.
+/// Opens the ports and runs a node until shutdown. `data` stays locked throughout. A simulated node has no admin port.
 ///
 /// # Errors
 /// If the node cannot start or hits a fatal error.
-pub fn run(config: Config, data: DataDir, shutdown: Shutdown) -> BoxFuture<'static, Result<Stopped, NodeError>> {
-    run_in(config, data, shutdown, Environment::machine())
-}
-
-/// Like [`run`], with a custom environment. A simulated node has no admin port.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_in(
+pub(crate) fn open_and_run(
     config: Config,
     data: DataDir,
     shutdown: Shutdown,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drover_catalog::Version;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_coordinator::{CoordinatorOptions, ParkingLimits};
 use drover_datadir::DataDir;
 use drover_transport::{LeaseTerms, PeerOptions, Tuning};

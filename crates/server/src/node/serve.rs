@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_catalog::GroupState;
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_front::Ingress;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_keys::NodeId;
 use drover_seams::blocking;
 use drover_wire::proto::v1;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use drover_config::{Config, Startup};
+use drover_config::node::{Config, Startup};
 use drover_datadir::{DataDirError, Inspected, StartRecord};
 use futures::future::BoxFuture;
 
@@ -25,7 +25,7 @@ pub struct Checked {
 /// Validates a start, even while the directory's node runs. Needs a multi-threaded runtime.
 ///
 /// # Errors
-/// What [`super::run`] would report.
+/// What [`super::launch`] would report.
 pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Result<Checked, StartError>> {
     Box::pin(async move {
         let (found, (config, saved, tls)) = match startup.complete() {
@@ -59,7 +59,7 @@ fn with_ids(config: &Config, options: StartOptions) -> Result<Option<Inspected>,
     check_expected(config.cluster.id, options.expect_cluster)?;
     let root = config.node.data_dir.clone();
     match Inspected::read(&root, Some((config.cluster.id, config.node.id)))? {
-        None if node::founds(config) && !options.found => Err(DataDirError::NothingToGoOnWith { root }.into()),
+        None if node::is_founder(config) && !options.found => Err(DataDirError::NothingToGoOnWith { root }.into()),
         found => Ok(found),
     }
 }
@@ -82,7 +82,7 @@ fn check_distinct(listens: &[(&str, SocketAddr)]) -> Result<(), NodeError> {
 
 fn closed_ports(config: &Config, saved: StartRecord) -> Vec<String> {
     let mut before = config.clone();
-    saved.restore(&mut before, false);
+    saved.fill_in(&mut before, false);
     let closed = before.ports().filter(|(port, _)| (port.listen)(config).is_none());
     closed
         .map(|(port, address)| format!("the last start had {} {address}, and this one has not", port.setting))

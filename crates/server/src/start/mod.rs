@@ -23,7 +23,8 @@ mod waiting;
 
 use std::sync::Arc;
 
-use drover_config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
+use drover_config::node::{Config, Startup, WithoutIds};
+use drover_config::{Address, BootstrapGroup, BootstrapNode, RouteSpec};
 use drover_datadir::{DataDir, Inspected, NewDataDir, Opened, Role, StartRecord, require_hard_links};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
@@ -36,6 +37,8 @@ pub use error::StartError;
 
 use crate::lifecycle::Shutdown;
 use crate::node::{self, Environment, NodeError, Ports, Stopped};
+#[doc(hidden)]
+pub use crate::released::start::*;
 use crate::tls::NodeTls;
 use waiting::{Outcome, Waiting};
 
@@ -56,7 +59,7 @@ pub struct StartOptions {
 ///
 /// # Errors
 /// If the node cannot start or hits a fatal error.
-pub fn run(
+pub fn launch(
     startup: Startup,
     options: StartOptions,
     shutdown: Shutdown,
@@ -69,11 +72,11 @@ pub fn run(
 
 async fn with_ids(config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
     check_expected(config.cluster.id, options.expect_cluster)?;
-    let may_be_new = options.found || !node::founds(&config);
+    let may_be_new = options.found || !node::is_founder(&config);
     let data = blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
     blocking::here(|| require_hard_links(data.root()))?;
     log_start(&config, &data);
-    Ok(node::run(config, data, shutdown).await?)
+    Ok(node::open_and_run(config, data, shutdown, Environment::machine()).await?)
 }
 
 async fn without_ids(
@@ -90,7 +93,7 @@ async fn without_ids(
     let mut ports = Ports::open(&config, tls).await?;
     let (data, record) = match owned {
         Ok(data) => {
-            let record = saved.as_ref().map(|saved| StartRecord::new(saved.role, &config));
+            let record = saved.as_ref().map(|saved| StartRecord::of(saved.role, &config));
             if let Some(changed) = record.as_ref().filter(|_| record != saved) {
                 blocking::here(|| changed.save(&root))?;
             }
@@ -107,7 +110,7 @@ async fn without_ids(
     };
     (config.cluster.id, config.node.id) = (data.identity().cluster, data.identity().node);
     if record.as_ref().is_some_and(|record| record.role != Role::Joiner) {
-        config.bootstrap = initial_layout(&config);
+        set_initial_layout(&mut config);
     }
     log_start(&config, &data);
     Ok(node::run_node(config, data, record, ports, shutdown, Environment::machine()).await?)
@@ -122,7 +125,7 @@ async fn resolve(
     let mut config = given.config.clone();
     let saved = blocking::here(|| StartRecord::load(&config.node.data_dir))?;
     if let Some(saved) = saved.clone() {
-        saved.restore(&mut config, given.has_addresses);
+        saved.fill_in(&mut config, given.has_addresses);
     }
     check_security(&config)?;
     let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
@@ -195,7 +198,7 @@ async fn claim(
     ports: &mut Ports,
 ) -> Result<(DataDir, StartRecord), StartError> {
     let root = &config.node.data_dir;
-    let mut record = StartRecord::new(Role::Joiner, config);
+    let mut record = StartRecord::of(Role::Joiner, config);
     blocking::here(|| record.save(root))?;
     let waiting = Waiting::new(config, empty.store_id(), expected, Arc::clone(&ports.tls));
     ports.readiness.set(waiting.clone());
@@ -224,13 +227,13 @@ async fn claim(
     Ok((data, record))
 }
 
-/// The layout that a founder creates. Like a `[bootstrap]` section, it has no effect once the groups exist.
-fn initial_layout(config: &Config) -> Bootstrap {
-    Bootstrap {
-        nodes: vec![BootstrapNode { id: FOUNDER, grpc: config.advertised_grpc(), admin: config.advertised_admin() }],
-        groups: [GroupId::DEFAULT, FIRST_DATA_GROUP].map(|id| BootstrapGroup { id, replicas: vec![FOUNDER] }).into(),
-        routes: vec![RouteSpec { interval: Interval::all(), group: FIRST_DATA_GROUP }],
-    }
+/// Sets the layout that a founder creates. Like a `[bootstrap]` section, it has no effect once the groups exist.
+fn set_initial_layout(config: &mut Config) {
+    config.bootstrap.nodes =
+        vec![BootstrapNode { id: FOUNDER, grpc: config.advertised_grpc(), admin: config.advertised_admin() }];
+    config.bootstrap.groups =
+        [GroupId::DEFAULT, FIRST_DATA_GROUP].map(|id| BootstrapGroup { id, replicas: vec![FOUNDER] }).into();
+    config.bootstrap.routes = vec![RouteSpec { interval: Interval::all(), group: FIRST_DATA_GROUP }];
 }
 
 fn log_start(config: &Config, data: &DataDir) {

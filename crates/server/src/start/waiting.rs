@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_config::{Address, Config};
+use drover_config::Address;
+use drover_config::node::Config;
 use drover_datadir::Role;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
@@ -213,7 +214,8 @@ impl Init for Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use drover_config::{Sources, Startup};
+    use drover_config::Sources;
+    use drover_config::node::Startup;
 
     fn waiting(settings: &[(&'static str, &str)]) -> (Arc<Waiting>, Config) {
         let flags = settings.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned()));

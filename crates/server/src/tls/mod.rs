@@ -8,7 +8,8 @@ mod report;
 
 use std::sync::Arc;
 
-use drover_config::{Config, TlsStage};
+use drover_config::TlsStage;
+use drover_config::node::Config;
 use drover_kv::Error;
 use drover_seams::is_simulated;
 use drover_socket::Acceptor;

@@ -8,7 +8,7 @@ use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRow, CatalogSettings, RequestId, Route,
     RouteState, Version,
 };
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_coordinator::Coordinator;
 use drover_fsm::{Grant, encode_catalog_command};
 use drover_hlc::PhysicalMs;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_config::Config;
+use drover_config::node::Config;
 use drover_etcd::{Cluster, Member, Server};
 use drover_keys::{GroupId, KeyspaceId, NodeId};
 use drover_socket::Bound;
@@ -24,11 +24,11 @@ pub(super) fn start(
     config: &Config,
     Bound { socket, port, mut keyspaces, acceptor, metrics, stop, .. }: Bound,
 ) -> Started {
-    let server = Server::start(config, socket, port, acceptor, metrics, &stop);
+    let server = Server::listen(config, socket, port, acceptor, metrics, &stop);
     Started {
         listener: server.listener().clone(),
         on_join: Box::new(move |config, nodes, _| {
-            server.open(config, keyspaces.remove(0), Box::new(advertise(config, nodes)));
+            server.serve(config, keyspaces.remove(0), Box::new(advertise(config, nodes)));
         }),
     }
 }

@@ -9,7 +9,8 @@ pub(super) mod report;
 use std::sync::Arc;
 
 use drover_catalog::AdvertisedPort;
-use drover_config::{Config, PORTS};
+use drover_config::PORTS;
+use drover_config::node::Config;
 use drover_front::{Authority, Ingress};
 use drover_metrics::Metrics;
 use drover_seams::is_simulated;
@@ -127,7 +128,7 @@ pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
 fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
     let backlogs = drover_sqs::report_backlogs(keyspaces[1].clone(), config.sqs.max_sampled_queues as usize);
     let apis = [drover_dynamodb::api(), drover_sqs::api()].into_iter().zip(keyspaces).collect();
-    let server = drover_aws::Server::start(config, socket, port, apis, acceptor, metrics, &stop);
+    let server = drover_aws::Server::listen(config, socket, port, apis, acceptor, metrics, &stop);
     server.listener().spawn(backlogs);
     server.listener().clone().into()
 }

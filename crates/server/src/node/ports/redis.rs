@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_config::{Config, KeyspaceName};
+use drover_config::KeyspaceName;
+use drover_config::node::Config;
 use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::Error;
 use drover_redis::{Host, PROTOCOL, Server};
@@ -21,7 +22,7 @@ pub(super) fn start(
     config: &Config,
     Bound { socket, port, mut keyspaces, acceptor, metrics, stop, .. }: Bound,
 ) -> Started {
-    let server = Server::start(config, socket, port, acceptor, metrics, &stop);
+    let server = Server::listen(config, socket, port, acceptor, metrics, &stop);
     Started {
         listener: server.listener().clone(),
         on_join: Box::new(move |config, nodes, peers| {
@@ -32,7 +33,7 @@ pub(super) fn start(
                 directory: Directory::default(),
                 counterparts: Counterparts::new(PROTOCOL, peers, &nodes.view().front),
             };
-            server.open(config, keyspaces.remove(0), Box::new(host));
+            server.serve(config, keyspaces.remove(0), Box::new(host));
             // The server keeps the pool.
             let server = Arc::downgrade(&server);
             peers.serve_port(PROTOCOL, move |from, question| match server.upgrade() {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use drover_config::{Config, PORTS};
+use drover_config::PORTS;
+use drover_config::node::Config;
 use drover_datadir::DataDir;
 use drover_seams::blocking;
 use drover_wire::proto::v1::PortStatus;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::{GroupDescriptor, Topology};
-use drover_config::{BootstrapGroup, Config};
+use drover_config::BootstrapGroup;
+use drover_config::node::Config;
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_raftgroup::{Group, ReplicaPlan};
 use drover_rafttypes::Node;

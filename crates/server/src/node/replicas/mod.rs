@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::CatalogCommand;
-use drover_config::{Config, ReadMode};
+use drover_config::ReadMode;
+use drover_config::node::Config;
 use drover_coordinator::{Coordinator, GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_datadir::{DataDir, RecordState, ReplicaRecords};

@@ -1,0 +1,27 @@
+//! Signatures from earlier releases, which take the released types of the configuration.
+
+use std::sync::Arc;
+
+use drover_config::Config;
+use drover_front::{Port, ServedKeyspace};
+use drover_metrics::Metrics;
+use drover_socket::Acceptor;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::{Api, Server};
+
+#[doc(hidden)]
+impl Server {
+    pub fn start(
+        config: &Config,
+        listener: TcpListener,
+        port: Port,
+        apis: Vec<(Api, ServedKeyspace)>,
+        acceptor: Arc<Acceptor>,
+        metrics: Arc<Metrics>,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        Self::listen(&config.into(), listener, port, apis, acceptor, metrics, stop)
+    }
+}
