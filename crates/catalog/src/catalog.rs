@@ -10,14 +10,15 @@ use crate::access::Access;
 use crate::hold::Holds;
 use crate::job::SplitJob;
 use crate::keyspace::KeyspaceRows;
+use crate::node::{Change, Key, Row};
 use crate::placement::Placement;
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
-    CatalogChange, CatalogSettings, CompatNode, CompatState, GroupDescriptor, NodeEntry, RemovedNode, RequestId,
-    RouteDelta, RouteMap, RowKey, Version,
+    CatalogSettings, CompatNode, CompatState, GroupDescriptor, NodeEntry, RemovedNode, RequestId, RouteDelta, RouteMap,
+    RowKey, Version,
 };
 
-/// The catalog of a cluster. It is empty until bootstrap and changes only through [`Catalog::apply`].
+/// The catalog of a cluster. It is empty until bootstrap and changes only through [`Catalog::run`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub(crate) contents: Option<Contents>,
@@ -171,7 +172,7 @@ impl Catalog {
     }
 
     /// All rows, in the order of their keys.
-    pub fn rows(&self) -> impl Iterator<Item = CatalogRow> {
+    pub fn all_rows(&self) -> impl Iterator<Item = Row> {
         self.contents.iter().flat_map(Contents::rows)
     }
 }
@@ -213,7 +214,7 @@ impl Contents {
         self.requests.get(at).map(Arc::as_ref)
     }
 
-    fn rows(&self) -> impl Iterator<Item = CatalogRow> {
+    fn rows(&self) -> impl Iterator<Item = Row> {
         std::iter::once(CatalogRow::Meta(Box::new(self.meta.clone())))
             .chain(self.routes.routes().cloned().map(CatalogRow::Route))
             .chain(self.deltas.iter().cloned().map(CatalogRow::Delta))
@@ -227,12 +228,13 @@ impl Contents {
             .chain(self.access.rows().map(CatalogRow::Access))
             .chain(self.holds.rows())
             .chain(self.keyspaces.rows())
+            .map(Row::Base)
     }
 
     /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
-    pub(crate) fn apply_change(&mut self, change: &CatalogChange) {
+    pub(crate) fn apply_change(&mut self, change: &Change) {
         match change {
-            CatalogChange::Put(row) => match row {
+            Change::Put(Row::Base(row)) => match row {
                 CatalogRow::Route(_) => {}
                 CatalogRow::Meta(meta) => self.meta = Meta::clone(meta),
                 CatalogRow::Delta(delta) => self.deltas.push_back(delta.clone()),
@@ -257,7 +259,7 @@ impl Contents {
                 CatalogRow::Decommission(node) => drop(self.placement.decommissioning.insert(*node)),
                 CatalogRow::Boundary(key) => drop(self.placement.boundaries.insert(key.clone())),
             },
-            CatalogChange::Delete(key) => match key {
+            Change::Delete(Key::Base(key)) => match key {
                 RowKey::Route(_) => {}
                 RowKey::Node(node) => drop(self.nodes.remove(node)),
                 RowKey::Delta(_) => drop(self.deltas.pop_front()),

@@ -10,7 +10,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 use crate::access::AccessCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
-use crate::node::{check_addresses, check_capabilities};
+use crate::node_entry::{check_addresses, check_capabilities};
 use crate::{
     CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, LAST_BACKUPS_SINCE, MAX_PLAN_REASON_BYTES,
     PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
@@ -43,7 +43,7 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// A command in the log of the default group.
+/// A [`crate::node::Command`] with an operation that release 0.5 has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogCommand {
     /// The request id, for deduplication.
@@ -57,7 +57,7 @@ pub struct CatalogCommand {
     pub kind: CatalogCommandKind,
 }
 
-/// The operation of a catalog command.
+/// The operation of a catalog command. New ones go into [`crate::node::Operation`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogCommandKind {
     /// Creates the cluster. Repeating an identical bootstrap is a no-op.
@@ -251,15 +251,20 @@ impl CatalogCommand {
     /// # Errors
     /// If a field has an invalid size or contains invalid characters.
     pub fn check(&self) -> Result<(), CatalogRefusal> {
-        if self.actor.is_empty() || self.actor.len() > MAX_ACTOR_BYTES {
-            return Err(CatalogRefusal::Actor { bytes: self.actor.len() });
-        }
+        check_actor(&self.actor)?;
         self.kind.check()
     }
 }
 
+pub(crate) fn check_actor(actor: &str) -> Result<(), CatalogRefusal> {
+    match actor.len() {
+        1..=MAX_ACTOR_BYTES => Ok(()),
+        bytes => Err(CatalogRefusal::Actor { bytes }),
+    }
+}
+
 impl CatalogCommandKind {
-    fn check(&self) -> Result<(), CatalogRefusal> {
+    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         match self {
             CatalogCommandKind::Found { version, .. } if *version < PLACEMENT_SINCE => {
                 Err(CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: Some(*version) })

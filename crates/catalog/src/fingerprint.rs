@@ -15,15 +15,16 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::access::{AccessCommand, Edit};
 use crate::job::{HandoverTerms, JobEvent};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
-use crate::{
-    Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
-};
+use crate::node::{Command, Operation};
+use crate::{Bootstrap, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version};
 
 /// Hashes a command's operation and actor.
-pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
+pub(crate) fn of_command(command: &Command) -> u128 {
     let mut out = Canonical(Vec::new());
     out.field(command.actor.as_bytes());
-    out.kind(&command.kind);
+    match &command.kind {
+        Operation::Base(kind) => out.kind(kind),
+    }
     xxh3_128(&out.0)
 }
 
@@ -401,8 +402,9 @@ mod tests {
     const GOLDEN_SPLIT: u128 = 291983828524259218121951429557858014185;
     const GOLDEN_BOOTSTRAP: u128 = 32216265561760014576271282920181547553;
 
-    fn command(kind: Kind) -> CatalogCommand {
-        CatalogCommand { request_id: RequestId([7; 16]), actor: "admin".to_owned(), now: PhysicalMs::default(), kind }
+    fn command(kind: Kind) -> Command {
+        let kind = Operation::Base(kind);
+        Command { request_id: RequestId([7; 16]), actor: "admin".to_owned(), now: PhysicalMs::default(), kind }
     }
 
     /// One command of each kind, plus variants that differ in one field.
@@ -498,8 +500,8 @@ mod tests {
         let distinct: BTreeSet<u128> = kinds.iter().cloned().map(|kind| of_command(&command(kind))).collect();
         assert_eq!(distinct.len(), kinds.len());
         let freeze = command(Kind::Freeze);
-        let later = CatalogCommand { now: PhysicalMs::MAX, ..freeze.clone() };
-        let other = CatalogCommand { actor: "eve".to_owned(), ..freeze.clone() };
+        let later = Command { now: PhysicalMs::MAX, ..freeze.clone() };
+        let other = Command { actor: "eve".to_owned(), ..freeze.clone() };
         assert_eq!(of_command(&later), of_command(&freeze));
         assert_ne!(of_command(&other), of_command(&freeze));
     }

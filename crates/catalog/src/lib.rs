@@ -6,9 +6,9 @@
 //! the route-key space. Coordinators look up keys in the map and attach its version to their requests. A [`RouteDelta`]
 //! transforms one version into the next.
 //!
-//! A [`Catalog`] is the replicated state of the default group. [`Catalog::apply`] evaluates a [`CatalogCommand`] and
-//! returns either a [`CatalogReply`] with the rows to write ([`CatalogChange`]) or a [`CatalogRefusal`].
-//! [`Catalog::from_rows`] rebuilds the catalog from its rows.
+//! A [`Catalog`] is the replicated state of the default group. [`Catalog::run`] evaluates a [`node::Command`] and
+//! returns either a [`CatalogReply`] with the rows to write ([`node::Change`]) or a [`node::Refusal`].
+//! [`Catalog::load`] rebuilds the catalog from its rows.
 //!
 //! [`next_membership_step`] reconciles a group's Raft membership with the catalog. [`hosting_steps`] does the same for
 //! the replicas on a node.
@@ -28,7 +28,7 @@
 //! - A node never recreates a voting replica from empty state, and never destroys a replica that the catalog lists.
 //! - Applying all returned row changes in order yields exactly the catalog's rows.
 //!
-//! Commands are the only source of time ([`CatalogCommand::now`]), and catalog time never goes backwards.
+//! Commands are the only source of time ([`node::Command::now`]), and catalog time never goes backwards.
 //!
 //! This crate knows nothing about clocks, storage, the wire protocol, Raft, or which node leads a group.
 
@@ -44,7 +44,8 @@ pub mod keyspace;
 mod last_backup;
 mod load;
 mod membership;
-mod node;
+pub mod node;
+mod node_entry;
 mod placement;
 mod policy;
 mod ports;
@@ -67,16 +68,18 @@ pub use hold::{HISTORY_SINCE, Hold, HoldCommand, MAX_HOLDS};
 pub use last_backup::{LAST_BACKUPS_SINCE, LastBackup};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
-pub use node::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};
+pub use node_entry::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};
 pub use placement::{
     GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, Planned,
 };
 pub use policy::{BalanceMode, Policy, PolicySetting, PolicyUnit};
 pub use ports::{AdvertisedPort, PORTS_SINCE};
 pub use refusal::CatalogRefusal;
+#[doc(hidden)]
+pub use released::CatalogChange;
 pub use reply::{CatalogReply, CompatNode, CompatOutcome, CompatState, Freeze, Split};
 pub use routes::{DeltaError, Route, RouteDelta, RouteMap, RouteMapError, RouteState};
-pub use row::{AuditEvent, CatalogChange, CatalogRow, Meta, RequestRecord, RowKey};
+pub use row::{AuditEvent, CatalogRow, Meta, RequestRecord, RowKey};
 pub use settings::CatalogSettings;
 pub use topology::{Holding, HostingStep, NodeAddresses, Topology, hosting_steps};
 pub use version::Version;

@@ -1,111 +1,156 @@
-//! Entries of the node registry.
-
-use std::collections::BTreeSet;
+//! The commands, refusals and rows that the node logs and stores. These are the types that grow.
+//!
+//! The enums of release 0.5 are exhaustive, so they get no new variant. Each is the `Base` variant of an enum here, and
+//! a later kind goes beside it. These enums are internal, and exhaustive on purpose: a new variant fails to compile
+//! wherever it needs an encoding or a decision. `CONTRIBUTING.md` has the steps.
+//!
+//! Replies need not grow. A command whose result fits no [`crate::CatalogReply`] stores it in a row, and replies `Done`.
 
 use drover_hlc::PhysicalMs;
-use drover_keys::{NodeId, StoreId};
 
-use crate::ports::MAX_PORT_BYTES;
-use crate::{AdvertisedPort, CatalogRefusal, CatalogSettings, Version};
+use crate::command::check_actor;
+use crate::{
+    CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId, RowKey, Version,
+};
 
-/// Maximum number of capabilities per node.
-pub const MAX_CAPABILITIES: usize = 64;
-/// Maximum length of a capability name.
-pub const MAX_CAPABILITY_BYTES: usize = 64;
-/// Maximum length of an address.
-pub const MAX_ADDRESS_BYTES: usize = 256;
-
-/// A node of the cluster.
+/// A command in the log of the default group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeEntry {
-    /// The node id.
-    pub id: NodeId,
-    /// The address for clients and other nodes.
-    pub address: String,
-    /// The address for health checks and metrics. May be empty.
-    pub admin_address: String,
-    /// Whether the node is draining and so gets no new replicas.
-    pub draining: bool,
-    /// The node's reported state. `None` for a bootstrap node that never registered.
-    pub presence: Option<Presence>,
+pub struct Command {
+    /// The request id, for deduplication.
+    pub request_id: RequestId,
+    /// The caller's name, for the audit log.
+    pub actor: String,
+    /// The oracle time at which the leader proposed the command. Apply uses no other time.
+    pub now: PhysicalMs,
+    /// The operation.
+    pub kind: Operation,
 }
 
-/// The state that a node reports in its registration and heartbeats.
+/// The operation of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Presence {
-    /// The id of the node's data directory.
-    pub store: StoreId,
-    /// The version of the node's build.
-    pub version: Version,
-    /// The capabilities of the node's build, and its [ports](Presence::ports).
-    pub capabilities: BTreeSet<String>,
-    /// The time of the last registration or heartbeat.
-    pub renewed: PhysicalMs,
-    /// The time since which the node has served continuously at this version.
-    pub serving_since: Option<PhysicalMs>,
+pub enum Operation {
+    /// An operation that release 0.5 has.
+    Base(CatalogCommandKind),
 }
 
-/// The tombstone of a removed node. Its id and data directory can never be reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RemovedNode {
-    /// The node id.
-    pub id: NodeId,
-    /// The id of the node's data directory, if it ever registered.
-    pub store: Option<StoreId>,
-    /// The time of removal.
-    pub at: PhysicalMs,
+/// Why the catalog refused a command. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// A refusal that release 0.5 has.
+    #[error(transparent)]
+    Base(#[from] CatalogRefusal),
 }
 
-impl NodeEntry {
-    /// The node's reported state, if its TTL has not expired.
-    pub fn live(&self, now: PhysicalMs, settings: &CatalogSettings) -> Option<&Presence> {
-        self.presence.as_ref().filter(|presence| now < presence.renewed.saturating_add_ms(settings.node_ttl_ms))
-    }
+/// A stored row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Row {
+    /// A row that release 0.5 has.
+    Base(CatalogRow),
+}
 
-    /// Whether the node's addresses are reserved, because it is live or has yet to register.
-    pub(crate) fn holds_addresses(&self, now: PhysicalMs, settings: &CatalogSettings) -> bool {
-        self.presence.is_none() || self.live(now, settings).is_some()
-    }
+/// The key of a [`Row`]. Keys sort as their encodings do.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key {
+    /// The key of a [`Row::Base`].
+    Base(RowKey),
+}
 
-    /// The first of `addresses` that is an address of this node.
-    pub(crate) fn shares_address<'a>(&self, addresses: [&'a str; 2]) -> Option<&'a str> {
-        addresses.into_iter().find(|a| !a.is_empty() && (*a == self.address || *a == self.admin_address))
+/// One row to write or to delete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// Inserts or replaces a row.
+    Put(Row),
+    /// Deletes an existing row.
+    Delete(Key),
+}
+
+impl Command {
+    /// Runs the checks that do not depend on catalog state.
+    ///
+    /// # Errors
+    /// If a field has an invalid size or contains invalid characters.
+    pub fn check(&self) -> Result<(), CatalogRefusal> {
+        check_actor(&self.actor)?;
+        match &self.kind {
+            Operation::Base(kind) => kind.check(),
+        }
     }
 }
 
-/// Validates the number, length and characters of capability names.
-pub(crate) fn check_capabilities(capabilities: &BTreeSet<String>, allows_ports: bool) -> Result<(), CatalogRefusal> {
-    let refuse = |why| Err(CatalogRefusal::Capabilities { why });
-    if capabilities.len() > MAX_CAPABILITIES {
-        return refuse(format!("there are {}; at most {MAX_CAPABILITIES} are allowed", capabilities.len()));
-    }
-    for name in capabilities {
-        let is_port = allows_ports && AdvertisedPort::parse(name).is_some();
-        let most = if is_port { MAX_PORT_BYTES } else { MAX_CAPABILITY_BYTES };
-        if name.is_empty() || name.len() > most {
-            return refuse(format!("a name has {} bytes; 1 to {most} are allowed", name.len()));
-        }
-        if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return refuse(format!("{name:?} must contain only printable ASCII without spaces"));
+impl Operation {
+    /// The operation, if release 0.5 has it.
+    pub fn base(&self) -> Option<&CatalogCommandKind> {
+        match self {
+            Self::Base(kind) => Some(kind),
         }
     }
-    Ok(())
+
+    /// The cluster version that introduced it, or `None` if it has always existed.
+    pub(crate) fn required_version(&self) -> Option<Version> {
+        match self {
+            Self::Base(kind) => kind.required_version(),
+        }
+    }
+
+    /// Whether its reply is recorded for retries.
+    pub(crate) fn is_recorded(&self) -> bool {
+        match self {
+            Self::Base(kind) => kind.is_recorded(),
+        }
+    }
+
+    /// Whether the cluster needs it to keep running, or operators to free space.
+    pub fn is_allowed_on_full_disk(&self) -> bool {
+        match self {
+            Self::Base(kind) => kind.is_allowed_on_full_disk(),
+        }
+    }
 }
 
-/// Validates a node's addresses.
-pub(crate) fn check_addresses(address: &str, admin_address: &str) -> Result<(), CatalogRefusal> {
-    for (what, text, least) in [("address", address, 1), ("admin address", admin_address, 0)] {
-        if !(least..=MAX_ADDRESS_BYTES).contains(&text.len()) {
-            let why = format!("the {what} has {} bytes; {least} to {MAX_ADDRESS_BYTES} are allowed", text.len());
-            return Err(CatalogRefusal::BadNode { why });
-        }
-        if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let why = format!("the {what} {text:?} must contain only printable ASCII without spaces");
-            return Err(CatalogRefusal::BadNode { why });
+impl Refusal {
+    /// The refusal, if release 0.5 has it.
+    pub fn base(&self) -> Option<&CatalogRefusal> {
+        match self {
+            Self::Base(refusal) => Some(refusal),
         }
     }
-    if address == admin_address {
-        return Err(CatalogRefusal::BadNode { why: format!("{address} is both the address and the admin address") });
+}
+
+impl Row {
+    /// The row's key.
+    pub fn key(&self) -> Key {
+        match self {
+            Self::Base(row) => Key::Base(row.key()),
+        }
     }
-    Ok(())
+
+    /// The row, if release 0.5 has its kind.
+    pub fn into_base(self) -> Option<CatalogRow> {
+        match self {
+            Self::Base(row) => Some(row),
+        }
+    }
+}
+
+impl Change {
+    pub(crate) fn put(row: CatalogRow) -> Self {
+        Self::Put(Row::Base(row))
+    }
+
+    pub(crate) fn delete(key: RowKey) -> Self {
+        Self::Delete(Key::Base(key))
+    }
+
+    pub(crate) fn into_base(self) -> Option<CatalogChange> {
+        match self {
+            Self::Put(row) => row.into_base().map(CatalogChange::Put),
+            Self::Delete(Key::Base(key)) => Some(CatalogChange::Delete(key)),
+        }
+    }
+}
+
+impl From<CatalogCommand> for Command {
+    fn from(CatalogCommand { request_id, actor, now, kind }: CatalogCommand) -> Self {
+        Self { request_id, actor, now, kind: Operation::Base(kind) }
+    }
 }

@@ -14,16 +14,7 @@ use crate::{
     RemovedNode, RequestId, Route, RouteDelta, Version,
 };
 
-/// One row to write or to delete.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CatalogChange {
-    /// Inserts or replaces a row.
-    Put(CatalogRow),
-    /// Deletes an existing row.
-    Delete(RowKey),
-}
-
-/// A catalog row.
+/// A catalog row. New kinds go into [`crate::node::Row`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogRow {
     /// The catalog's singleton state: settings, counters and versions.

@@ -6,8 +6,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
+use drover_catalog::node::{Command, Operation, Row};
 use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, RequestId};
-use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
+use drover_fsm::codec::catalog::node::{decode_row, encode_command};
+use drover_fsm::{decode_catalog_reply, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId, KeyspaceId};
@@ -110,9 +112,23 @@ impl Coordinator {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
+        self.run_catalog(request_id, actor, Operation::Base(kind), deadline).await
+    }
+
+    /// Like [`Coordinator::catalog`], for an operation of any release.
+    ///
+    /// # Errors
+    /// The catalog's rejection, or the same errors as a write.
+    pub async fn run_catalog(
+        &self,
+        request_id: RequestId,
+        actor: String,
+        kind: Operation,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
         // The leader fills in `now`.
-        let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
-        let op = GroupOp::Catalog { command: encode_catalog_command(&command)? };
+        let command = Command { request_id, actor, now: PhysicalMs::default(), kind };
+        let op = GroupOp::Catalog { command: encode_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
             GroupReply::Catalog(reply) => decode_catalog_reply(reply),
             other => Err(unexpected_response(&other)),
@@ -151,7 +167,7 @@ impl Coordinator {
         }
     }
 
-    /// Reads up to `limit` current catalog rows.
+    /// Reads up to `limit` current catalog rows, and keeps the kinds that release 0.5 has.
     ///
     /// # Errors
     /// All errors are definite; the call changes nothing.
@@ -161,10 +177,19 @@ impl Coordinator {
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<CatalogRow>, Error> {
+        Ok(self.catalog_rows(part, limit, deadline).await?.into_iter().filter_map(Row::into_base).collect())
+    }
+
+    /// Reads up to `limit` current catalog rows of any kind.
+    ///
+    /// # Errors
+    /// All errors are definite; the call changes nothing.
+    pub async fn catalog_rows(&self, part: CatalogPart, limit: u32, deadline: Instant) -> Result<Vec<Row>, Error> {
         let op = GroupOp::ReadCatalog { part, limit };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupReply::CatalogRows(rows) => {
-                rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
+                let rows: Result<_, _> = rows.into_iter().map(|(key, value)| decode_row(&key, value)).collect();
+                rows.map_err(|error| Error::definite(Reason::Internal, error.to_string()))
             }
             other => Err(unexpected_response(&other)),
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::Version;
+use drover_catalog::node::Operation;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
@@ -238,11 +239,25 @@ impl Front {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
+        self.run_catalog(id, actor, Operation::Base(kind), deadline).await
+    }
+
+    /// Like [`Front::change_catalog`], for an operation of any release.
+    ///
+    /// # Errors
+    /// As [`Front::change_catalog`].
+    pub async fn run_catalog(
+        &self,
+        id: RequestId,
+        actor: String,
+        kind: Operation,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
         match kind.is_allowed_on_full_disk() {
             true => self.check_serving()?,
             false => self.may_write()?,
         }
-        self.parts.coordinator.catalog(id, actor, kind, deadline).await
+        self.parts.coordinator.run_catalog(id, actor, kind, deadline).await
     }
 
     /// Admits a request that finishes earlier work, unless the node is stopping. Ignores a full disk, because the

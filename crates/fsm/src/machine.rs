@@ -19,7 +19,7 @@ use crate::ApplyError;
 use crate::apply::{Body, DecodedEntry, apply_keeping};
 use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
-use crate::codec::catalog::row;
+use crate::codec::catalog::node::decode_row;
 use crate::codec::command::Command;
 use crate::codec::{command, kept, state, table};
 use crate::cost::{Cost, SHORT_BYTES};
@@ -249,8 +249,8 @@ fn load(group: GroupId, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
     let state = state::decode(store.meta(MetaKey::GroupState)?.as_deref())?;
     store.set_gc(gc_rules(&state));
     store.set_opened_at(state.max_commit_ts);
-    let rows = store.catalog_rows()?.into_iter().map(|(name, value)| row::decode(&name, value));
-    let catalog = Catalog::from_rows(rows.collect::<Result<Vec<_>, _>>()?)
+    let rows = store.catalog_rows()?.into_iter().map(|(name, value)| decode_row(&name, value));
+    let catalog = Catalog::load(rows.collect::<Result<Vec<_>, _>>()?)
         .map_err(|error| ApplyError::Corrupt { what: "catalog", why: error.to_string() })?;
     Ok(Current { state: Arc::new(state), catalog: Arc::new(catalog), applied, home })
 }

@@ -5,7 +5,7 @@
 //!
 //! This module only logs; it makes no decisions.
 
-use drover_catalog::{CatalogCommand, CatalogCommandKind, job::JobEvent};
+use drover_catalog::{CatalogCommandKind, job::JobEvent};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, escape};
 use drover_kv::{OpResult, Outcome, TxnWrite, Verdict, WriteKind};
@@ -103,8 +103,8 @@ impl OwnershipChange {
     }
 
     /// Describes the catalog recording the base checksum of a moving range.
-    pub(crate) fn scanned(index: u64, command: &CatalogCommand, catalog: &drover_catalog::Catalog) -> Option<Self> {
-        let CatalogCommandKind::JobEvent { job, event: JobEvent::Scanned(base), .. } = &command.kind else {
+    pub(crate) fn scanned(index: u64, kind: &CatalogCommandKind, catalog: &drover_catalog::Catalog) -> Option<Self> {
+        let CatalogCommandKind::JobEvent { job, event: JobEvent::Scanned(base), .. } = kind else {
             return None;
         };
         let known = catalog.job(*job)?;

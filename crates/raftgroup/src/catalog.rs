@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use drover_fsm::codec::catalog::node::{decode_command, refusal_to_error};
 use drover_fsm::{Command, MoveCrash, ReadError, catalog_rows, decode_catalog_command, encode_catalog_reply};
 use drover_guards::Moment;
 use drover_keys::Interval;
@@ -22,9 +23,9 @@ impl Group {
     ///
     /// # Errors
     /// A definite error if the catalog refuses the command; otherwise as for writes.
-    pub async fn catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
+    pub async fn catalog(&self, encoded: Bytes, deadline: Instant) -> Result<Bytes, Error> {
         let leadership = self.leadership()?;
-        let mut command = decode_catalog_command(command)?;
+        let mut command = decode_catalog_command(encoded.clone())?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         // Apply would refuse the command too, but by then it is in a log that older builds cannot read.
         let allowed = self.fsm.catalog().borrow().check_loggable(&command.kind);
@@ -34,6 +35,10 @@ impl Group {
         reached(crash.point(Moment::Unproposed)).await;
         let reply = self.propose(&leadership, command, deadline).await?;
         reached(crash.point(Moment::Applied)).await;
+        if matches!(reply, ControlReply::Refused(_)) {
+            // This reply has only a text. Evaluate the command again to learn whether the catalog refuses it, and why.
+            Box::pin(self.dry_run_catalog(encoded, deadline)).await?;
+        }
         to_response(reply)
     }
 
@@ -44,13 +49,13 @@ impl Group {
     /// A definite error if the catalog would refuse the command; otherwise as for [`Group::prove_leadership`].
     pub async fn dry_run_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
         let leadership = self.leadership()?;
-        let mut command = decode_catalog_command(command)?;
+        let mut command = decode_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         self.prove_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
-        match catalog.dry_run(&command) {
+        match catalog.preview(&command) {
             Ok((reply, changes)) => Ok((encode_catalog_reply(&reply), changes)),
-            Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
+            Err(refusal) => Err(refusal_to_error(&refusal)),
         }
     }
 
@@ -109,8 +114,8 @@ fn to_response(reply: ControlReply) -> Result<Bytes, Error> {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
             Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         },
-        // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
-        // catalog refusal: a registering node would treat that as permanent and stop.
+        // The entry was admitted in one term and appended in another, or its refusal no longer holds, so a retry may
+        // succeed. This must not look like a catalog refusal: a registering node would treat that as permanent and stop.
         ControlReply::Refused(why) => Err(Error::definite(Reason::NotLeader, why)),
         other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a catalog command: {other:?}"))),
     }

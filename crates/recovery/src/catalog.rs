@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_catalog::access::AccessRow;
 use drover_catalog::keyspace::{KEYSPACES_SINCE, SERVED_SINCE};
+use drover_catalog::node::Row;
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
     RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version,
@@ -15,8 +16,11 @@ use crate::plan::{Condition, Plan, ranges_from};
 
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     let meta = meta(old.meta(), plan);
-    let mut rows: Vec<CatalogRow> = old.rows().filter_map(|row| carry_over(row, old, plan, &meta)).collect();
-    rows.extend(keyspace_rows::rebuild(old, plan));
+    let keep = |row| match row {
+        Row::Base(row) => carry_over(row, old, plan, &meta).map(Row::Base),
+    };
+    let kept: Vec<_> = old.all_rows().filter_map(keep).collect();
+    let mut rows = keyspace_rows::rebuild(old, plan);
     for range in &plan.ranges {
         let (group, shard, state) = (range.group, range.shard, RouteState::Active);
         let routes = range.routes.iter().cloned();
@@ -43,7 +47,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     rows.extend(versions.map(|version| CatalogRow::Delta(Arc::new(empty(version)))));
     rows.push(CatalogRow::Audit(Arc::new(audit_event(plan, &meta))));
     rows.push(CatalogRow::Meta(Box::new(meta)));
-    Catalog::from_rows(rows)
+    Catalog::load(kept.into_iter().chain(rows.into_iter().map(Row::Base)))
 }
 
 /// Decides the fate of each kind of row. There is no wildcard, so that a new kind needs a decision.

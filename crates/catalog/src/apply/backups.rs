@@ -1,7 +1,8 @@
 //! Records the last backup in each repository.
 
 use super::{AuditNote, Evaluator, PendingReply, Plan};
-use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, LastBackup, RowKey};
+use crate::node::Change;
+use crate::{CatalogRefusal, CatalogReply, CatalogRow, LastBackup, RowKey};
 
 pub(super) const MAX_REPOSITORIES: usize = 128;
 
@@ -20,11 +21,11 @@ impl Evaluator<'_> {
                     );
                     return Err(CatalogRefusal::BadCommand { why });
                 };
-                rows.push(CatalogChange::Delete(RowKey::LastBackup(oldest.repository.clone())));
+                rows.push(Change::delete(RowKey::LastBackup(oldest.repository.clone())));
             }
             Some(_) | None => {}
         }
-        rows.push(CatalogChange::Put(CatalogRow::LastBackup(new)));
+        rows.push(Change::put(CatalogRow::LastBackup(new)));
         Ok(self.backups_plan(rows, None))
     }
 
@@ -32,10 +33,10 @@ impl Evaluator<'_> {
         let Some(last) = self.contents.holds.backups.get(label) else { return self.backups_plan(Vec::new(), None) };
         let (subject, details) = (format!("repository {label}"), format!("its last backup was {}", last.id));
         let note = AuditNote { action: "retire-repository", subject, details };
-        self.backups_plan(vec![CatalogChange::Delete(RowKey::LastBackup(label.to_owned()))], Some(note))
+        self.backups_plan(vec![Change::delete(RowKey::LastBackup(label.to_owned()))], Some(note))
     }
 
-    fn backups_plan(&self, rows: Vec<CatalogChange>, note: Option<AuditNote>) -> Plan {
+    fn backups_plan(&self, rows: Vec<Change>, note: Option<AuditNote>) -> Plan {
         let reply = PendingReply::Ready(CatalogReply::Done { changed: !rows.is_empty() });
         Plan { rows, visible: false, ..self.plan(reply, note) }
     }

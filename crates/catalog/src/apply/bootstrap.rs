@@ -8,12 +8,13 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply, Plan};
 use crate::catalog::Contents;
 use crate::hold::Holds;
-use crate::node::check_addresses;
+use crate::node::Change;
+use crate::node_entry::check_addresses;
 use crate::placement::Placement;
 use crate::row::{CatalogRow, Meta};
 use crate::{
-    BalanceMode, Bootstrap, CatalogChange, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy,
-    PolicySetting, RouteMap, RouteState, Version, fingerprint,
+    BalanceMode, Bootstrap, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy, PolicySetting, RouteMap,
+    RouteState, Version, fingerprint,
 };
 
 impl Bootstrap {
@@ -137,7 +138,7 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
         created: Some(created),
         routes: None,
         meta,
-        rows: rows.into_iter().map(CatalogChange::Put).collect(),
+        rows: rows.into_iter().map(Change::put).collect(),
         note: Some(AuditNote { action: "bootstrap", subject: "cluster".to_owned(), details }),
         visible: true,
         pending_reply: PendingReply::Ready(CatalogReply::Bootstrapped { version }),

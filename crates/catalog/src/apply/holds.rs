@@ -6,7 +6,8 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
-use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
+use crate::node::Change;
+use crate::{CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
 
 /// The lowest `storage.gc_retention_ms` that a node accepts.
 const MIN_RETENTION_MS: u64 = 1_000;
@@ -56,7 +57,7 @@ impl Evaluator<'_> {
         let details = format!("was at {}", hold.at);
         let note = AuditNote { action: "release-hold", subject: format!("hold {name}"), details };
         let mut plan = self.hold_plan(self.gc_floor(), CatalogReply::Done { changed: true }, Some(note));
-        plan.rows.push(CatalogChange::Delete(RowKey::Hold(name.to_owned())));
+        plan.rows.push(Change::delete(RowKey::Hold(name.to_owned())));
         plan
     }
 
@@ -93,7 +94,7 @@ impl Evaluator<'_> {
     /// Starts a plan that drops the expired holds and stores `floor`.
     fn hold_plan(&self, floor: Timestamp, reply: CatalogReply, note: Option<AuditNote>) -> Plan {
         let expired = self.contents.holds.by_name.values().filter(|hold| !hold.is_live(self.now));
-        let rows = expired.map(|hold| CatalogChange::Delete(RowKey::Hold(hold.name.clone()))).collect();
+        let rows = expired.map(|hold| Change::delete(RowKey::Hold(hold.name.clone()))).collect();
         Plan { rows, visible: false, ..self.plan(PendingReply::Ready(reply), note) }.put(CatalogRow::GcFloor(floor))
     }
 }

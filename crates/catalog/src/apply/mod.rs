@@ -30,10 +30,11 @@ use drover_hlc::PhysicalMs;
 use drover_keys::NodeId;
 
 use crate::catalog::{Catalog, Contents};
+use crate::node::{Change, Command, Operation, Refusal};
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
-    CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry,
-    Planned, RouteMap, RowKey, Version, fingerprint,
+    CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry, Planned, RouteMap, RowKey,
+    Version, fingerprint,
 };
 
 /// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
@@ -56,7 +57,7 @@ struct Plan {
     /// Counters and clock after the command.
     meta: Meta,
     /// Rows that change.
-    rows: Vec<CatalogChange>,
+    rows: Vec<Change>,
     /// The audit event to record, if any.
     note: Option<AuditNote>,
     /// Whether the change is observable, and so increments the revision.
@@ -95,7 +96,7 @@ impl Catalog {
     ///
     /// # Errors
     /// The reason for refusing the command. The catalog is unchanged.
-    pub fn apply(&mut self, command: &CatalogCommand) -> Result<(CatalogReply, Vec<CatalogChange>), CatalogRefusal> {
+    pub fn run(&mut self, command: &Command) -> Result<(CatalogReply, Vec<Change>), Refusal> {
         let done = match self.decide(command)? {
             Decision::Nothing(reply) => (reply, Vec::new()),
             Decision::Execute(plan) => self.execute(command, *plan),
@@ -104,13 +105,13 @@ impl Catalog {
         Ok(done)
     }
 
-    /// Returns the reply that [`Catalog::apply`] would give now, and whether it would change anything. The flag is
+    /// Returns the reply that [`Catalog::run`] would give now, and whether it would change anything. The flag is
     /// false if the command already applied or is a no-op.
     ///
     /// # Errors
-    /// The refusal that `apply` would return.
-    pub fn dry_run(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
-        let (reply, changes) = self.clone().apply(command)?;
+    /// The refusal that `run` would return.
+    pub fn preview(&self, command: &Command) -> Result<(CatalogReply, bool), Refusal> {
+        let (reply, changes) = self.clone().run(command)?;
         Ok((reply, !changes.is_empty()))
     }
 
@@ -118,21 +119,23 @@ impl Catalog {
     ///
     /// # Errors
     /// If the cluster version is too low, or not known yet.
-    pub fn check_loggable(&self, kind: &Kind) -> Result<(), CatalogRefusal> {
+    pub fn check_version(&self, kind: &Operation) -> Result<(), CatalogRefusal> {
         match &self.contents {
             Some(contents) => contents.check_cluster_version(kind.required_version()),
-            None if kind.required_version().is_none() || matches!(kind, Kind::Found { .. }) => Ok(()),
+            None if kind.required_version().is_none() || matches!(kind.base(), Some(Kind::Found { .. })) => Ok(()),
             None => Err(CatalogRefusal::NotBootstrapped),
         }
     }
 
-    fn decide(&self, command: &CatalogCommand) -> Result<Decision, CatalogRefusal> {
+    fn decide(&self, command: &Command) -> Result<Decision, Refusal> {
         command.check()?;
         let Some(contents) = &self.contents else {
-            return match &command.kind {
-                Kind::Bootstrap(bootstrap) => bootstrap::create(bootstrap, command.now).decided(),
-                Kind::Found { bootstrap, version } => bootstrap::found(bootstrap, *version, command.now).decided(),
-                _ => Err(CatalogRefusal::NotBootstrapped),
+            return match command.kind.base() {
+                Some(Kind::Bootstrap(bootstrap)) => Ok(bootstrap::create(bootstrap, command.now).decided()?),
+                Some(Kind::Found { bootstrap, version }) => {
+                    Ok(bootstrap::found(bootstrap, *version, command.now).decided()?)
+                }
+                _ => Err(CatalogRefusal::NotBootstrapped.into()),
             };
         };
         if command.kind.is_recorded()
@@ -140,15 +143,19 @@ impl Catalog {
         {
             return match record.fingerprint == fingerprint::of_command(command) {
                 true => Ok(Decision::Nothing(record.reply.clone())),
-                false => Err(CatalogRefusal::RequestReused { request: command.request_id }),
+                false => Err(CatalogRefusal::RequestReused { request: command.request_id }.into()),
             };
         }
         let now = contents.meta.clock.max(command.now);
-        Evaluator { contents, actor: &command.actor, now, planned: None }.evaluate(&command.kind)
+        contents.check_cluster_version(command.kind.required_version())?;
+        let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
+        match &command.kind {
+            Operation::Base(kind) => Ok(evaluator.evaluate(kind)?),
+        }
     }
 
     /// Executes a plan. Cannot fail, because the evaluator has run all checks.
-    fn execute(&mut self, command: &CatalogCommand, plan: Plan) -> (CatalogReply, Vec<CatalogChange>) {
+    fn execute(&mut self, command: &Command, plan: Plan) -> (CatalogReply, Vec<Change>) {
         let Plan { created, routes, meta, rows, note, visible, pending_reply } = plan;
         if created.is_some() {
             self.contents = created;
@@ -173,7 +180,7 @@ impl Catalog {
             changes.extend(contents.record_reply(command, reply.clone()));
         }
         changes.extend(contents.trim());
-        changes.push(CatalogChange::Put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
+        changes.push(Change::put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
         (reply, changes)
     }
 }
@@ -212,7 +219,7 @@ impl Contents {
         }
     }
 
-    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<CatalogChange> {
+    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<Change> {
         let AuditNote { action, subject, details } = note;
         let (seq, at) = (self.meta.next_audit, self.meta.clock);
         self.meta.next_audit += 1;
@@ -220,21 +227,21 @@ impl Contents {
         self.put_row(CatalogRow::Audit(Arc::new(event)))
     }
 
-    fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> Option<CatalogChange> {
+    fn record_reply(&mut self, command: &Command, reply: CatalogReply) -> Option<Change> {
         let (seq, id) = (self.meta.next_request, command.request_id);
         self.meta.next_request += 1;
         let record = RequestRecord { seq, id, fingerprint: fingerprint::of_command(command), reply };
         self.put_row(CatalogRow::Request(Arc::new(record)))
     }
 
-    fn put_row(&mut self, row: CatalogRow) -> Option<CatalogChange> {
-        let change = CatalogChange::Put(row);
+    fn put_row(&mut self, row: CatalogRow) -> Option<Change> {
+        let change = Change::put(row);
         self.apply_change(&change);
         Some(change)
     }
 
     /// Trims the logs to their size limits. A command adds at most one entry to each.
-    fn trim(&mut self) -> Vec<CatalogChange> {
+    fn trim(&mut self) -> Vec<Change> {
         let settings = self.meta.settings;
         let over = |have: usize, bound: u32| have > bound as usize;
         let deltas = self.deltas.front().filter(|_| over(self.deltas.len(), settings.delta_log));
@@ -245,7 +252,7 @@ impl Contents {
             audit.map(|event| RowKey::Audit(event.seq)),
             requests.map(|record| RowKey::Request(record.seq)),
         ];
-        let changes: Vec<_> = keys.into_iter().flatten().map(CatalogChange::Delete).collect();
+        let changes: Vec<_> = keys.into_iter().flatten().map(Change::delete).collect();
         changes.iter().for_each(|change| self.apply_change(change));
         changes
     }
@@ -331,7 +338,7 @@ impl Evaluator<'_> {
 
 impl Plan {
     fn put(mut self, row: CatalogRow) -> Self {
-        self.rows.push(CatalogChange::Put(row));
+        self.rows.push(Change::put(row));
         self
     }
 

@@ -7,9 +7,10 @@ use drover_keys::{GroupId, NodeId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
 use crate::job::{JobPhase, SplitJob};
+use crate::node::Change;
 use crate::{
-    CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupPlacement, GroupState,
-    PlacementCommand, Policy, PolicySetting, PolicyUnit, RowKey,
+    CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupPlacement, GroupState, PlacementCommand, Policy,
+    PolicySetting, PolicyUnit, RowKey,
 };
 
 impl Evaluator<'_> {
@@ -108,7 +109,7 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::GroupInUse { group, by });
         }
         let mut plan = self.audited("remove-group", format!("group {group}"), "removed", true);
-        plan.rows.extend([RowKey::Group(group), RowKey::Placement(group)].map(CatalogChange::Delete));
+        plan.rows.extend([RowKey::Group(group), RowKey::Placement(group)].map(Change::delete));
         let abandoning =
             self.contents.jobs.values().filter(|job| job.target == group && job.phase == JobPhase::Abandoning);
         for job in abandoning {
@@ -131,8 +132,8 @@ impl Evaluator<'_> {
         let details = if on { "started" } else { "cancelled" };
         let mut plan = self.audited("decommission-node", format!("node {node}"), details, changed);
         plan.rows.extend(changed.then_some(match on {
-            true => CatalogChange::Put(CatalogRow::Decommission(node)),
-            false => CatalogChange::Delete(RowKey::Decommission(node)),
+            true => Change::put(CatalogRow::Decommission(node)),
+            false => Change::delete(RowKey::Decommission(node)),
         }));
         Ok(plan.put(CatalogRow::Policy(self.next_policy())))
     }

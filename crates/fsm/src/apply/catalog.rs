@@ -2,44 +2,48 @@
 
 use std::sync::Arc;
 
-use drover_catalog::{CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal};
+use drover_catalog::node::{Change, Command};
+use drover_catalog::{CatalogCommandKind, CatalogRefusal};
 use drover_guards::{self as guards, Guard};
 use drover_keys::GroupId;
 use drover_rafttypes::ControlReply;
 
 use super::Prepared;
-use crate::codec::catalog::row;
+use crate::codec::catalog::node::{encode_key, encode_row};
 use crate::ownership::OwnershipChange;
 
 impl Prepared<'_> {
     /// Applies the catalog command logged at `term` and `index` and writes the changed rows. Only the default group accepts
     /// catalog commands.
-    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &CatalogCommand) -> ControlReply {
+    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &Command) -> ControlReply {
         if self.applied.group != GroupId::DEFAULT {
             let why = format!("group {} has no catalog; nothing was changed", self.applied.group);
             return ControlReply::Refused(why);
         }
-        if matches!(&command.kind, CatalogCommandKind::Planned(planned) if planned.term != term)
+        if matches!(command.kind.base(), Some(CatalogCommandKind::Planned(planned)) if planned.term != term)
             && guards::on(Guard::PlanIsCurrent)
         {
             let stale = CatalogRefusal::StalePlan { changed: "the leader".to_owned() };
             return ControlReply::Catalog(Box::new(Err(stale)));
         }
-        let applied = Arc::make_mut(&mut self.catalog).apply(command);
-        let result = applied.map(|(reply, changes)| {
-            for change in changes {
-                match change {
-                    CatalogChange::Put(changed) => {
-                        self.batch.put_catalog_row(&row::encode_key(&changed.key()), Some(row::encode(&changed)));
-                    }
-                    CatalogChange::Delete(key) => self.batch.put_catalog_row(&row::encode_key(&key), None),
-                }
+        let (reply, changes) = match Arc::make_mut(&mut self.catalog).run(command) {
+            Ok(applied) => applied,
+            Err(refusal) => {
+                return match refusal.base() {
+                    Some(refusal) => ControlReply::Catalog(Box::new(Err(refusal.clone()))),
+                    None => ControlReply::Refused(refusal.to_string()),
+                };
             }
-            reply
-        });
-        if result.is_ok() {
-            self.changes.extend(OwnershipChange::scanned(index, command, &self.catalog));
+        };
+        for change in changes {
+            match change {
+                Change::Put(changed) => {
+                    self.batch.put_catalog_row(&encode_key(&changed.key()), Some(encode_row(&changed)));
+                }
+                Change::Delete(key) => self.batch.put_catalog_row(&encode_key(&key), None),
+            }
         }
-        ControlReply::Catalog(Box::new(result))
+        self.changes.extend(command.kind.base().and_then(|kind| OwnershipChange::scanned(index, kind, &self.catalog)));
+        ControlReply::Catalog(Box::new(Ok(reply)))
     }
 }

@@ -215,9 +215,11 @@ impl Prepared<'_> {
             Body::Command { command: Command::Write(writes), .. } => {
                 writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(ApplyReply::Writes)
             }
-            Body::Command { command: Command::Catalog(command), .. } => {
-                Ok(ApplyReply::Control(self.catalog_command(entry_term, entry.log_id.index, command)))
-            }
+            Body::Command { command: Command::Catalog(command), .. } => Ok(ApplyReply::Control(self.catalog_command(
+                entry_term,
+                entry.log_id.index,
+                &(**command).clone().into(),
+            ))),
             Body::Command { command: Command::Move(command), .. } => {
                 self.move_step(entry.log_id.index, command).map(ApplyReply::Control)
             }

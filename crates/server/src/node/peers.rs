@@ -9,10 +9,9 @@ use drover_coordinator::{GroupDirectory, RouteCache, is_misrouted};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_front::budget::Budget;
 use drover_front::disk_full;
+use drover_fsm::codec::catalog::node::decode_command;
 use drover_fsm::codec::table;
-use drover_fsm::{
-    decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_response,
-};
+use drover_fsm::{decode_export, decode_import_request, encode_exported, encode_import_response};
 use drover_hlc::{Issued, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, KeyspaceStep, ReadReply, Reason, WriteKind};
@@ -295,7 +294,7 @@ fn disk_use(op: &GroupOp) -> DiskUse {
             kind if kind.only_deletes() => DiskUse::Temporary,
             _ => DiskUse::Permanent,
         },
-        GroupOp::Catalog { command } => match decode_catalog_command(command.clone()) {
+        GroupOp::Catalog { command } => match decode_command(command.clone()) {
             Ok(command) if !command.kind.is_allowed_on_full_disk() => DiskUse::Permanent,
             Ok(_) | Err(_) => DiskUse::Negligible,
         },

@@ -95,7 +95,7 @@ impl World {
             Ok((reply, changes)) => {
                 changes.into_iter().for_each(|change| self.write(change));
                 assert!(self.catalog.rows().eq(self.rows.values().cloned()), "after {command:?}");
-                assert_eq!(Catalog::from_rows(self.rows.values().cloned()).as_ref(), Ok(&self.catalog));
+                assert_eq!(Catalog::load(self.catalog.all_rows()).as_ref(), Ok(&self.catalog));
                 assert!(self.catalog.revision() >= before.revision() && self.catalog.clock() >= before.clock());
                 Ok(reply)
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drover_catalog::node::Command;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode, RequestId,
 };
@@ -22,28 +23,20 @@ use super::placement::{self, encode_nodes};
 
 /// Encodes a catalog command.
 pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
-    pb::CatalogCommand {
-        request_id: command.request_id.0.to_vec().into(),
-        actor: command.actor.clone(),
-        now_ms: command.now.unix_ms(),
-        kind: Some(encode_kind(&command.kind)),
-    }
+    super::node::to_message(&command.clone().into())
 }
 
-/// Decodes a catalog command of a kind that this build knows.
+/// Decodes a catalog command of a kind that release 0.5 has.
 ///
 /// # Errors
 /// If the encoder could not have produced the message.
 pub fn decode(message: pb::CatalogCommand) -> Result<CatalogCommand, String> {
-    Ok(CatalogCommand {
-        request_id: RequestId(bytes16("the request id", &message.request_id)?),
-        actor: message.actor,
-        now: time(message.now_ms)?,
-        kind: decode_kind(message.kind.ok_or_else(missing("the kind of a catalog command"))?)?,
-    })
+    let Command { request_id, actor, now, kind } = super::node::from_message(message)?;
+    let kind = kind.base().ok_or("its kind is newer than release 0.5")?.clone();
+    Ok(CatalogCommand { request_id, actor, now, kind })
 }
 
-fn encode_kind(kind: &CatalogCommandKind) -> Kind {
+pub(super) fn encode_kind(kind: &CatalogCommandKind) -> Kind {
     match kind {
         CatalogCommandKind::Bootstrap(bootstrap) => Kind::Bootstrap(encode_bootstrap(bootstrap)),
         CatalogCommandKind::SplitRange { expected_version, route, key } => Kind::SplitRange(pb::SplitRange {
@@ -110,7 +103,7 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
     }
 }
 
-fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
+pub(super) fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
     Ok(match kind {
         Kind::Bootstrap(bootstrap) => CatalogCommandKind::Bootstrap(Box::new(decode_bootstrap(bootstrap)?)),
         Kind::SplitRange(split) => CatalogCommandKind::SplitRange {

@@ -9,6 +9,7 @@ pub mod command;
 mod hold;
 mod job;
 mod keyspace;
+pub mod node;
 mod parts;
 mod placement;
 mod reply;
@@ -31,8 +32,7 @@ use prost::Message;
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
 pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
-    sent.check().map_err(|refusal| drover_wire::catalog_refusal_to_error(&refusal))?;
-    Ok(command::encode(sent).encode_to_vec().into())
+    node::encode_command(&sent.clone().into())
 }
 
 /// Decodes a command from another node.
@@ -41,10 +41,7 @@ pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
 /// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
 pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, Error> {
     let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
-    message.and_then(command::decode).map_err(|why| {
-        let message = format!("cannot decode the catalog command: {why}; nothing was changed");
-        Error::definite(Reason::InvalidArgument, message)
-    })
+    message.and_then(command::decode).map_err(node::undecodable)
 }
 
 /// Returns up to `limit` rows from `part` of `catalog`, as stored key-value pairs. Placement rows follow the

@@ -1,0 +1,83 @@
+//! Encodes the types of [`drover_catalog::node`]. Their `Base` variants use the neighbouring modules.
+
+use bytes::Bytes;
+use drover_catalog::RequestId;
+use drover_catalog::node::{Command, Key, Operation, Refusal, Row};
+use drover_kv::{Error, Reason};
+use drover_wire::catalog_refusal_to_error;
+use drover_wire::proto::storage::v1 as pb;
+use prost::Message;
+
+use super::parts::{bytes16, missing, time};
+use super::{command, row};
+use crate::ApplyError;
+
+/// Encodes a row's storage key. [`row`] lists the tags.
+pub fn encode_key(key: &Key) -> Vec<u8> {
+    match key {
+        Key::Base(key) => row::encode_key(key),
+    }
+}
+
+/// Encodes a row's value.
+pub fn encode_row(row: &Row) -> Bytes {
+    match row {
+        Row::Base(row) => row::encode(row),
+    }
+}
+
+/// Decodes a row from its key and value.
+///
+/// # Errors
+/// [`ApplyError::Corrupt`] if the value is not a valid row or does not match the key.
+pub fn decode_row(key: &[u8], value: Bytes) -> Result<Row, ApplyError> {
+    row::decode(key, value).map(Row::Base)
+}
+
+pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
+    let kind = match &command.kind {
+        Operation::Base(kind) => command::encode_kind(kind),
+    };
+    pb::CatalogCommand {
+        request_id: command.request_id.0.to_vec().into(),
+        actor: command.actor.clone(),
+        now_ms: command.now.unix_ms(),
+        kind: Some(kind),
+    }
+}
+
+pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, String> {
+    let request_id = RequestId(bytes16("the request id", &message.request_id)?);
+    let now = time(message.now_ms)?;
+    let kind = message.kind.ok_or_else(missing("the kind of a catalog command"))?;
+    Ok(Command { request_id, actor: message.actor, now, kind: Operation::Base(command::decode_kind(kind)?) })
+}
+
+/// Encodes a command as a `drover.storage.v1.CatalogCommand` to send to another node.
+///
+/// # Errors
+/// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
+pub fn encode_command(command: &Command) -> Result<Bytes, Error> {
+    command.check().map_err(|refusal| catalog_refusal_to_error(&refusal))?;
+    Ok(to_message(command).encode_to_vec().into())
+}
+
+/// Decodes a command from another node.
+///
+/// # Errors
+/// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
+pub fn decode_command(bytes: Bytes) -> Result<Command, Error> {
+    let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
+    message.and_then(from_message).map_err(undecodable)
+}
+
+pub(super) fn undecodable(why: String) -> Error {
+    Error::definite(Reason::InvalidArgument, format!("cannot decode the catalog command: {why}; nothing was changed"))
+}
+
+/// The definite error that the sender of a refused command gets.
+pub fn refusal_to_error(refusal: &Refusal) -> Error {
+    match refusal {
+        Refusal::Base(refusal) => catalog_refusal_to_error(refusal),
+    }
+}
