@@ -61,6 +61,7 @@ mod omitted;
 mod ownership;
 mod read;
 mod released;
+mod remote_locks;
 mod state;
 pub mod watch;
 
@@ -94,4 +95,5 @@ pub use read::{
 };
 pub use read::{SpanOutcome, Walk, WatchRead};
 pub use released::*;
+pub use remote_locks::RemoteLocks;
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};

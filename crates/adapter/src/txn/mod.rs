@@ -74,8 +74,9 @@ impl Row {
 
 impl From<Versioned> for Row {
     fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
-        let original = expire_at.and_then(postponed::original);
-        let (expire_at, is_postponed) = (original.or(expire_at), original.is_some());
+        let expiry = expire_at.map(postponed::Expiry::decode);
+        let (expire_at, is_postponed) =
+            (expiry.map(|expiry| expiry.at), expiry.is_some_and(|expiry| expiry.is_postponed));
         Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None, is_postponed }
     }
 }

@@ -33,9 +33,23 @@ fn postpone(expire_at: Timestamp) -> Option<Timestamp> {
     (expire_at.logical() == 0).then(|| Timestamp::new(expire_at.physical().saturating_add_ms(DELAY_MS), MARK))
 }
 
-/// The inverse of [`postpone`].
-pub(super) fn original(stored: Timestamp) -> Option<Timestamp> {
-    (stored.logical() == MARK).then(|| Timestamp::new(stored.physical().saturating_sub_ms(DELAY_MS), 0))
+/// What the stored expiry of a row means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Expiry {
+    /// When the row expires for clients.
+    pub at: Timestamp,
+    /// Whether the store keeps the row for [`DELAY_MS`] after that.
+    pub is_postponed: bool,
+}
+
+impl Expiry {
+    /// Decodes a stored expiry, which may come from [`postpone`].
+    pub fn decode(stored: Timestamp) -> Self {
+        match stored.logical() {
+            MARK => Self { at: Timestamp::new(stored.physical().saturating_sub_ms(DELAY_MS), 0), is_postponed: true },
+            _ => Self { at: stored, is_postponed: false },
+        }
+    }
 }
 
 impl Row {
@@ -124,6 +138,7 @@ mod tests {
     fn only_a_postponed_expiry_has_an_original() {
         let [plain, after_ttl, stored] = [0x7_0000, 0x7_ffff, 0x9_27c7_de1a].map(Timestamp::from_raw);
         assert_eq!([plain, after_ttl, stored].map(postpone), [Some(stored), None, None]);
-        assert_eq!([plain, after_ttl, stored].map(original), [None, None, Some(plain)]);
+        let decoded = [plain, after_ttl, stored].map(Expiry::decode).map(|expiry| (expiry.at, expiry.is_postponed));
+        assert_eq!(decoded, [(plain, false), (after_ttl, false), (plain, true)]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::RecordPosition;
+use drover_fsm::{RecordPosition, RemoteLocks};
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
 use drover_kv::{Attempt, Error, LockInfo, ReadOp, ReadReply, Reason, TxnId, TxnStatus};
@@ -21,7 +21,6 @@ use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::held::Held;
 use crate::txn::resolve::Resolution;
-use crate::txn::spans;
 
 /// A transaction that holds locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -273,8 +272,10 @@ impl Coordinator {
         let mut finished = stream::iter(found.unsettled)
             .map(|committed| async move {
                 // A scan of spans starts over in each round, so it gets the whole round.
-                let has_spans = spans::parse(&committed.primary, &committed.remote).is_some();
-                let until = if has_spans { deadline } else { deadline.min(Instant::now() + STEP_TIMEOUT) };
+                let until = match RemoteLocks::decode(&committed.primary, &committed.remote) {
+                    RemoteLocks::Spans(_) => deadline,
+                    RemoteLocks::Keys(_) => deadline.min(Instant::now() + STEP_TIMEOUT),
+                };
                 self.finish_txn(&committed, until).await
             })
             .buffer_unordered(RESOLVE_CONCURRENCY);

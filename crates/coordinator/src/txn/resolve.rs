@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use drover_fsm::TxnCrash;
+use drover_fsm::{RemoteLocks, TxnCrash};
 use drover_guards::{self as guards, Guard, InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
@@ -17,7 +17,6 @@ use crate::coordinator::{Coordinator, unexpected_response};
 use crate::keyspace::Scope;
 use crate::txn::held::Held;
 use crate::txn::plan::{partition_keys, partition_keys_by_route};
-use crate::txn::spans;
 
 /// The action to take on a lock, given the transaction's status in the primary's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +115,7 @@ impl Coordinator {
         }
         let verdict = Verdict::Committed { commit_ts: committed.commit_ts };
         let resolve = |keys| TxnResolve { txn: committed.txn, start_ts: committed.start_ts, verdict, keys };
-        if let Some(spans) = spans::parse(&committed.primary, &committed.remote)
+        if let RemoteLocks::Spans(spans) = RemoteLocks::decode(&committed.primary, &committed.remote)
             && guards::on(Guard::TxnSpansResolved)
         {
             Box::pin(self.resolve_spans(&resolve(Vec::new()), spans, deadline)).await?;

@@ -1,14 +1,13 @@
 //! Finds the locks of a transaction that has too many keys to list.
 //!
-//! The record of a committed transaction lists the keys whose locks remain, and never the primary. From cluster version
-//! 0.5, a list may start with the primary. The rest are then pairs, each the first and the last key of a *span*, and every
-//! remaining lock is in a span.
+//! Its record lists spans instead: see [`RemoteLocks`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
+use drover_fsm::RemoteLocks;
 use drover_keys::Interval;
 use drover_kv::{Error, Mutation, TxnResolve};
 use futures::stream::{self, StreamExt};
@@ -26,14 +25,7 @@ pub(super) fn list(routes: &RouteMap, mutations: &[Mutation]) -> Vec<Bytes> {
         let [first, last] = spans.entry(routes.route_of(key).id).or_insert([key, key]);
         (*first, *last) = (key.min(*first), key.max(*last));
     }
-    [&mutations[0].key].into_iter().chain(spans.into_values().flatten()).cloned().collect()
-}
-
-/// The spans in a list, or `None` if it names each key.
-pub(super) fn parse(primary: &Bytes, list: &[Bytes]) -> Option<Vec<Interval>> {
-    let (_, bounds) = list.split_first().filter(|(first, _)| *first == primary)?;
-    let span = |pair: &[Bytes]| Interval::point(pair[0].clone()).hull(&Interval::point(pair[pair.len() - 1].clone()));
-    Some(bounds.chunks(2).map(span).collect())
+    RemoteLocks::encode_spans(&mutations[0].key, spans.into_values())
 }
 
 impl Coordinator {
@@ -77,7 +69,10 @@ mod tests {
         let mutations = ["k", "z", "a"].map(|key| Mutation { key: key.into(), update: Update::Delete });
         let listed = list(&RouteCache::unknown().current(), &mutations);
         assert_eq!(listed, ["k", "a", "z"]);
-        assert_eq!(parse(&"k".into(), &listed), Some(vec![Interval::new("a", End::Key("z\0".into())).unwrap()]));
-        assert_eq!(parse(&"k".into(), &listed[1..]), None);
+        assert_eq!(
+            RemoteLocks::decode(b"k", &listed),
+            RemoteLocks::Spans(vec![Interval::new("a", End::Key("z\0".into())).unwrap()])
+        );
+        assert_eq!(RemoteLocks::decode(b"k", &listed[1..]), RemoteLocks::Keys(&listed[1..]));
     }
 }

@@ -30,14 +30,41 @@ pub const PREFIX: &str = "DRVK";
 pub const SINCE: Version = Version::new(0, 5);
 const MARK: &[u8; 16] = b"drover-accesskey";
 
-/// Whether the row with this hash is an access key's.
-pub fn is_marked(hash: &TokenHash) -> bool {
-    hash.0.starts_with(MARK)
+/// What a token's row stands for, as its hash tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CredentialKind {
+    /// A bearer token, whose text has the hash.
+    Token,
+    /// An access key.
+    AccessKey {
+        /// The id of the cluster key from which its secret derives.
+        cluster_key: u128,
+    },
+}
+
+impl CredentialKind {
+    /// Decodes the hash of a row.
+    pub fn of(hash: &TokenHash) -> Self {
+        match hash.0.split_last_chunk() {
+            Some((mark, id)) if mark == MARK => Self::AccessKey { cluster_key: u128::from_be_bytes(*id) },
+            _ => Self::Token,
+        }
+    }
+
+    /// Whether it is an access key, of any cluster key.
+    pub fn is_access_key(self) -> bool {
+        matches!(self, Self::AccessKey { .. })
+    }
+
+    fn is_issued_by(self, key: &ClusterKey) -> bool {
+        self == Self::AccessKey { cluster_key: key.id() }
+    }
 }
 
 /// The id of a token or an access key, as users know it.
 pub fn public_id(id: TokenId, hash: &TokenHash) -> String {
-    format!("{}{id}", if is_marked(hash) { PREFIX } else { "" })
+    format!("{}{id}", if CredentialKind::of(hash).is_access_key() { PREFIX } else { "" })
 }
 
 fn row_hash(key: &ClusterKey) -> TokenHash {
@@ -111,11 +138,15 @@ impl Authority {
 
     /// Warns of unexpired access keys that this node cannot verify.
     pub fn access_key_warning(&self) -> Option<String> {
-        let (own, policy) = (self.cluster_key().map(|key| row_hash(&key)), self.policy.borrow());
+        let (own, policy) = (self.cluster_key(), self.policy.borrow());
         let policy = policy.as_ref()?;
         let now = policy.cluster_time(Instant::now());
-        let mut keys = policy.access.tokens.values().filter(|row| is_marked(&row.hash) && row.expires > now);
-        let first = keys.find(|row| Some(row.hash) != own)?;
+        let mut keys = policy
+            .access
+            .tokens
+            .values()
+            .filter(|row| CredentialKind::of(&row.hash).is_access_key() && row.expires > now);
+        let first = keys.find(|row| own.as_ref().is_none_or(|key| !CredentialKind::of(&row.hash).is_issued_by(key)))?;
         Some(format!(
             "access key {PREFIX}{} of user {} is refused, like any other whose cluster.key the node lacks; copy that \
              file to the node, or replace and revoke those keys",
@@ -131,7 +162,8 @@ impl Authority {
         let id = id.ok_or_else(|| refusal(format!("an access key's id is {PREFIX} and 16 hexadecimal digits")))?;
         let find = || {
             let policy = self.policy.borrow();
-            let row = policy.as_ref()?.access.tokens.get(&id).filter(|row| is_marked(&row.hash))?;
+            let row =
+                policy.as_ref()?.access.tokens.get(&id).filter(|row| CredentialKind::of(&row.hash).is_access_key())?;
             Some(Bearer { id, user: row.user.clone(), hash: row.hash })
         };
         let bearer = match find() {
@@ -146,11 +178,23 @@ impl Authority {
             }
         };
         let id = public_id(id, &bearer.hash);
-        match self.cluster_key().filter(|key| row_hash(key) == bearer.hash) {
+        match self.cluster_key().filter(|key| CredentialKind::of(&bearer.hash).is_issued_by(key)) {
             Some(key) => Ok((bearer, key.secret(&id))),
             None => Err(Error::unauthenticated(format!(
                 "this node lacks the cluster.key that issued access key {id}; nothing was changed; run `drover health`"
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_marked_hash_names_a_cluster_key() {
+        let marked = TokenHash(*b"drover-accesskey\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02");
+        assert_eq!(CredentialKind::of(&marked), CredentialKind::AccessKey { cluster_key: 0x102 });
+        assert_eq!(CredentialKind::of(&TokenHash([7; 32])), CredentialKind::Token);
     }
 }

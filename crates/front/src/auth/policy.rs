@@ -10,7 +10,7 @@ use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use tokio::time::Instant;
 
-use super::access_key::{is_marked, public_id};
+use super::access_key::{CredentialKind, public_id};
 use super::footprint::Footprint;
 use super::permissions::{ADMINISTRATOR, Permissions, UNLIMITED};
 use super::token::Bearer;
@@ -110,7 +110,7 @@ impl Policy {
             None => "is unknown, revoked or expired",
         };
         let advice = "nothing was changed; ask an administrator for a new one";
-        let noun = if is_marked(&bearer.hash) { "access key" } else { "token" };
+        let noun = if CredentialKind::of(&bearer.hash).is_access_key() { "access key" } else { "token" };
         Err(Error::unauthenticated(format!("{noun} {} {why}; {advice}", public_id(bearer.id, &bearer.hash))))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_fsm::RemoteLocks;
 use drover_guards::{self as guards, Guard};
 
 use super::evidence::Evidence;
@@ -23,7 +24,8 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
             let counts = |primary: &&Key| range(primary).group == group || !is_intact(primary);
             let Some(primary) = record.primary.as_ref().filter(counts) else { continue };
             committed.insert(&record.txn, record.commit_ts);
-            let keys = || record.remote.iter().chain([primary]);
+            let remote = remote_keys(primary, &record.remote, ranges);
+            let keys = || remote.iter().chain([primary]);
             if !record.remote.is_empty() && !keys().all(is_intact) {
                 unfinished.entry(&record.txn).or_default().extend(keys().cloned());
             }
@@ -39,4 +41,17 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
         keys,
     };
     unfinished.into_iter().map(decide).collect()
+}
+
+/// A key in each range that may hold an unresolved lock of a committed transaction.
+fn remote_keys(primary: &Key, list: &[Key], ranges: &[Range]) -> Vec<Key> {
+    let (mut keys, stored) = (list.to_vec(), list.iter().map(|key| key.0.clone()).collect::<Vec<_>>());
+    if let RemoteLocks::Spans(spans) = RemoteLocks::decode(&primary.0, &stored) {
+        // A span lay in one route at the commit, but its middle may have moved since.
+        for span in spans {
+            let starts = ranges_from(ranges, span.start())[1..].iter().map(|range| range.interval.start());
+            keys.extend(starts.take_while(|start| span.contains(start)).cloned().map(Key));
+        }
+    }
+    keys
 }

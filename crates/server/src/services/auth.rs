@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_front::auth::access_key::CredentialKind;
 use drover_front::token::{self, Bearer};
 use drover_front::{Authority, Caller, Front, Identity, access_key, source};
 use drover_hlc::PhysicalMs;
@@ -76,9 +77,14 @@ impl AuthService {
         Ok(info)
     }
 
-    async fn tokens(&self, wanted: fn(&TokenHash) -> bool, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
+    async fn tokens(
+        &self,
+        wanted: fn(CredentialKind) -> bool,
+        deadline: Instant,
+    ) -> Result<v1::ListTokensResponse, Error> {
         let all = self.unexpired(deadline).await?.tokens;
-        let mut tokens: Vec<_> = all.values().filter(|token| wanted(&token.hash)).map(token_info).collect();
+        let mut tokens: Vec<_> =
+            all.values().filter(|token| wanted(CredentialKind::of(&token.hash))).map(token_info).collect();
         tokens.sort_by_key(|token| token.created_unix_ms);
         Ok(v1::ListTokensResponse { tokens })
     }
@@ -198,11 +204,11 @@ impl Auth for AuthService {
     }
 
     async fn list_access_keys(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
-        respond(self.tokens(access_key::is_marked, deadline(request.get_ref().timeout_ms)).await)
+        respond(self.tokens(CredentialKind::is_access_key, deadline(request.get_ref().timeout_ms)).await)
     }
 
     async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
-        respond(self.tokens(|hash| !access_key::is_marked(hash), deadline(request.get_ref().timeout_ms)).await)
+        respond(self.tokens(|kind| kind == CredentialKind::Token, deadline(request.get_ref().timeout_ms)).await)
     }
 
     async fn extend_token(&self, request: Request<v1::ExtendTokenRequest>) -> Reply<v1::AccessChanged> {

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::UnfinishedTxn;
+use drover_fsm::{RemoteLocks, UnfinishedTxn};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, ReadSet, TxnResolve, TxnWrite, Verdict};
 
@@ -89,7 +89,9 @@ pub(super) async fn unlock(
     list: Vec<Bytes>,
     deadline: Instant,
 ) -> Result<(), Error> {
-    let spans = spans::parse(&list[0], &list).expect("the list starts with the primary");
+    let RemoteLocks::Spans(spans) = RemoteLocks::decode(&list[0], &list) else {
+        unreachable!("the list starts with the primary")
+    };
     Box::pin(coordinator.resolve_spans(&undo, spans, deadline)).await
 }
 
