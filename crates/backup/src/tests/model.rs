@@ -62,7 +62,7 @@ impl Data {
         commit_ts
     }
 
-    fn versions(&self, prefix: &[u8]) -> impl Iterator<Item = Row> {
+    pub fn versions(&self, prefix: &[u8]) -> impl Iterator<Item = Row> {
         let hidden = self.keyspaces.named.iter().filter(|one| prefix.is_empty() && !one.is_forwarded());
         let hidden: Vec<_> = hidden.map(|one| Interval::under(&stored_prefix(one))).collect();
         let own = Interval::under(prefix);

@@ -84,7 +84,7 @@ async fn a_resume_keeps_listed_markers_and_an_undo_reads_both_forms() {
             cluster.data().version = Some(Version::new(0, minor));
             Revert { range, ..job() }.run(until, &progress).await.unwrap();
         }
-        let versions = cluster.versions();
+        let versions: Vec<_> = cluster.data().versions(b"").collect();
         let forms: Vec<_> = versions.iter().filter_map(|row| Some(RevertMarker::parse(&row.key)?.form)).collect();
         assert_eq!(forms, expected);
         job().undo(true).run(until, &progress).await.unwrap();

@@ -17,6 +17,8 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
     let markers = evidence.replicas().flat_map(|replica| &replica.commits).filter(|commit| commit.primary.is_none());
     let mut committed: BTreeMap<_, _> = markers.map(|marker| (&marker.txn, marker.commit_ts)).collect();
     let mut unfinished: BTreeMap<&AttemptName, BTreeSet<Key>> = BTreeMap::new();
+    // Committed transactions that may have lost a lock.
+    let mut partial = BTreeSet::new();
 
     for (&group, (_, replica)) in &evidence.best {
         for record in &replica.commits {
@@ -24,9 +26,11 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
             let counts = |primary: &&Key| range(primary).group == group || !is_intact(primary);
             let Some(primary) = record.primary.as_ref().filter(counts) else { continue };
             committed.insert(&record.txn, record.commit_ts);
-            let remote = remote_keys(primary, &record.remote, ranges);
-            let keys = || remote.iter().chain([primary]);
-            if !record.remote.is_empty() && !keys().all(is_intact) {
+            let keys = || record.remote.iter().chain([primary]);
+            if !record.remote.is_empty()
+                && !(keys().all(is_intact) && spans_are_intact(primary, &record.remote, ranges))
+            {
+                partial.insert(&record.txn);
                 unfinished.entry(&record.txn).or_default().extend(keys().cloned());
             }
         }
@@ -37,21 +41,19 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
     let decide = |(txn, keys): (&AttemptName, BTreeSet<Key>)| Transaction {
         txn: txn.clone(),
         commit_ts: committed.get(txn).copied(),
-        in_doubt: !keys.iter().all(is_intact) && guards::on(Guard::RecoveryReportsDoubt),
+        in_doubt: (partial.contains(txn) || !keys.iter().all(is_intact)) && guards::on(Guard::RecoveryReportsDoubt),
         keys,
     };
     unfinished.into_iter().map(decide).collect()
 }
 
-/// A key in each range that may hold an unresolved lock of a committed transaction.
-fn remote_keys(primary: &Key, list: &[Key], ranges: &[Range]) -> Vec<Key> {
-    let (mut keys, stored) = (list.to_vec(), list.iter().map(|key| key.0.clone()).collect::<Vec<_>>());
-    if let RemoteLocks::Spans(spans) = RemoteLocks::decode(&primary.0, &stored) {
-        // A span lay in one route at the commit, but its middle may have moved since.
-        for span in spans {
-            let starts = ranges_from(ranges, span.start())[1..].iter().map(|range| range.interval.start());
-            keys.extend(starts.take_while(|start| span.contains(start)).cloned().map(Key));
-        }
-    }
-    keys
+/// Whether every range in a record's spans is intact. A span lay in one route at the commit, but its middle may have
+/// moved since.
+fn spans_are_intact(primary: &Key, list: &[Key], ranges: &[Range]) -> bool {
+    let list: Vec<_> = list.iter().map(|key| key.0.clone()).collect();
+    let RemoteLocks::Spans(spans) = RemoteLocks::decode(&primary.0, &list) else { return true };
+    spans.iter().all(|span| {
+        let mut covered = ranges_from(ranges, span.start()).iter().take_while(|range| range.interval.overlaps(span));
+        covered.all(|range| range.condition == Condition::Intact)
+    })
 }

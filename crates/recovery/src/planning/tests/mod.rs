@@ -5,7 +5,7 @@ mod keyspaces;
 mod lifecycle;
 mod served;
 
-use drover_keys::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
+use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
 
 use super::*;
 use crate::fuzzing::sample;
@@ -103,6 +103,24 @@ fn a_marker_commits_its_attempt_but_a_stale_record_yields_to_an_intact_owner() {
     };
     assert!(commits(INTACT, None, "1") && !commits(INTACT, None, "2"));
     assert!(commits(DAMAGED, Some(Key("a".into())), "1") && !commits(INTACT, Some(Key("a".into())), "1"));
+}
+
+#[test]
+fn a_damaged_range_within_a_span_puts_its_transaction_in_doubt() {
+    let is_in_doubt = |remote: &[&'static str]| {
+        let (mut outer, mut middle) = (owner(2, INTACT, 1), Replica { locks: Vec::new(), ..owner(3, DAMAGED, 2) });
+        let below = Interval::new("", End::Key("m".into())).unwrap();
+        outer.owned.push(outer.owned[0].clone());
+        outer.owned[0].rows.interval = below;
+        middle.owned[0].rows.interval = Interval::prefix("m");
+        outer.owned[1].rows.interval = Interval::new("n", End::Unbounded).unwrap();
+        let (txn, remote) = (outer.locks.remove(0).txn, remote.iter().map(|&key| Key(key.into())).collect());
+        outer.commits.push(Commit { txn, commit_ts: Timestamp::from_raw(5), primary: Some(Key("a".into())), remote });
+        plan(&[node(1, [outer, middle])], OPTIONS).unwrap().transactions.iter().any(|one| one.in_doubt)
+    };
+    assert!(is_in_doubt(&["a", "b", "z"]));
+    assert!(!is_in_doubt(&["a", "b", "c", "x", "z"]));
+    assert!(!is_in_doubt(&["b", "z"]), "a list without the primary names keys");
 }
 
 #[test]

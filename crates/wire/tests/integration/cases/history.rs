@@ -73,6 +73,8 @@ pub fn cases() -> Vec<Case> {
         case("ListLastBackupsResponse/all", ListLastBackupsResponse { backups: vec![last()], now: 6 }),
         call("GroupRequest/catalog_last_backups", GroupOp::ReadCatalog { part: CatalogPart::LastBackups, limit: 2 }),
         case("ChangesRequest/timeout", ChangesRequest { read_ts: 5, timeout_ms: 8, ..Default::default() }),
+        case("ChangesRequest/markers", ChangesRequest { with_revert_markers: true, ..Default::default() }),
+        case("ChangesResponse/markers", ChangesResponse { hides_revert_markers: true, ..Default::default() }),
         case("Mutation/put_until", Mutation { key: "k".into(), update: Some(put) }),
         call("GroupRequest/put_until", commit(kv::Update::until("v".into(), ts(9)).unwrap())),
         call("GroupRequest/commit_atomic", commit(increment.into_update())),

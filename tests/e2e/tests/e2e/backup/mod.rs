@@ -2,6 +2,7 @@
 
 mod commands;
 mod keyspaces;
+mod markers;
 mod pairs;
 mod placement;
 mod schedule;
