@@ -1,5 +1,7 @@
 //! Compiles `proto/` in pure Rust, so that no `protoc` is needed.
 
+mod default_methods;
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read the variable at run time, because several checkouts may share a target directory.
     let root = std::path::PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
@@ -36,5 +38,5 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
     tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
-    Ok(())
+    Ok(default_methods::add(&out.join("drover.v1.rs"))?)
 }

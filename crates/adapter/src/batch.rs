@@ -7,16 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::Large;
 use drover_keys::Interval;
-use drover_kv::{Error, Reason, Reservation, TxnId};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Reservation, TxnId};
 use drover_txn::{TransactionOptions, is_conflict};
 use tokio::time::Instant;
 
 use crate::cost::Stopwatch;
 use crate::job::{Committed, Pipeline};
 use crate::large::MAX_LARGE_TIME;
+use crate::node::{Result, Store, Txn};
 use crate::queue::{Keys, Ready};
 use crate::wait::Woken;
-use crate::{Result, Store, Txn};
 
 /// A transaction takes no further job once it has this many, has grown by this much memory, or has run this long.
 pub(crate) const MAX_JOBS: usize = 1024;
@@ -158,7 +159,7 @@ impl Batch {
 
     async fn reserve(&self, reservation: Reservation) {
         // Reservations are advisory. A failure costs at most a conflict, or a wait for the lease.
-        let _ = Box::pin(self.store.background.reserve(self.store.attachment().id(), reservation, None)).await;
+        let _ = Box::pin(self.store.background.reserve_ranges(self.store.attachment().id(), reservation, None)).await;
     }
 
     /// Runs one transaction, and answers its pipelines unless it must run again.

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use drover_front::{Large, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, TxnStatus};
-use drover_wire::CommitRequest;
+use drover_kv::node::{Error, Mutation};
+use drover_kv::{ReadSet, Reason, TxnId, TxnStatus};
+use drover_wire::node::CommitRequest;
 use tokio::time::Instant;
 
-use crate::{Result, Store};
+use crate::node::{Result, Store};
 
 const SETTLE_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -29,7 +30,7 @@ pub(crate) async fn commit(
     let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
     let result = match large {
         Some(large) => Box::pin(large.commit(request, not_after)).await.map(drop),
-        None => Box::pin(session.commit_by(store.attachment().id(), request, not_after, None)).await.map(drop),
+        None => Box::pin(session.commit(store.attachment().id(), request, not_after, None)).await.map(drop),
     };
     match result {
         Err(error) if error.is_unknown() && !guards::on(Guard::LostCommitSettled) => Err(rolled_back()),
@@ -51,7 +52,7 @@ async fn settle(store: &Store, session: &Session, id: TxnId, start_ts: Timestamp
     let deadline = Instant::now() + store.attachment().default_timeout();
     loop {
         let remaining = deadline.checked_duration_since(Instant::now())?;
-        match session.abort(store.attachment().id(), id, primary.clone(), start_ts, Some(remaining)).await {
+        match session.abort_txn(store.attachment().id(), id, primary.clone(), start_ts, Some(remaining)).await {
             Ok(status) => return Some(status),
             Err(error) if error.is_unknown() || error.is_transient() => tokio::time::sleep(SETTLE_BACKOFF).await,
             Err(_) => return None,

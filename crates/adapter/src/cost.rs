@@ -5,7 +5,7 @@ use std::time::Duration;
 use drover_front::trace::{self, Phase};
 use tokio::time::Instant;
 
-use crate::Txn;
+use crate::node::Txn;
 
 #[derive(Default)]
 pub(crate) struct Cost {

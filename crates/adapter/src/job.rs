@@ -5,14 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_front::{Received, Session};
 use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::Forwardable;
 use crate::cost::Cost;
 use crate::forward::malformed;
-use crate::{Forwardable, Result, Txn};
+use crate::node::{Result, Txn};
 
 /// A function of a transaction. It may run several times, so it must have no other effect.
 pub trait Command<T>: Send + Sync + 'static {

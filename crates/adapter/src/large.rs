@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::Large;
-use drover_kv::{Error, Reason, Reservation};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Reservation};
 use drover_txn::is_conflict;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Store, Txn};
+use crate::node::{Store, Txn};
 
 /// The longest that a job waits behind a large transaction, and that a large transaction may spend on reads.
 pub(crate) const MAX_LARGE_TIME: Duration = Duration::from_secs(300);

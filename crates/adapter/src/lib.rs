@@ -36,22 +36,32 @@ mod job;
 mod large;
 pub mod object_scan;
 mod queue;
+mod released;
 mod store;
 mod sweep;
 mod txn;
 mod wait;
 
 pub use drover_catalog::Version;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 pub use forward::{Forwardable, ForwardedCommand};
-pub use job::{Command, Done, Job};
-pub use store::Store;
+pub use job::Done;
+pub use released::{Command, Job, Result, Store, Txn, Waiting};
 pub use sweep::Layout;
-pub use txn::{Purpose, Row, Savepoint, Txn};
-pub use wait::Waiting;
+pub use txn::{Purpose, Row, Savepoint};
 
-/// The result of a job, or of a step in one.
-pub type Result<T> = std::result::Result<T, Error>;
+/// What a protocol builds on. These report the node's error, which can grow; their released namesakes at the crate's root
+/// only wrap them.
+pub mod node {
+    pub use crate::job::{Command, Job};
+    pub use crate::store::Store;
+    pub use crate::txn::Txn;
+    pub use crate::wait::Waiting;
+
+    /// The result of a job, or of a step in one.
+    pub type Result<T> = std::result::Result<T, drover_kv::node::Error>;
+}
 
 fn unexpected() -> Error {
     Error::definite(Reason::Internal, "the coordinator returned a response of the wrong type")

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_keys::{End, Interval, memcomparable};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
-use crate::{Result, Row, Txn};
+use crate::Row;
+use crate::node::{Result, Txn};
 
 /// The rows of each snapshot that one comparison reads.
 const PAGE_ROWS: usize = 256;

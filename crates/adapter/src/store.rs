@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::node::{Answer, Request};
 use drover_front::trace::{self, Phase};
-use drover_front::{Answer, Attachment, Reader, Request, Session};
+use drover_front::{Attachment, Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
+use drover_kv::node::{Error, Mutation};
+use drover_kv::{ReadSet, Reason, TxnId};
 use drover_txn::is_conflict;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -19,9 +21,10 @@ use crate::batch::{self, Contention};
 use crate::cost::Cost;
 use crate::forward::Origin;
 use crate::job::{ErasedJob, Pipeline};
+use crate::node::{Job, Result};
 use crate::queue::Queue;
 use crate::wait::{Attempt, WaitQueues};
-use crate::{Done, Job, Result, Row, commit};
+use crate::{Done, Row, commit};
 
 /// The capacity of the queue of *hints*: discarded ranges that the sweeper should visit at once. Further hints are
 /// dropped, and its periodic walk finds their rows.
@@ -160,7 +163,7 @@ impl Store {
     /// # Errors
     /// As in [`Store::run`].
     pub async fn put(&self, session: &Session, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> Result<()> {
-        let update: Update = drover_wire::checked_put(value, ttl_ms, None)?;
+        let update = drover_wire::node::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
         let session = if mutation.key.starts_with(b"\0\0") { session.freeing() } else { session };
         let (arrived, mut max_age) = (Instant::now(), BLIND_SNAPSHOT_AGE);
@@ -188,7 +191,7 @@ impl Store {
         expire_at: Option<Timestamp>,
         not_after: Timestamp,
     ) -> Result<bool> {
-        let mutation = Mutation { key, update: drover_wire::checked_put(value, None, expire_at)? };
+        let mutation = Mutation { key, update: drover_wire::node::checked_put(value, None, expire_at)? };
         match self.commit_blind(&self.attachment.bind(session), mutation, BLIND_SNAPSHOT_AGE, Some(not_after)).await {
             Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
             result => result.map(|()| true),
@@ -207,7 +210,7 @@ impl Store {
         let (start_ts, _) = match recent {
             Some(recent) => recent,
             None => {
-                let fresh = (self.background.timestamp(None).await?, Instant::now());
+                let fresh = (self.background.next_timestamp(None).await?, Instant::now());
                 *self.blind_snapshot.lock().insert(fresh)
             }
         };
@@ -226,7 +229,7 @@ impl Store {
         timeout: Option<Duration>,
     ) -> BoxFuture<'a, Result<Answer>> {
         let request = request.in_keyspace(self.attachment.id());
-        Box::pin(async move { Ok(session.execute(request, timeout).await?.answer) })
+        Box::pin(async move { Ok(session.run(request, timeout).await?.answer) })
     }
 
     /// Reads with the node's own rights.
@@ -234,7 +237,7 @@ impl Store {
         self.background.reader(self.attachment.id(), timeout)
     }
 
-    /// Waits for a range that a committed transaction of this node has [discarded](crate::Txn::discard).
+    /// Waits for a range that a committed transaction of this node has [discarded](crate::node::Txn::discard).
     pub(crate) async fn discarded(&self) -> Interval {
         self.discarded.lock().await.recv().await.expect("the store keeps a sender")
     }
@@ -242,11 +245,17 @@ impl Store {
     /// Whether the node's cached policy lets `session` write `key`. The cache may be stale, so before refusing a
     /// request call [`Session::check`], which looks for a newer policy.
     pub(crate) fn may_write(&self, session: &Session, key: &[u8]) -> bool {
-        session.caller().permissions().is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.contains(key))
+        session
+            .caller()
+            .current_permissions()
+            .is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.contains(key))
     }
 
     /// Like [`Store::may_write`], for a range.
     pub(crate) fn may_write_all(&self, session: &Session, range: &Interval) -> bool {
-        session.caller().permissions().is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.covers(range))
+        session
+            .caller()
+            .current_permissions()
+            .is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.covers(range))
     }
 }

@@ -6,7 +6,7 @@
 //! object's *metadata row* references that prefix. A protocol drops them all by changing the metadata row. The sweeper
 //! scans keys, reads the metadata row of each generation at the same snapshot, and deletes the generation or skips it.
 //!
-//! A transaction that [discards](crate::Txn::discard) a range sends its node's sweeper a *hint*, and the range is
+//! A transaction that [discards](crate::node::Txn::discard) a range sends its node's sweeper a *hint*, and the range is
 //! scanned at once. The *walk*, a slow scan of the whole keyspace, finds what expiry, blind writes and lost hints leave
 //! behind. The nodes take turns in that walk, and pass its position in the row `00 00 'w'`. A keyspace that fits one
 //! turn needs no such row, so an idle one is never written.
@@ -21,16 +21,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Answer, Request};
+use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
-use drover_kv::{Entry, ScanLimits, Versioned, WriteKind};
-use drover_wire::{ScanPageRequest, WriteOptions};
+use drover_kv::node::WriteKind;
+use drover_kv::{Entry, ScanLimits, Versioned};
+use drover_wire::WriteOptions;
+use drover_wire::node::ScanPageRequest;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
 use crate::forward::REPLY_RECORD_MARK;
-use crate::{Result, Store, unexpected};
+use crate::node::{Result, Store};
+use crate::unexpected;
 
 /// The row that stores where the next turn starts. Its value is empty during the pause between two walks.
 const POSITION_KEY: Bytes = Bytes::from_static(b"\0\0w");

@@ -123,7 +123,7 @@ pub(crate) async fn read_unverified<'a>(
 }
 
 fn overloaded(cause: &str) -> Error {
-    drover_kv::Error::definite(Reason::Overloaded, format!("{cause}; nothing was changed, try again")).into()
+    drover_kv::node::Error::definite(Reason::Overloaded, format!("{cause}; nothing was changed, try again")).into()
 }
 
 pub(crate) async fn decode<'a>(
@@ -157,7 +157,7 @@ pub(crate) async fn decode<'a>(
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| drover_kv::Error::definite(Reason::Internal, format!("parsing failed: {error}")))?
+    result.map_err(|error| drover_kv::node::Error::definite(Reason::Internal, format!("parsing failed: {error}")))?
 }
 
 fn inflate(packed: &[u8], mut out: impl std::io::Write) -> Result<usize> {

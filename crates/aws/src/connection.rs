@@ -208,14 +208,14 @@ impl Connection {
         Ok(Login::Complete(self.authenticate(token.as_deref()).await?))
     }
 
-    async fn authenticate(&self, token: Option<&[u8]>) -> Result<Session, drover_kv::Error> {
+    async fn authenticate(&self, token: Option<&[u8]>) -> Result<Session, drover_kv::node::Error> {
         let credentials = match token {
             Some(token) => self.info.credentials().with_token(token),
             None => self.info.credentials(),
         };
-        self.slot.authenticate(credentials).await.map_err(|error| match error.is_unauthenticated() {
+        self.slot.log_in(credentials).await.map_err(|error| match error.is_unauthenticated() {
             // Replace Drover's usual message, which names headers and flags that AWS clients do not have.
-            true => drover_kv::Error::unauthenticated(
+            true => drover_kv::node::Error::unauthenticated(
                 "the Drover token or certificate is missing, unknown, expired or revoked; nothing was changed; set \
                  AWS_SESSION_TOKEN to the output of `drover token create`, or unset it and use a key from `drover \
                  access-key create`",

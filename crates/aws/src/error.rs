@@ -7,6 +7,7 @@ use std::fmt;
 
 use drover_front::trace::{self, RequestResult};
 use drover_kv::Reason;
+use drover_kv::node::Detail;
 use serde::Serialize;
 
 use crate::Dialect;
@@ -19,15 +20,17 @@ const MAX_MESSAGE_BYTES: usize = 2048;
 
 /// An error of either service.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Error(Box<Details>);
+pub struct Error(pub(crate) Box<Details>);
 
 #[derive(Debug, Clone, PartialEq)]
-struct Details {
+pub(crate) struct Details {
     kind: Kind,
     message: String,
     status: Option<u16>,
     query_code: Option<&'static str>,
     members: Vec<u8>,
+    /// The cause as released programs ask for it.
+    pub released_cause: crate::released::Cause,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -36,7 +39,7 @@ enum Kind {
     Invalid,
     Missing,
     Unsupported,
-    Cluster(drover_kv::Error),
+    Cluster(drover_kv::node::Error),
 }
 
 impl Error {
@@ -44,7 +47,14 @@ impl Error {
         if message.len() > MAX_MESSAGE_BYTES {
             message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
         }
-        Self(Box::new(Details { kind, message, status: None, query_code: None, members: Vec::new() }))
+        Self(Box::new(Details {
+            kind,
+            message,
+            status: None,
+            query_code: None,
+            members: Vec::new(),
+            released_cause: Default::default(),
+        }))
     }
 
     /// An error of an AWS type, such as `ResourceNotFoundException`, with status 400.
@@ -99,17 +109,17 @@ impl Error {
     /// error is returned unchanged.
     #[must_use]
     pub fn naming(self, resource: impl fmt::Display) -> Self {
-        if !self.cluster().is_some_and(drover_kv::Error::is_permission_denied) {
+        if !self.cause().is_some_and(drover_kv::node::Error::is_permission_denied) {
             return self;
         }
-        Self::from(drover_kv::Error::permission_denied(format!(
+        Self::from(drover_kv::node::Error::permission_denied(format!(
             "this user's grants do not allow this operation on {resource}; nothing was changed; `drover user whoami` \
              shows the user's roles and grants"
         )))
     }
 
     /// The Drover error that this was converted from.
-    pub fn cluster(&self) -> Option<&drover_kv::Error> {
+    pub fn cause(&self) -> Option<&drover_kv::node::Error> {
         match &self.0.kind {
             Kind::Cluster(error) => Some(error),
             _ => None,
@@ -148,8 +158,8 @@ impl Error {
 
     /// Classifies the error as the client's or the server's, for metrics.
     pub(crate) fn result(&self) -> RequestResult {
-        match (self.cluster(), self.0.status) {
-            (Some(cause), _) if cause.message.contains("rows are damaged") => RequestResult::ServerError,
+        match (self.cause(), self.0.status) {
+            (Some(cause), _) if cause.is(Detail::DamagedRows) => RequestResult::ServerError,
             (Some(cause), _) => trace::port_result(cause),
             (None, Some(500..)) => RequestResult::ServerError,
             (None, _) => RequestResult::ClientError,
@@ -158,7 +168,7 @@ impl Error {
 
     /// The HTTP status.
     pub fn status(&self, dialect: Dialect) -> u16 {
-        self.0.status.unwrap_or_else(|| self.cluster().map_or(400, |error| classify(error, dialect).0))
+        self.0.status.unwrap_or_else(|| self.cause().map_or(400, |error| classify(error, dialect).0))
     }
 }
 
@@ -170,7 +180,7 @@ fn invalid(dialect: Dialect) -> &'static str {
 }
 
 /// The status and the type of a Drover error.
-fn classify(error: &drover_kv::Error, dialect: Dialect) -> (u16, &'static str) {
+fn classify(error: &drover_kv::node::Error, dialect: Dialect) -> (u16, &'static str) {
     const UNAVAILABLE: (u16, &str) = (503, "ServiceUnavailable");
     let either = |dynamodb, sqs| if dialect == Dialect::Sqs { sqs } else { dynamodb };
     match error.reason {
@@ -197,6 +207,12 @@ fn classify(error: &drover_kv::Error, dialect: Dialect) -> (u16, &'static str) {
 
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
+        drover_kv::node::Error::from(error).into()
+    }
+}
+
+impl From<drover_kv::node::Error> for Error {
+    fn from(error: drover_kv::node::Error) -> Self {
         let message = match error.is_unknown() {
             // Replace Drover's message, which advises a retry with the same transaction id. An AWS client cannot do
             // that.
@@ -219,7 +235,7 @@ impl std::error::Error for Error {}
 mod tests {
     use super::*;
 
-    fn is_retried(error: drover_kv::Error) -> [bool; 2] {
+    fn is_retried(error: drover_kv::node::Error) -> [bool; 2] {
         let error = Error::from(error);
         [Dialect::DynamoDb, Dialect::Sqs].map(|of| error.status(of) >= 500 || error.name(of) == "ThrottlingException")
     }
@@ -227,11 +243,11 @@ mod tests {
     #[test]
     fn sdks_retry_temporary_failures_but_no_unknown_outcome_or_denial() {
         for &reason in Reason::ALL {
-            assert_eq!(is_retried(drover_kv::Error::unknown(reason, "")), [false; 2], "{reason}");
-            let definite = drover_kv::Error::definite(reason, "");
+            assert_eq!(is_retried(drover_kv::node::Error::unknown(reason, "")), [false; 2], "{reason}");
+            let definite = drover_kv::node::Error::definite(reason, "");
             assert!(!definite.is_transient() || is_retried(definite) == [true; 2], "{reason}");
         }
-        assert_eq!(is_retried(drover_kv::Error::permission_denied("")), [false; 2]);
+        assert_eq!(is_retried(drover_kv::node::Error::permission_denied("")), [false; 2]);
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl RequestHead {
         if is_link || headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") {
             let message = "requests from web pages are refused; nothing was changed; send a POST without the Origin and \
                            Sec-Fetch-Site headers";
-            return Err(Error::from(drover_kv::Error::permission_denied(message)).with_status(403));
+            return Err(Error::from(drover_kv::node::Error::permission_denied(message)).with_status(403));
         }
         Ok(())
     }

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use drover_front::Memory;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 

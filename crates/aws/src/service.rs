@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use drover_front::Session;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};

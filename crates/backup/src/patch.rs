@@ -98,7 +98,7 @@ impl Patcher {
 
     async fn attempt(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
         let Some((first, last)) = writes.first().zip(writes.last()) else { return Ok(Tally::default()) };
-        let mut expected = BTreeMap::new();
+        let mut expected: BTreeMap<Bytes, usize> = BTreeMap::new();
         if let Some(markers) = &self.markers {
             for (index, edit) in writes.iter().enumerate() {
                 expected.extend(Form::ALL.map(|form| (markers.of(&edit.wanted.key, form), index)));

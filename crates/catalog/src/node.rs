@@ -149,6 +149,12 @@ impl Change {
     }
 }
 
+impl From<CatalogCommandKind> for Operation {
+    fn from(kind: CatalogCommandKind) -> Self {
+        Self::Base(kind)
+    }
+}
+
 impl From<CatalogCommand> for Command {
     fn from(CatalogCommand { request_id, actor, now, kind }: CatalogCommand) -> Self {
         Self { request_id, actor, now, kind: Operation::Base(kind) }

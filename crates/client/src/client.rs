@@ -147,7 +147,7 @@ impl Client {
     }
 
     pub(crate) async fn read(&self, call: Call, key: Bytes) -> Result<Answer, Error> {
-        self.inner.drive(self.in_keyspace(PendingCall::read(call, key)), self.due()).await
+        Ok(self.inner.drive(self.in_keyspace(PendingCall::read(call, key)), self.due()).await?)
     }
 
     /// Checks a request against the client-side limits, if the caller set any.
@@ -279,12 +279,12 @@ impl Client {
             let error = match self.inner.drive(pending, due).await {
                 Ok(response) => return self.decode_written(response, !foreign_key),
                 Err(error) if error.reason == Reason::IdempotencyExpired => error,
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             };
             // The key came from a clock that lags the cluster's. Fetch the cluster time, or later keys expire too.
             let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).wait_for_timestamp().await;
             if error.is_unknown() || key_is_final || learned.is_err() {
-                return Err(error);
+                return Err(error.into());
             }
             (key_is_final, idempotency) = (true, Some(self.new_idempotency()));
         }

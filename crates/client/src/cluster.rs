@@ -213,6 +213,10 @@ impl Client {
                 }
             };
             let is_lost = matches!(&response, Ok(Err(status)) if !is_from_node(status) && !was_not_sent(status));
+            let detail = match &response {
+                Ok(Err(status)) => drover_wire::node::status_to_error(status).detail().cloned(),
+                Ok(Ok(_)) | Err(_) => None,
+            };
             let error = match response {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 // A node that is down must not hide that the others are full.
@@ -220,9 +224,10 @@ impl Client {
                 Ok(Err(status)) => node_error(&node, &status),
                 Err(_) => timeout_error(&node, remaining),
             };
-            majority.observe(&error);
-            let (retryable, renewed) = (is_retryable(&error), self.inner.caller.has_newer_token(&error, epoch));
-            if retryable || is_unavailable(&error) {
+            let detailed = drover_kv::node::Error::from(error.clone()).with_detail(detail);
+            majority.observe(&detailed);
+            let (retryable, renewed) = (is_retryable(&error), self.inner.caller.has_newer_token(&detailed, epoch));
+            if retryable || is_unavailable(error.reason) {
                 node.back_off();
                 node.start_redial(epoch);
             }
@@ -235,7 +240,7 @@ impl Client {
                 break;
             }
         }
-        Err(majority.explain(last))
+        Err(majority.explain(last.into()).into())
     }
 
     fn nodes_in_order(&self) -> Vec<Arc<Node>> {

@@ -1,37 +1,35 @@
 //! Chooses the message that best explains a failure.
 
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Detail, Error};
 use drover_tls::HandshakeError;
-use drover_wire::status_to_error;
+use drover_wire::node::status_to_error;
 use tonic::Status;
 
 use crate::cluster::was_not_sent;
 use crate::session::describe;
 
-/// Starts the clause in which a node reports that it reaches no majority of a group.
-const NO_MAJORITY: &str = "no majority: ";
-
 /// A lost majority that a node has reported during a call. It explains more than the attempts on nodes that are down.
 #[derive(Debug, Default)]
-pub(crate) struct LostMajority(Option<String>);
+pub(crate) struct LostMajority(Option<drover_kv::node::LostMajority>);
 
 impl LostMajority {
     /// Records the error of an attempt.
     pub(crate) fn observe(&mut self, error: &Error) {
-        let clause = error.message.find(NO_MAJORITY).and_then(|start| error.message[start..].split(';').next());
-        self.0 = clause.map(str::to_owned).or(self.0.take()).filter(|_| is_unavailable(error));
+        let lost = if let Some(Detail::NoMajority(lost)) = error.detail() { Some(*lost) } else { None };
+        self.0 = lost.or(self.0.take()).filter(|_| is_unavailable(error.reason));
     }
 
     /// Rewrites the message of the call's error.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        let Some(clause) = self.0.as_ref().filter(|_| is_unavailable(&error)) else { return error };
+        let Some(lost) = self.0.filter(|_| is_unavailable(error.reason)) else { return error };
         let effect = if error.is_unknown() { "the request may have been applied" } else { "nothing was changed" };
-        Error { message: format!("{clause}; {effect}; run `drover status`"), ..error }
+        error.reworded(|_| format!("{lost}; {effect}; run `drover status`")).with_detail(Detail::NoMajority(lost))
     }
 }
 
-pub(crate) fn is_unavailable(error: &Error) -> bool {
-    matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite | Reason::Unavailable)
+pub(crate) fn is_unavailable(reason: Reason) -> bool {
+    matches!(reason, Reason::Timeout | Reason::TimeoutIndefinite | Reason::Unavailable)
 }
 
 /// Whether a node sent the status, rather than the transport.
@@ -55,9 +53,10 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
         return denial;
     }
     // A node that cannot confirm a caller's rights names the cause. The other endpoints are only the nodes that are down.
-    if let Some(cause) =
-        errors().find(|error| error.reason == Reason::Unavailable && error.message.contains("majority"))
-    {
+    if let Some(cause) = errors().find(|error| {
+        matches!(error.detail(), Some(Detail::RightsUnconfirmed | Detail::NoMajority(_)))
+            && error.reason == Reason::Unavailable
+    }) {
         return cause;
     }
     let causes = failures.iter().map(|(at, status)| format!("{at}: {}{}", describe(status), port_advice(status)));
@@ -70,8 +69,9 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
     }
     let summary = if statuses().any(is_from_node) { "no endpoint is ready" } else { "no endpoint responded" };
     let message = format!("{summary} ({causes}); nothing was sent or changed");
-    let retry_after_ms = errors().filter(is_unavailable).find_map(|error| error.retry_after_ms);
-    Error { retry_after_ms, ..Error::definite(Reason::Unavailable, message) }
+    let mut error = Error::definite(Reason::Unavailable, message);
+    error.retry_after_ms = errors().filter(|error| is_unavailable(error.reason)).find_map(|error| error.retry_after_ms);
+    error
 }
 
 #[cfg(test)]
@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn a_lost_majority_replaces_the_list_of_failed_endpoints() {
-        let cause = Error::definite(Reason::Unavailable, "its majority may be lost");
-        let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::error_to_status(&cause))];
+        let cause = Error::definite(Reason::Unavailable, "reworded").with_detail(Detail::RightsUnconfirmed);
+        let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::node::error_to_status(&cause))];
         assert_eq!(connect_error(&failures), cause);
     }
 }

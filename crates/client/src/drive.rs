@@ -8,12 +8,13 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::NodeId;
-use drover_kv::{Certainty, Error, Idempotency, Reason};
+use drover_kv::node::{Detail, Error};
+use drover_kv::{Certainty, Idempotency, Reason};
 use drover_txn::CommitAttempts;
+use drover_wire::node::status_bytes_to_error;
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::status_bytes_to_error;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use tokio::sync::{Notify, Semaphore};
@@ -155,13 +156,14 @@ impl Inner {
             let PendingCall { mut call, key, class, foreign_key, sent } = pending;
             let earlier = sent.as_ref().map_or(0, |sent| sent.count());
             let unknown = sent.as_ref().is_some_and(|sent| sent.may_be_committed());
+            let not_sent = |error: Error| Error::from(final_error(error.into(), unknown));
             let bytes = call.encoded_len();
             if bytes > MAX_CALL_BYTES {
                 let message =
                     format!("the call is {bytes} bytes, the limit is {MAX_CALL_BYTES}; nothing was sent or changed");
-                return Err(final_error(Error::definite(Reason::BatchTooLarge, message), unknown));
+                return Err(not_sent(Error::definite(Reason::BatchTooLarge, message)));
             }
-            let _permit = self.admit(deadline).await.map_err(|error| final_error(error, unknown))?;
+            let _permit = self.admit(deadline).await.map_err(not_sent)?;
             let mut history = History { foreign_key, unknown, ..History::default() };
             let mut failed: Option<Arc<Node>> = None;
             let (mut majority, mut full_disks) = (LostMajority::default(), 0);
@@ -206,13 +208,15 @@ impl Inner {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let was_unknown = error.is_unknown();
                 let hinted = error.leader_hint.is_some_and(|leader| Some(leader) != node.id());
-                match decide(&self.settings.retry, class, history, error, remaining, rand::random()) {
+                // `decide` is part of the API, and so takes the released error.
+                let detail = error.detail().cloned();
+                match decide(&self.settings.retry, class, history, error.into(), remaining, rand::random()) {
                     Decision::Retry { after } => {
                         if !after.is_zero() {
                             tokio::time::sleep(after).await;
                         }
                     }
-                    Decision::Fail(error) => return Err(majority.explain(error)),
+                    Decision::Fail(error) => return Err(majority.explain(Error::from(error).with_detail(detail))),
                 }
                 history.unknown |= was_unknown;
                 // A node that hints at another leader is healthy. Follow the hint, but do not exclude the node.
@@ -234,7 +238,7 @@ impl Inner {
         let has_alternative = match error.reason {
             _ if error.is_unknown() => false,
             // A quota holds on every node.
-            Reason::DiskFull if !error.message.contains("is over its quota") => {
+            Reason::DiskFull if !error.is(Detail::OverQuota) => {
                 node.back_off();
                 let nodes = self.topology.load().nodes().len();
                 full_disks < nodes || (full_disks == nodes && node.redial(sent, deadline).await)
@@ -371,7 +375,7 @@ impl Inner {
             Some(Answer::Error(bytes)) => {
                 let error = status_bytes_to_error(&bytes);
                 self.learn_from_error(&error, node, key);
-                if is_unavailable(&error) || error.reason == Reason::ShuttingDown {
+                if is_unavailable(error.reason) || error.reason == Reason::ShuttingDown {
                     node.start_redial(epoch);
                 }
                 Err(error)
@@ -383,7 +387,7 @@ impl Inner {
                 Ok(answer)
             }
             // Mark the error unknown so that the call is retried.
-            None => Err(Error { certainty: Certainty::Unknown, ..malformed(class, "an empty response") }),
+            None => Err(Error::from(malformed(class, "an empty response")).with_certainty(Certainty::Unknown)),
         }
     }
 
@@ -442,7 +446,7 @@ fn no_response_error(at: &str, class: Class, cause: NoResponse) -> Error {
         NoResponse::NotSent(why) => {
             Error::definite(Reason::Unavailable, format!("{at} cannot be reached ({why}); nothing was sent or changed"))
         }
-        NoResponse::Refused(error) => *error,
+        NoResponse::Refused(error) => (*error).into(),
         NoResponse::Lost(why) => Error::unknown(
             Reason::Unavailable,
             format!("the connection to {at} was lost before the response ({why}); {effect}"),
@@ -469,11 +473,11 @@ fn effect(class: Class) -> &'static str {
 }
 
 /// Builds the error for a malformed response.
-pub(crate) fn malformed(class: Class, what: &str) -> Error {
+pub(crate) fn malformed(class: Class, what: &str) -> drover_kv::Error {
     let message = format!("the server sent {what}; {}", effect(class));
     match class {
-        Class::Read => Error::definite(Reason::Internal, message),
-        Class::NamedWrite | Class::BlindWrite => Error::unknown(Reason::Internal, message),
+        Class::Read => drover_kv::Error::definite(Reason::Internal, message),
+        Class::NamedWrite | Class::BlindWrite => drover_kv::Error::unknown(Reason::Internal, message),
     }
 }
 

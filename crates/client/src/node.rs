@@ -82,7 +82,7 @@ impl Caller {
     }
 
     /// Whether `error` refuses the token of `sent`, and the token file now holds another.
-    pub(crate) fn has_newer_token(&self, error: &Error, sent: Epoch) -> bool {
+    pub(crate) fn has_newer_token(&self, error: &drover_kv::node::Error, sent: Epoch) -> bool {
         let Some(bearer) = self.bearer.as_ref().filter(|_| error.is_unauthenticated()) else { return false };
         if bearer.renewals() == sent.renewals {
             bearer.reload();

@@ -230,7 +230,7 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Loc
         }
         calls = rest;
     }
-    Err(connect_error(&failures))
+    Err(connect_error(&failures).into())
 }
 
 /// Requests the identity of every node whose id is unknown.

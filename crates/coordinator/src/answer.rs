@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{ChangesPage, Entry, Error, Outcome, Versioned};
-use drover_wire::atomic::AtomicOutcome;
+use drover_kv::node::Outcome;
+use drover_kv::node::atomic::Evaluation;
+use drover_kv::{ChangesPage, Entry, Error, Versioned};
 
 /// Asks whether a read may keep a partial response of this many bytes while it waits for other groups.
 pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), Error> + Sync);
@@ -40,7 +41,9 @@ impl Answer {
             | Answer::Settled(Outcome::CompareFailed { current: version }) => {
                 versions_bytes(std::slice::from_ref(version))
             }
-            Answer::Written(outcome) if let Some(atomic) = AtomicOutcome::unpack(outcome) => atomic.previous_bytes(),
+            Answer::Written(Outcome::Atomic { evaluation: Evaluation::Replaced(Some(previous)), .. }) => {
+                previous.value.len()
+            }
             Answer::BatchGet { versions, .. } => versions_bytes(versions),
             Answer::Scan { entries, .. } => entries_bytes(entries),
             Answer::Changes(page) => page.changes.iter().map(|change| size_of_val(change) + change.page_bytes()).sum(),

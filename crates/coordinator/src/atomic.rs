@@ -3,12 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use bytes::Bytes;
 use drover_catalog::{CatalogRow, Version};
 use drover_guards::{self as guards, Guard};
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Idempotency, Outcome, Reason};
+use drover_kv::node::atomic::{AtomicOp, Change, Evaluation};
+use drover_kv::node::{Detail, Error, Outcome, WriteKind};
+use drover_kv::{Idempotency, Reason};
 use drover_wire::CatalogPart;
-use drover_wire::atomic::{AtomicOp, AtomicOutcome, Change, Evaluation, TooLarge, UNSUPPORTED};
 
 use crate::answer::Hold;
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -25,15 +27,15 @@ impl Coordinator {
         &self,
         sender: Sender,
         keyspace: KeyspaceId,
-        mut op: AtomicOp,
+        (key, mut op): (Bytes, Box<AtomicOp>),
         idempotency: Option<Idempotency>,
         deadline: Instant,
         hold: Hold<'_>,
     ) -> Result<Outcome, Error> {
-        self.limits().check_key(&op.key)?;
+        self.limits().check_key(&key)?;
         self.limits().check_value(&op.value)?;
-        self.limits().check_batch(op.key.len() + op.value.len())?;
-        self.check_ttl_ms(Some(op.ttl_ms))?;
+        self.limits().check_batch(key.len() + op.value.len())?;
+        self.check_ttl_ms(op.ttl_ms)?;
         if !self.has_atomics.load(Ordering::Relaxed) && guards::on(Guard::AtomicWaitsForVersion) {
             Box::pin(self.check_atomics(deadline)).await?;
         }
@@ -41,12 +43,12 @@ impl Coordinator {
         op.reserved_bytes = if op.copies_value() { FIRST_RESERVED_BYTES } else { 0 };
         let (scope, mut attempts) = (Scope::Keyspace(keyspace), Attempts::default());
         loop {
-            let (kind, idempotency) = (op.clone().pack(), idempotency.clone());
+            let (kind, idempotency) = (WriteKind::Atomic { key: key.clone(), op: op.clone() }, idempotency.clone());
             let outcome = self.resume_write(Some(sender), scope, kind, idempotency, &mut attempts, deadline).await?;
-            let bytes = match AtomicOutcome::unpack(&outcome).and_then(|atomic| atomic.evaluation) {
-                Some(Evaluation::NeedsBytes(bytes)) => bytes,
-                Some(evaluation) => return failure(&op, &evaluation).map_or(Ok(outcome), Err),
-                None => return Err(unexpected_response(&outcome)),
+            let bytes = match &outcome {
+                Outcome::Atomic { evaluation: Evaluation::NeedsBytes(bytes), .. } => *bytes,
+                Outcome::Atomic { evaluation, .. } => return failure(&op, evaluation).map_or(Ok(outcome), Err),
+                _ => return Err(unexpected_response(&outcome)),
             };
             // A refusal of memory is definite, so it must come before anything may have been written.
             if op.returns_previous() && !attempts.is_unknown() {
@@ -58,15 +60,15 @@ impl Coordinator {
     }
 
     async fn check_atomics(&self, deadline: Instant) -> Result<(), Error> {
-        match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(ATOMICS_SINCE) => {
                 self.has_atomics.store(true, Ordering::Relaxed);
                 Ok(())
             }
             _ => {
                 let advice = "nothing was changed; use compare-and-set, or finish the upgrade";
-                let message = format!("{UNSUPPORTED} cluster version {ATOMICS_SINCE}; {advice}");
-                Err(Error::definite(Reason::FailedPrecondition, message))
+                let message = format!("atomic operations need cluster version {ATOMICS_SINCE}; {advice}");
+                Err(Error::definite(Reason::FailedPrecondition, message).with_detail(Detail::AtomicsUnsupported))
             }
         }
     }
@@ -74,13 +76,13 @@ impl Coordinator {
 
 fn failure(op: &AtomicOp, evaluation: &Evaluation) -> Option<Error> {
     let (reason, why) = match (evaluation, &op.change) {
-        (Evaluation::Mismatch(_), Some(Change::Increment(_))) => {
+        (Evaluation::Mismatch, Change::Increment(_)) => {
             (Reason::FailedPrecondition, "the value is not a decimal 64-bit integer without whitespace".to_owned())
         }
-        (Evaluation::Overflow(count), Some(Change::Increment(by))) => {
+        (Evaluation::Overflow(count), Change::Increment(by)) => {
             (Reason::FailedPrecondition, format!("adding {by} to {count} overflows 64 bits"))
         }
-        (Evaluation::TooLarge(TooLarge { bytes, limit }), _) => {
+        (Evaluation::TooLarge { bytes, limit }, _) => {
             (Reason::ValueTooLarge, format!("the value would have {bytes} bytes, the limit is {limit} bytes"))
         }
         _ => return None,

@@ -13,10 +13,11 @@ use drover_fsm::{decode_catalog_reply, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId, KeyspaceId};
-use drover_kv::{Error, Idempotency, Limits, ReadReply, Reason, WriteKind};
+use drover_kv::node::{Error, ReadReply, WriteKind};
+use drover_kv::{Idempotency, Limits, Reason};
 use drover_raftgroup::SharedTimestamps;
-use drover_wire::atomic::AtomicOp;
-use drover_wire::{CatalogPart, DryRunCatalog, DryRunReply, GroupOp, GroupReply, IdempotencyKey, Request};
+use drover_wire::node::{GroupOp, GroupReply, Request};
+use drover_wire::{CatalogPart, IdempotencyKey};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -105,32 +106,18 @@ impl Coordinator {
     ///
     /// # Errors
     /// The catalog's rejection, or the same errors as a write.
-    pub async fn catalog(
+    pub async fn change_catalog(
         &self,
         request_id: RequestId,
         actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.run_catalog(request_id, actor, Operation::Base(kind), deadline).await
-    }
-
-    /// Like [`Coordinator::catalog`], for an operation of any release.
-    ///
-    /// # Errors
-    /// The catalog's rejection, or the same errors as a write.
-    pub async fn run_catalog(
-        &self,
-        request_id: RequestId,
-        actor: String,
-        kind: Operation,
+        kind: impl Into<Operation>,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
         // The leader fills in `now`.
-        let command = Command { request_id, actor, now: PhysicalMs::default(), kind };
+        let command = Command { request_id, actor, now: PhysicalMs::default(), kind: kind.into() };
         let op = GroupOp::Catalog { command: encode_command(&command)? };
-        match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
-            GroupReply::Catalog(reply) => decode_catalog_reply(reply),
+        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
+            GroupReply::Catalog(reply) => Ok(decode_catalog_reply(reply)?),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -140,7 +127,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The rejection that the catalog would return. All errors are definite.
-    pub async fn dry_run_catalog(
+    pub async fn dry_run(
         &self,
         request_id: RequestId,
         actor: String,
@@ -148,9 +135,9 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
-        let op = DryRunCatalog { command: encode_catalog_command(&command)? };
-        match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            DryRunReply { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
+        let op = GroupOp::DryRunCatalog { command: encode_catalog_command(&command)? };
+        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
+            GroupReply::DryRun { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -159,9 +146,9 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite; the call changes nothing.
-    pub async fn job_progress(&self, jobs: Vec<JobId>, deadline: Instant) -> Result<Vec<JobProgress>, Error> {
+    pub async fn read_job_progress(&self, jobs: Vec<JobId>, deadline: Instant) -> Result<Vec<JobProgress>, Error> {
         let op = GroupOp::JobProgress { jobs };
-        match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
+        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupReply::JobProgress(jobs) => Ok(jobs),
             other => Err(unexpected_response(&other)),
         }
@@ -171,22 +158,22 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite; the call changes nothing.
-    pub async fn read_catalog(
+    pub async fn catalog_rows(
         &self,
         part: CatalogPart,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<CatalogRow>, Error> {
-        Ok(self.catalog_rows(part, limit, deadline).await?.into_iter().filter_map(Row::into_base).collect())
+        Ok(self.all_catalog_rows(part, limit, deadline).await?.into_iter().filter_map(Row::into_base).collect())
     }
 
     /// Reads up to `limit` current catalog rows of any kind.
     ///
     /// # Errors
     /// All errors are definite; the call changes nothing.
-    pub async fn catalog_rows(&self, part: CatalogPart, limit: u32, deadline: Instant) -> Result<Vec<Row>, Error> {
+    pub async fn all_catalog_rows(&self, part: CatalogPart, limit: u32, deadline: Instant) -> Result<Vec<Row>, Error> {
         let op = GroupOp::ReadCatalog { part, limit };
-        match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
+        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupReply::CatalogRows(rows) => {
                 let rows: Result<_, _> = rows.into_iter().map(|(key, value)| decode_row(&key, value)).collect();
                 rows.map_err(|error| Error::definite(Reason::Internal, error.to_string()))
@@ -195,46 +182,13 @@ impl Coordinator {
         }
     }
 
-    /// Runs one request.
+    /// Runs one request. A commit takes no timestamp above `commit_by`. Calls `hold` while a scan or a batch get
+    /// collects its response.
     ///
     /// # Errors
-    /// Each error states whether the request may have taken effect; see [`Reason`].
-    pub fn handle(self: &Arc<Self>, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.handle_within(request, deadline, &|_| Ok(()))
-    }
-
-    /// Like [`Coordinator::handle`], but calls `hold` while a scan or batch get collects its response.
-    ///
-    /// # Errors
-    /// As [`Coordinator::handle`], or the error of `hold`.
-    pub fn handle_within<'a>(
-        self: &'a Arc<Self>,
-        request: Request,
-        deadline: Instant,
-        hold: Hold<'a>,
-    ) -> BoxFuture<'a, Result<Answer, Error>> {
-        self.handle_from(Sender::Native, request, deadline, hold)
-    }
-
-    /// Like [`Coordinator::handle_within`], for any sender.
-    ///
-    /// # Errors
-    /// Also as [`Coordinator::check_sender`].
-    pub fn handle_from<'a>(
-        self: &'a Arc<Self>,
-        sender: Sender,
-        request: Request,
-        deadline: Instant,
-        hold: Hold<'a>,
-    ) -> BoxFuture<'a, Result<Answer, Error>> {
-        self.handle_by(sender, request, None, deadline, hold)
-    }
-
-    /// Like [`Coordinator::handle_from`], but a commit takes no timestamp above `commit_by`.
-    ///
-    /// # Errors
-    /// Also [`Reason::TxnConflict`] for a commit that is too late.
-    pub fn handle_by<'a>(
+    /// Each error states whether the request may have taken effect; see [`Reason`]. A commit that is too late fails with
+    /// [`Reason::TxnConflict`]. The errors of `hold` and [`Coordinator::check_sender`] pass through.
+    pub fn execute<'a>(
         self: &'a Arc<Self>,
         sender: Sender,
         request: Request,
@@ -249,7 +203,7 @@ impl Coordinator {
             let is_refused = writes && self.check_sender(sender, keyspace).is_err();
             if is_refused || needs_current_map(&self.routes().peek(), keyspace, &request) {
                 let is_resent = matches!(&request, Request::Commit(commit) if commit.number > 1);
-                let confirmed = Box::pin(self.current_routes(deadline)).await;
+                let confirmed = Box::pin(self.confirmed_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
             }
             // A future is as large as its largest branch, and every request copies it. Large branches are boxed.
@@ -270,9 +224,11 @@ impl Coordinator {
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    Ok(Answer::Written(match AtomicOp::unpack(&kind) {
-                        Some(op) => Box::pin(self.atomic(sender, keyspace, op, idempotency, deadline, hold)).await?,
-                        None => self.write(sender, keyspace, kind, idempotency, deadline).await?,
+                    Ok(Answer::Written(match kind {
+                        WriteKind::Atomic { key, op } => {
+                            Box::pin(self.atomic(sender, keyspace, (key, op), idempotency, deadline, hold)).await?
+                        }
+                        kind => self.write(sender, keyspace, kind, idempotency, deadline).await?,
                     }))
                 }
                 Request::Scan(scan) => Box::pin(self.scan(keyspace, scan, deadline, hold)).await,
@@ -304,7 +260,9 @@ impl Coordinator {
             }
         }
         // Maps only get newer. If the current one still has the sender's epoch, so had the map of every attempt.
-        .map(move |answer| if is_protocol_read { self.check_sender(sender, keyspace).and(answer) } else { answer })
+        .map(move |answer| {
+            if is_protocol_read { self.check_sender(sender, keyspace).map_err(Error::from).and(answer) } else { answer }
+        })
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
     }
@@ -317,7 +275,7 @@ impl Coordinator {
     ) -> Result<Option<Timestamp>, Error> {
         let Some(at) = read_ts else { return Ok(None) };
         if at.raw() > self.issued.load(Ordering::SeqCst)
-            && at > self.fresh_timestamp(deadline).await?
+            && at > self.next_timestamp(deadline).await?
             && guards::on(Guard::ReadTimestampIssued)
         {
             let message = format!("read timestamp {at} is above every issued timestamp; nothing was read");
@@ -329,7 +287,7 @@ impl Coordinator {
     pub(crate) async fn snapshot(&self, read_ts: Option<Timestamp>, deadline: Instant) -> Result<Timestamp, Error> {
         match self.admit(read_ts, deadline).await? {
             Some(at) => Ok(at),
-            None => self.fresh_timestamp(deadline).await,
+            None => self.next_timestamp(deadline).await,
         }
     }
 
@@ -337,9 +295,9 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite.
-    pub async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
+    pub async fn next_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
         let at = self.timestamps.timestamps(1, deadline).await;
-        let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
+        let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error.into()))?;
         self.note_issued(at);
         Ok(at)
     }
@@ -395,7 +353,7 @@ mod tests {
 
     use drover_keys::Interval;
     use drover_kv::ScanLimits;
-    use drover_wire::ScanPageRequest;
+    use drover_wire::node::ScanPageRequest;
 
     use super::*;
     use crate::cursor::{Cursor, request_hash};
@@ -429,7 +387,7 @@ mod tests {
             Coordinator::new(dispatcher, Arc::new(FixedTimestamp(issued())), CoordinatorOptions::default());
         let coordinator = Arc::new(coordinator);
         let deadline = Instant::now() + Duration::from_millis(50);
-        coordinator.handle(request, deadline).await.unwrap_err().reason
+        coordinator.execute(Sender::Native, request, None, deadline, &|_| Ok(())).await.unwrap_err().reason
     }
 
     fn scan(cursor: Option<Timestamp>, read_ts: Option<Timestamp>) -> Request {

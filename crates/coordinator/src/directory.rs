@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use drover_fsm::moving::MoveStep;
 use drover_fsm::{decode_move_command, encode_move_facts};
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_raftgroup::Group;
-use drover_wire::{DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply};
+use drover_wire::GroupDigest;
+use drover_wire::node::{GroupCall, GroupOp, GroupReply};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -90,24 +92,24 @@ impl GroupDirectory {
     /// # Errors
     /// [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is none, and
     /// [`Reason::RouteMoved`] if the group was removed.
-    pub fn serving(&self, group: GroupId) -> Result<Arc<Group>, Error> {
+    pub fn serving(&self, group: GroupId) -> Result<Arc<Group>, drover_kv::Error> {
         match self.replica(group) {
             Some(Replica::Running(replica)) => Ok(replica),
             Some(Replica::Starting) => {
                 let message = format!("the replica of group {group} on this node is starting; nothing happened");
-                Err(Error::definite(Reason::Unavailable, message))
+                Err(drover_kv::Error::definite(Reason::Unavailable, message))
             }
             Some(Replica::Stopped(why)) => {
                 let message = format!("the replica of group {group} on this node has stopped: {why}");
-                Err(Error::definite(Reason::ReplicaStopped, message))
+                Err(drover_kv::Error::definite(Reason::ReplicaStopped, message))
             }
             // The caller's map is stale. This reason makes it fetch newer routes instead of trying other replicas.
-            None if self.members.read().get(&group).is_some_and(|nodes| nodes.is_empty()) => {
-                Err(Error::definite(Reason::RouteMoved, format!("group {group} was removed; nothing happened")))
-            }
+            None if self.members.read().get(&group).is_some_and(|nodes| nodes.is_empty()) => Err(
+                drover_kv::Error::definite(Reason::RouteMoved, format!("group {group} was removed; nothing happened")),
+            ),
             None => {
                 let message = format!("this node has no replica of group {group}; nothing happened");
-                Err(Error::definite(Reason::NotLeader, message))
+                Err(drover_kv::Error::definite(Reason::NotLeader, message))
             }
         }
     }
@@ -116,67 +118,62 @@ impl GroupDirectory {
     ///
     /// # Errors
     /// The operation's error, or the error of [`Self::serving`] if no replica is running.
-    pub fn serve(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupReply, Error>> {
+    pub fn execute(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupReply, Error>> {
         async move {
             let group = self.serving(call.group)?;
-            match call.op {
-                GroupOp::Write(op) => group.write(op, deadline).await.map(GroupReply::Written),
+            Ok(match call.op {
+                GroupOp::Write(op) => GroupReply::Written(group.serve_write(op, deadline).await?),
                 GroupOp::Read { op, observed_version } => {
-                    group.read(op, observed_version, deadline).await.map(GroupReply::Read)
+                    GroupReply::Read(group.serve_read(op, observed_version, deadline).await?)
                 }
                 // The rare operations are boxed, so that they do not enlarge the future of every read and write.
                 GroupOp::Digest { index } => {
                     let (index, digest, rows) = Box::pin(group.digest(index, deadline)).await?;
-                    Ok(GroupReply::Digest(GroupDigest { index, digest, rows }))
+                    GroupReply::Digest(GroupDigest { index, digest, rows })
                 }
                 GroupOp::Describe { intervals } => {
-                    Box::pin(group.describe(&intervals, deadline)).await.map(GroupReply::Described)
+                    GroupReply::Described(Box::pin(group.describe(&intervals, deadline)).await?)
                 }
                 GroupOp::ReadCatalog { part, limit } => {
-                    Box::pin(group.read_catalog(part, limit, deadline)).await.map(GroupReply::CatalogRows)
+                    GroupReply::CatalogRows(Box::pin(group.read_catalog(part, limit, deadline)).await?)
                 }
-                GroupOp::Catalog { command } => {
-                    Box::pin(group.catalog(command, deadline)).await.map(GroupReply::Catalog)
-                }
+                GroupOp::Catalog { command } => GroupReply::Catalog(Box::pin(group.catalog(command, deadline)).await?),
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
                     if let MoveStep::ImportChunk(_) | MoveStep::ImportTable(_) = command.step {
                         let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }
-                    Box::pin(group.move_step(command, deadline)).await.map(GroupReply::Moved)
+                    GroupReply::Moved(Box::pin(group.move_step(command, deadline)).await?)
                 }
                 GroupOp::ObserveMove { job } => {
                     let facts = Box::pin(group.observe_move(job, deadline)).await?;
-                    Ok(GroupReply::MoveFacts(encode_move_facts(&facts)))
+                    GroupReply::MoveFacts(encode_move_facts(&facts))
                 }
                 GroupOp::JoinIntervals { interval } => {
-                    Box::pin(group.join_intervals(interval, deadline)).await.map(GroupReply::Moved)
+                    GroupReply::Moved(Box::pin(group.join_intervals(interval, deadline)).await?)
                 }
                 GroupOp::Keyspace { step, observed_version } => {
-                    Box::pin(group.keyspace_step(step, observed_version, deadline))
-                        .await
-                        .map(|()| GroupReply::Moved(true))
+                    Box::pin(group.keyspace_step(step, observed_version, deadline)).await?;
+                    GroupReply::Moved(true)
                 }
-                GroupOp::ForgetJobs { below } => {
-                    Box::pin(group.forget_jobs(below, deadline)).await.map(GroupReply::Moved)
-                }
+                GroupOp::ForgetJobs { below } => GroupReply::Moved(Box::pin(group.forget_jobs(below, deadline)).await?),
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());
-                    group.slow_writers(job, epoch, bytes_per_second, duration).map(GroupReply::Moved)
+                    GroupReply::Moved(group.slow_writers(job, epoch, bytes_per_second, duration)?)
                 }
                 GroupOp::SumRange { job, armed_at } => {
-                    Box::pin(group.checksum_range(job, armed_at)).await.map(GroupReply::RangeSum)
+                    GroupReply::RangeSum(Box::pin(group.checksum_range(job, armed_at)).await?)
                 }
-                DryRunCatalog { command } => {
+                GroupOp::DryRunCatalog { command } => {
                     let (reply, changes) = Box::pin(group.dry_run_catalog(command, deadline)).await?;
-                    Ok(DryRunReply { reply, changes })
+                    GroupReply::DryRun { reply, changes }
                 }
                 GroupOp::JobProgress { jobs } => {
                     group.leadership()?;
-                    Ok(GroupReply::JobProgress(self.jobs.get(&jobs)))
+                    GroupReply::JobProgress(self.jobs.get(&jobs))
                 }
-            }
+            })
         }
         .boxed()
     }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_transport::{PeerPool, Sent};
-use drover_wire::{
-    GroupCall, GroupDigest, GroupOp, GroupReply, decode_group_response, encode_group_request, take_newer_routes,
-};
+use drover_wire::node::{GroupCall, GroupOp, GroupReply, decode_group_response, encode_group_request};
+use drover_wire::{GroupDigest, take_newer_routes};
 use futures::{FutureExt, TryFutureExt};
 use rand::RngExt;
 
@@ -47,7 +47,7 @@ impl Attempts {
     }
 
     /// The error to return once the deadline has passed.
-    pub fn at_deadline(&self) -> Error {
+    pub fn timed_out(&self) -> Error {
         at_deadline(self.unknown, self.last.as_ref())
     }
 
@@ -93,6 +93,12 @@ impl From<Error> for CallError {
     /// Classifies an error that arose before anything was sent.
     fn from(error: Error) -> Self {
         if error.reason == Reason::RouteFenced { CallError::Fenced(error) } else { CallError::Failed(error) }
+    }
+}
+
+impl From<drover_kv::Error> for CallError {
+    fn from(error: drover_kv::Error) -> Self {
+        Error::from(error).into()
     }
 }
 
@@ -152,14 +158,14 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The group's error or a timeout. The outcome is unknown if an attempt may have been logged.
-    pub async fn call(
+    pub async fn send(
         &self,
         group: GroupId,
         op: GroupOp,
         repeat: Repeat,
         deadline: Instant,
     ) -> Result<GroupReply, Error> {
-        match self.call_routed(group, op, repeat, &mut Attempts::default(), deadline).await {
+        match self.send_routed(group, op, repeat, &mut Attempts::default(), deadline).await {
             Ok(answer) => Ok(answer),
             Err(
                 CallError::Failed(error)
@@ -180,7 +186,7 @@ impl Dispatcher {
     /// # Errors
     /// The group's error or a timeout. `attempts` determines whether the outcome is definite or unknown.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: times attempts and sleeps between them")]
-    pub async fn call_routed(
+    pub async fn send_routed(
         &self,
         group: GroupId,
         op: GroupOp,
@@ -206,7 +212,7 @@ impl Dispatcher {
             }
             let now = Instant::now();
             if now >= deadline {
-                return Err(CallError::Failed(self.explain(group, attempts.at_deadline())));
+                return Err(CallError::Failed(self.explain(group, attempts.timed_out())));
             }
             let believed = self.believed_leader(group);
             let (target, pass_on) = match hint {
@@ -283,7 +289,7 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The attempt's failure.
-    pub async fn call_one(
+    pub async fn send_to(
         &self,
         target: NodeId,
         group: GroupId,
@@ -303,7 +309,7 @@ impl Dispatcher {
     ) -> impl Future<Output = Result<GroupReply, Failure>> {
         let call = GroupCall { group, timeout_ms: 0, pass_on, op };
         if target == self.node {
-            return self.directory.serve(call, deadline).map_err(Failure::Answered).left_future();
+            return self.directory.execute(call, deadline).map_err(Failure::Answered).left_future();
         }
         async move { self.call_node(target, &call, deadline).await }.boxed().right_future()
     }
@@ -311,10 +317,10 @@ impl Dispatcher {
     /// Makes every replica of a group compute a digest, and returns the leader's.
     ///
     /// # Errors
-    /// Same as [`Dispatcher::call`], but always definite: the only effect is one more entry in the group's log.
-    pub async fn digest(&self, group: GroupId, deadline: Instant) -> Result<GroupDigest, Error> {
+    /// Same as [`Dispatcher::send`], but always definite: the only effect is one more entry in the group's log.
+    pub async fn take_digest(&self, group: GroupId, deadline: Instant) -> Result<GroupDigest, Error> {
         // A retry would make every replica read all its data again.
-        let answer = self.call(group, GroupOp::Digest { index: 0 }, Repeat::Never, deadline).await;
+        let answer = self.send(group, GroupOp::Digest { index: 0 }, Repeat::Never, deadline).await;
         match answer.map_err(Error::for_read)? {
             GroupReply::Digest(digest) => Ok(digest),
             other => Err(Error::definite(Reason::Internal, format!("unexpected response to a digest: {other:?}"))),

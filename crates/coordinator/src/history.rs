@@ -7,7 +7,8 @@ use std::time::Instant;
 use drover_catalog::{CatalogRefusal, CatalogRow, HISTORY_SINCE, Hold};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{ChangesCursor, ChangesPage, ChangesQuery, Error, ReadOp, ReadReply, Reason};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{ChangesCursor, ChangesPage, ChangesQuery, Reason};
 use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -21,20 +22,22 @@ impl Coordinator {
     ///
     /// # Errors
     /// If it does not, or the catalog cannot be read; definite.
-    pub async fn check_history(&self, deadline: Instant) -> Result<(), Error> {
-        self.history_refusal(deadline).await?.map_or(Ok(()), |refusal| Err(catalog_refusal_to_error(&refusal)))
+    pub async fn require_history(&self, deadline: Instant) -> Result<(), Error> {
+        self.history_version_refusal(deadline)
+            .await?
+            .map_or(Ok(()), |refusal| Err(catalog_refusal_to_error(&refusal).into()))
     }
 
-    /// Like [`Coordinator::check_history`], but separates the refusal from a failure. A refusal is never cached: it was
+    /// Like [`Coordinator::require_history`], but separates the refusal from a failure. A refusal is never cached: it was
     /// true at some time during the call.
     ///
     /// # Errors
     /// If the catalog cannot be read; definite.
-    pub async fn history_refusal(&self, deadline: Instant) -> Result<Option<CatalogRefusal>, Error> {
+    pub async fn history_version_refusal(&self, deadline: Instant) -> Result<Option<CatalogRefusal>, Error> {
         if self.has_history.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        Ok(match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+        Ok(match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(HISTORY_SINCE) => {
                 self.has_history.store(true, Ordering::Relaxed);
                 None
@@ -49,11 +52,11 @@ impl Coordinator {
     /// Returns the garbage collection floor, or zero if there is none yet, and the `limit` oldest holds.
     ///
     /// # Errors
-    /// As for [`Coordinator::check_history`].
-    pub async fn holds(&self, limit: u32, deadline: Instant) -> Result<(Timestamp, Vec<Arc<Hold>>), Error> {
-        self.check_history(deadline).await?;
+    /// As for [`Coordinator::require_history`].
+    pub async fn read_holds(&self, limit: u32, deadline: Instant) -> Result<(Timestamp, Vec<Arc<Hold>>), Error> {
+        self.require_history(deadline).await?;
         let (mut floor, mut holds) = (Timestamp::ZERO, Vec::new());
-        for row in self.read_catalog(CatalogPart::Holds, limit.saturating_add(1), deadline).await? {
+        for row in self.catalog_rows(CatalogPart::Holds, limit.saturating_add(1), deadline).await? {
             match row {
                 CatalogRow::GcFloor(at) => floor = at,
                 CatalogRow::Hold(hold) => holds.push(hold),
@@ -76,7 +79,7 @@ impl Coordinator {
             Error::definite(Reason::CursorInvalid, "the cursor points outside of the range; nothing happened")
         })?;
         self.check_position(keyspace, rest.start())?;
-        self.check_history(deadline).await?;
+        self.require_history(deadline).await?;
         self.admit(Some(query.through), deadline).await?;
         let rows = within(query.limits.rows, self.options().scan_rows);
         let bytes = within(query.limits.bytes, self.page_row_bytes().max(1));
@@ -86,7 +89,7 @@ impl Coordinator {
             let routes =
                 self.routes_for_range(Scope::Keyspace(keyspace), &query.interval, &mut is_confirmed, deadline).await?;
             match self.reader(&routes, &mut attempts, deadline).changes(keyspace, &query, &rest).await {
-                Ok(page) => return self.filter_revert_markers(&query, page, deadline).await,
+                Ok(page) => return Ok(self.filter_revert_markers(&query, page, deadline).await?),
                 Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
         }

@@ -4,14 +4,16 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogRefusal, CatalogRow, PLACEMENT_SINCE, Route};
 use drover_keys::CatalogVersion;
-use drover_kv::{ChangesQuery, Error, ReadOp, Reason};
-use drover_wire::{CatalogPart, GroupOp, GroupReply, catalog_refusal_to_error};
+use drover_kv::node::{Error, ReadOp};
+use drover_kv::{ChangesQuery, Reason};
+use drover_wire::node::{GroupOp, GroupReply};
+use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 
-/// The result of [`Coordinator::join_intervals`].
+/// The result of [`Coordinator::join_routes`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinOutcome {
@@ -27,15 +29,15 @@ impl Coordinator {
     ///
     /// # Errors
     /// If the routes are not adjacent in one shard, the cluster version is too low, or a group does not respond.
-    pub async fn join_intervals(&self, left: &Route, right: &Route, deadline: Instant) -> Result<JoinOutcome, Error> {
+    pub async fn join_routes(&self, left: &Route, right: &Route, deadline: Instant) -> Result<JoinOutcome, Error> {
         let interval = left.merged_with(right).map_err(|refusal| catalog_refusal_to_error(&refusal))?.interval;
-        self.check_can_merge(deadline).await?;
+        self.require_merges(deadline).await?;
         if let Some(why) = self.adoption_obstacle([left, right], deadline).await? {
             return Ok(JoinOutcome::Waiting(why));
         }
         match self
             .dispatcher()
-            .call(left.group, GroupOp::JoinIntervals { interval }, Repeat::Recognised, deadline)
+            .send(left.group, GroupOp::JoinIntervals { interval }, Repeat::Recognised, deadline)
             .await
         {
             Ok(GroupReply::Moved(_)) => Ok(JoinOutcome::Joined),
@@ -50,7 +52,7 @@ impl Coordinator {
     /// Why the join must wait for an adoption. A joined interval keeps the shorter history, and after a recovery that
     /// can be less than the copy needs to finish.
     async fn adoption_obstacle(&self, pair: [&Route; 2], deadline: Instant) -> Result<Option<String>, Error> {
-        let routes = self.current_routes(deadline).await?;
+        let routes = self.confirmed_routes(deadline).await?;
         for keyspace in routes.keyspaces().iter().filter(|keyspace| keyspace.state.is_adopting()) {
             // The owned intervals may extend beyond the two routes, but not beyond their shard.
             let mut sides = keyspace.fallback().into_iter().chain(routes.keyspaces().primary(keyspace.id));
@@ -82,14 +84,14 @@ impl Coordinator {
     ///
     /// # Errors
     /// If it does not, or the catalog cannot be read; definite.
-    pub async fn check_can_merge(&self, deadline: Instant) -> Result<CatalogVersion, Error> {
-        let refusal = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+    pub async fn require_merges(&self, deadline: Instant) -> Result<CatalogVersion, Error> {
+        let refusal = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(PLACEMENT_SINCE) => return Ok(meta.version),
             Some(CatalogRow::Meta(meta)) => {
                 CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: meta.cluster_version }
             }
             _ => CatalogRefusal::NotBootstrapped,
         };
-        Err(catalog_refusal_to_error(&refusal))
+        Err(catalog_refusal_to_error(&refusal).into())
     }
 }

@@ -60,14 +60,22 @@ pub mod txn;
 pub mod watch;
 mod writes;
 
-pub use answer::{Answer, Hold};
+pub use answer::Hold;
 pub use coordinator::Coordinator;
 pub use directory::{GroupDirectory, Replica};
-pub use dispatch::{Attempts, CallError, Dispatcher};
+pub use dispatch::{Attempts, Dispatcher};
 pub use job_board::JobBoard;
 pub use join::JoinOutcome;
-pub use majority::NO_MAJORITY;
 pub use options::CoordinatorOptions;
 pub use parking::{Parking, ParkingEvent, ParkingLimits, ParkingObserver};
-pub use retry::{Failure, Repeat, is_misrouted};
+pub use released::{Answer, CallError, Failure, NO_MAJORITY};
+pub use retry::{Repeat, is_misrouted};
 pub use route_cache::{RouteCache, Wanted};
+
+/// The responses and failures that a node works on. Like `drover_kv::node`, they are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::answer::Answer;
+    pub use crate::dispatch::CallError;
+    pub use crate::retry::Failure;
+}

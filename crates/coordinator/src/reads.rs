@@ -7,8 +7,9 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, KeyspaceId};
-use drover_kv::{Error, Limits, ReadOp, ReadReply, Versioned};
-use drover_wire::{GroupOp, GroupReply};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{Limits, Versioned};
+use drover_wire::node::{GroupOp, GroupReply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
@@ -68,7 +69,7 @@ impl Coordinator {
                 request_routed().await;
             }
             let mut reader = self.reader(&routes, &mut attempts, deadline);
-            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read)) {
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| Ok(route_keys(&layout, key, read)?)) {
                 Ok((key, None)) => reader.point(&key, read).await,
                 Ok((key, Some(fallback))) => Box::pin(reader.dual_point(&key, &fallback, read)).await,
                 Err(error) => Err(error.into()),
@@ -81,7 +82,7 @@ impl Coordinator {
             self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
             // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
             if is_blocked && is_latest {
-                read = PointRead::Get(Some(self.fresh_timestamp(deadline).await?));
+                read = PointRead::Get(Some(self.next_timestamp(deadline).await?));
             }
         }
     }
@@ -118,7 +119,7 @@ impl Coordinator {
                 let mut tried = attempts.remove(&group).unwrap_or_default();
                 async move {
                     let op = GroupOp::Read { op, observed_version: Some(routed_by) };
-                    let answer = self.dispatcher().call_routed(group, op, Repeat::Read, &mut tried, deadline).await;
+                    let answer = self.dispatcher().send_routed(group, op, Repeat::Read, &mut tried, deadline).await;
                     (group, is_primary, indexes, tried, answer)
                 }
             });

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use drover_catalog::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, KeyspaceRecord, Registry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, HISTORY_SINCE, RequestId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::CatalogPart;
 
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -18,10 +18,10 @@ impl Coordinator {
     ///
     /// # Errors
     /// If the cluster version is too low, or the catalog cannot be read; definite.
-    pub async fn keyspace_records(&self, deadline: Instant) -> Result<(Registry, Vec<Arc<KeyspaceRecord>>), Error> {
-        self.check_history(deadline).await?;
+    pub async fn read_keyspaces(&self, deadline: Instant) -> Result<(Registry, Vec<Arc<KeyspaceRecord>>), Error> {
+        self.require_history(deadline).await?;
         let (mut registry, mut records) = (Registry::default(), Vec::new());
-        for row in self.read_catalog(CatalogPart::Keyspaces, u32::MAX, deadline).await? {
+        for row in self.catalog_rows(CatalogPart::Keyspaces, u32::MAX, deadline).await? {
             match row {
                 CatalogRow::Registry(row) => registry = Arc::unwrap_or_clone(row),
                 CatalogRow::Keyspace(record) => records.push(record),
@@ -34,15 +34,15 @@ impl Coordinator {
     /// Runs a keyspace command. It never reaches a leader that may be too old to decode it.
     ///
     /// # Errors
-    /// As for [`Coordinator::catalog`].
-    pub async fn keyspace_command(
+    /// As for [`Coordinator::change_catalog`].
+    pub async fn change_keyspace(
         &self,
         request_id: RequestId,
         actor: String,
         command: KeyspaceCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        self.check_history(deadline).await?;
-        self.catalog(request_id, actor, CatalogCommandKind::Keyspace(command), deadline).await
+        self.require_history(deadline).await?;
+        self.change_catalog(request_id, actor, CatalogCommandKind::Keyspace(command), deadline).await
     }
 }

@@ -2,7 +2,8 @@
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::node::Error;
+use drover_kv::{Certainty, Reason};
 
 /// Precedes the message of an error that follows an attempt with an unknown outcome.
 const EARLIER_ATTEMPT: &str = "an earlier attempt may have happened: ";
@@ -138,7 +139,7 @@ fn after_unknown(repeat: Repeat, error: Error) -> Next {
             Next::Again { leader: error.leader_hint, unknown: true }
         }
         Repeat::Never if !guards::on(Guard::BlindWriteOnce) => Next::Again { leader: error.leader_hint, unknown: true },
-        Repeat::Never => Next::GiveUp(Error { certainty: drover_kv::Certainty::Unknown, ..error }),
+        Repeat::Never => Next::GiveUp(error.with_certainty(Certainty::Unknown)),
     }
 }
 
@@ -149,7 +150,7 @@ pub fn at_deadline(unknown: bool, last: Option<&Failure>) -> Error {
         Some(Failure::Answered(error)) => error.to_string(),
         Some(Failure::NotSent(why) | Failure::Lost(why)) => why.clone(),
     };
-    if unknown {
+    let error = if unknown {
         Error::unknown(
             Reason::TimeoutIndefinite,
             format!(
@@ -159,7 +160,8 @@ pub fn at_deadline(unknown: bool, last: Option<&Failure>) -> Error {
         )
     } else {
         Error::definite(Reason::Timeout, format!("the deadline passed and nothing happened; last error: {why}"))
-    }
+    };
+    if let Some(Failure::Answered(cause)) = last { error.caused_by(cause) } else { error }
 }
 
 /// The error to return when the parking queue rejects a request. `unknown` is true if an attempt may have been logged.
@@ -173,10 +175,12 @@ pub(crate) fn preserve_unknown(unknown: bool, error: Error) -> Error {
     if !unknown || from_apply || !guards::on(Guard::UnknownSticks) {
         return error;
     }
-    let message = format!("{EARLIER_ATTEMPT}{}", error.message);
     // A client on its first attempt treats an expired key as a definite rejection: it cannot see this node's retries.
     let reason = if error.reason == Reason::IdempotencyExpired { Reason::TimeoutIndefinite } else { error.reason };
-    Error { certainty: drover_kv::Certainty::Unknown, reason, message, ..error }
+    error
+        .with_certainty(Certainty::Unknown)
+        .with_reason(reason)
+        .reworded(|message| format!("{EARLIER_ATTEMPT}{message}"))
 }
 
 fn lost(why: &str) -> Error {
@@ -220,7 +224,7 @@ mod tests {
             start_ts: drover_hlc::Timestamp::from_raw(1),
             expire_at: drover_hlc::Timestamp::from_raw(2),
         };
-        let error = Error { lock: Some(Box::new(lock)), ..Error::definite(Reason::Locked, "x") };
+        let error = Error::definite(Reason::Locked, "x").with_lock(Some(Box::new(lock)));
         for repeat in [Repeat::Read, Repeat::Recognised, Repeat::Never] {
             let next = decide(repeat, false, Failure::Answered(error.clone()));
             assert_eq!(next, Next::Unblock(error.clone()));

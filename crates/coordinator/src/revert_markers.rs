@@ -22,7 +22,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<ChangesPage, Error> {
         if query.with_revert_markers {
-            let rows = self.read_catalog(CatalogPart::Meta, 1, deadline).await?;
+            let rows = self.catalog_rows(CatalogPart::Meta, 1, deadline).await?;
             page.hides_revert_markers =
                 matches!(rows.first(), Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(HIDDEN_SINCE));
         } else {

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use drover_catalog::RouteMap;
 use drover_guards::Place;
 use drover_keys::CatalogVersion;
-use drover_kv::{Error, LockInfo, ReadOp, ReadReply, Reason, TxnRef};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{LockInfo, Reason, TxnRef};
 use drover_raftgroup::reached;
-use drover_wire::{GroupOp, GroupReply};
+use drover_wire::node::{GroupOp, GroupReply};
 use futures::FutureExt;
 use rand::RngExt;
 
@@ -33,7 +34,7 @@ impl Reader<'_> {
         op: GroupOp,
     ) -> impl Future<Output = Result<GroupReply, CallError>> {
         let group = self.routes.route_of(route_key).group;
-        self.dispatcher.call_routed(group, op, Repeat::Read, self.attempts, self.deadline)
+        self.dispatcher.send_routed(group, op, Repeat::Read, self.attempts, self.deadline)
     }
 
     /// Like [`Reader::call`], for a read.
@@ -115,7 +116,7 @@ impl Coordinator {
     ) -> Result<WakeReason, Error> {
         let waited = Box::pin(self.parking().wait(self.routes(), interest, bytes, park_state, deadline)).await;
         waited.map_err(|cause| match cause {
-            ParkError::Late => attempts.at_deadline(),
+            ParkError::Late => attempts.timed_out(),
             ParkError::Full => {
                 let (requests, _) = self.parking().size();
                 let message = format!(
@@ -159,7 +160,7 @@ impl Coordinator {
         let resolution = match backoff.last_resolved == Some(lock.txn) {
             // After a second lock of the same attempt, thousands more may follow, so resolve them in a batch.
             true => self.resolve_around(lock, deadline).await?,
-            false => self.resolve_held(Held::one(LockInfo::clone(lock)), false, deadline).await?,
+            false => self.resolve_locks(Held::one(LockInfo::clone(lock)), false, deadline).await?,
         };
         if let Resolution::Resolved(_) = resolution {
             backoff.last_resolved = Some(lock.txn);
@@ -177,7 +178,7 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let wake = Instant::now() + backoff.next();
         tokio::time::sleep_until(wake.min(deadline).into()).await;
-        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
+        if Instant::now() >= deadline { Err(attempts.timed_out()) } else { Ok(()) }
     }
 
     /// Waits at most one backoff for a map newer than `version`. The rejection may have come from a lagging replica, in
@@ -192,7 +193,7 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let until = deadline.min(Instant::now() + backoff.next());
         self.routes().newer_than(version, until).await;
-        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
+        if Instant::now() >= deadline { Err(attempts.timed_out()) } else { Ok(()) }
     }
 }
 

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId};
-use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest, heads};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_kv::node::{Error, ReadOp, ReadReply, ScanRequest};
+use drover_kv::{Entry, Reason, ScanCursor, ScanLimits, ScanPage};
+use drover_wire::ReadOptions;
+use drover_wire::node::ScanPageRequest;
 
 use crate::answer::{Answer, Hold, entries_bytes};
 use crate::coordinator::Coordinator;
@@ -54,7 +56,7 @@ impl Coordinator {
                 // A change of keyspaces has overtaken a snapshot that the client has not seen.
                 Err(error) if error.reason == Reason::SnapshotTooOld && requested_ts.is_none() => {
                     self.back_off(&mut backoff, &Attempts::default(), deadline).await.map_err(|_| error)?;
-                    read_ts = self.fresh_timestamp(deadline).await?;
+                    read_ts = self.next_timestamp(deadline).await?;
                 }
                 page => break page?,
             }
@@ -69,11 +71,12 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite.
-    pub async fn count_rows(&self, interval: Interval, deadline: Instant) -> Result<Option<u64>, Error> {
+    pub async fn row_count(&self, interval: Interval, deadline: Instant) -> Result<Option<u64>, Error> {
         let (limits, options) = (ScanLimits::default(), ReadOptions::default());
         let (reverse, keys_only, count_only, cursor) = (false, true, true, None);
-        let scan = ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options };
-        let read_ts = self.fresh_timestamp(deadline).await?;
+        let scan =
+            ScanPageRequest { prefixes_only: false, interval, reverse, keys_only, count_only, limits, cursor, options };
+        let read_ts = self.next_timestamp(deadline).await?;
         let page = self.collect(Scope::RouteKeys, &scan, None, read_ts, deadline, &|_| Ok(())).await?;
         Ok(page.cursor.is_none().then_some(page.count))
     }
@@ -94,7 +97,7 @@ impl Coordinator {
         hold: Hold<'_>,
     ) -> Result<ScanPage, Error> {
         let mut page = ScanPage::default();
-        let (limits, heads_only) = heads::unmark(scan.limits);
+        let limits = scan.limits;
         let mut left = ScanLimits {
             rows: within(limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
             bytes: within(limits.bytes, self.options().scan_bytes),
@@ -113,7 +116,8 @@ impl Coordinator {
                 reverse: scan.reverse,
                 keys_only: scan.keys_only,
                 count_only: scan.count_only,
-                limits: heads::mark(left, heads_only),
+                limits: left,
+                prefixes_only: scan.prefixes_only,
             };
             let mut reader = self.reader(&routes, &mut attempts, deadline);
             let (found, part) = match reader.scan_next(scope, &scan.interval, request).await {
@@ -227,7 +231,6 @@ impl Reader<'_> {
 
 /// Ends a page before the row that would exceed `limits`. Always keeps the first row.
 fn truncate(page: &mut ScanPage, limits: ScanLimits, row_overhead_bytes: u64, reverse: bool) {
-    let (limits, _) = heads::unmark(limits);
     let rows = merge::fitting(page.entries.iter().map(|entry| size(entry) + row_overhead_bytes), limits);
     if let Some(next) = page.entries.get(rows) {
         page.cursor = Some(ScanCursor::before(next.key.clone(), reverse));

@@ -5,7 +5,8 @@ use std::time::Instant;
 use drover_catalog::keyspace::{KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, ServedCommand};
 use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId, Version};
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,8 +19,8 @@ impl Coordinator {
     ///
     /// # Errors
     /// `ROUTE_FENCED` if it must wait for a newer map. All errors are definite.
-    pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), Error> {
-        sender.check(&self.routes().peek(), keyspace)
+    pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), drover_kv::Error> {
+        Ok(sender.check(&self.routes().peek(), keyspace)?)
     }
 
     /// Checks that the cluster version allows a command, and fills in its timestamp. A keyspace with revisions also sets
@@ -27,7 +28,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The catalog's refusal, or if it or the oracle is unavailable. The command has not been proposed.
-    pub fn prepare_served(
+    pub fn served_command(
         &self,
         id: RequestId,
         actor: String,
@@ -51,8 +52,8 @@ impl Coordinator {
             let unprepared = kind(command.clone());
             match &mut command {
                 ServedCommand::Create { clock: Some(clock), .. } => {
-                    self.dry_run_catalog(id, actor, unprepared, deadline).await?;
-                    *clock = self.enforce_step(clock.0, deadline).await?;
+                    self.dry_run(id, actor, unprepared, deadline).await?;
+                    *clock = self.require_step(clock.0, deadline).await?;
                 }
                 ServedCommand::Attach { restart: Some((_, origin)), .. } => {
                     *origin = self.fresh_multiple(deadline).await?
@@ -70,7 +71,7 @@ impl Coordinator {
     }
 
     async fn check_features(&self, features: &str, since: Version, deadline: Instant) -> Result<(), Error> {
-        let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+        let version = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) => meta.cluster_version,
             _ => None,
         };

@@ -6,7 +6,8 @@ use drover_catalog::keyspace::{KeyspaceCommand, STEP_SINCE};
 use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId};
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::GroupId;
-use drover_kv::{Error, Mutation, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Error, Mutation};
 use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::Coordinator;
@@ -15,24 +16,26 @@ impl Coordinator {
     /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh multiple of it.
     ///
     /// # Errors
-    /// If `step` is invalid or the cluster version is too low, or as [`Coordinator::catalog`]. A retry is safe.
-    pub async fn enforce_step(&self, step: u64, deadline: Instant) -> Result<(u64, Timestamp), Error> {
+    /// If `step` is invalid or the cluster version is too low, or as [`Coordinator::change_catalog`]. A retry is safe.
+    pub async fn require_step(&self, step: u64, deadline: Instant) -> Result<(u64, Timestamp), Error> {
         let step = Step::new(step).ok_or_else(|| {
             let max = Step::MAX.get();
             let message = format!("the timestamp step {step} is not a power of two up to {max}; nothing was changed");
             Error::definite(Reason::InvalidArgument, message)
         })?;
         // An older leader could not decode the command.
-        let have = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+        let have = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) => meta.cluster_version,
-            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped)),
+            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped).into()),
         };
         if have < Some(STEP_SINCE) {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required: STEP_SINCE, have }));
+            return Err(
+                catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required: STEP_SINCE, have }).into()
+            );
         }
         let command = CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(step));
         // Replies to this command are not recorded, so it needs no id.
-        self.catalog(RequestId::default(), "oracle".to_owned(), command, deadline).await?;
+        self.change_catalog(RequestId::default(), "oracle".to_owned(), command, deadline).await?;
         self.issue(1, deadline).await.map(|issued| (issued.step.get(), issued.first))
     }
 
@@ -41,7 +44,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite.
-    pub async fn newest_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
+    pub async fn latest_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
         self.issue(0, deadline).await.map(|issued| issued.first)
     }
 
@@ -49,7 +52,7 @@ impl Coordinator {
     pub(crate) async fn commit_timestamp(&self, mutations: &[Mutation], deadline: Instant) -> Result<Timestamp, Error> {
         let routes = self.routes().current();
         match mutations.iter().all(|mutation| routes.keyspaces().step_of(&mutation.key) == Some(1)) {
-            true => self.fresh_timestamp(deadline).await,
+            true => self.next_timestamp(deadline).await,
             false => self.fresh_multiple(deadline).await,
         }
     }
@@ -61,7 +64,7 @@ impl Coordinator {
 
     async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
         let issued = self.timestamps.issue(count, deadline).await;
-        let issued = issued.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
+        let issued = issued.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error.into()))?;
         self.note_issued(issued.first);
         Ok(issued)
     }

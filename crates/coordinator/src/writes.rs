@@ -7,8 +7,9 @@ use drover_catalog::RouteMap;
 use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyspaceId};
-use drover_kv::{Error, Idempotency, Outcome, ReadReply, Reason, Update, Versioned, WriteKind, WriteOp};
-use drover_wire::{GroupOp, GroupReply};
+use drover_kv::node::{Error, Outcome, ReadReply, WriteKind, WriteOp};
+use drover_kv::{Idempotency, Reason, Update, Versioned};
+use drover_wire::node::{GroupOp, GroupReply};
 
 use crate::answer::Answer;
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -30,7 +31,7 @@ impl Coordinator {
         idempotency: Option<Idempotency>,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        self.limits().check_write(&kind)?;
+        self.limits().check_operation(&kind)?;
         self.check_ttl(&kind)?;
         let compared = match &kind {
             WriteKind::CompareAndSet { key, .. } => Some(key.clone()),
@@ -128,9 +129,12 @@ impl Coordinator {
                 observed_version: Some(version).filter(|_| !is_injected(InjectedBug::NoVersion)),
                 idempotency: idempotency.clone(),
             });
-            match (self.dispatcher().call_routed(route.group, op, repeat, attempts, deadline).await, parks) {
+            match (self.dispatcher().send_routed(route.group, op, repeat, attempts, deadline).await, parks) {
                 (Ok(GroupReply::Written(outcome)), _) => {
-                    if let Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } = &outcome {
+                    if let Outcome::Written { commit_ts }
+                    | Outcome::Atomic { commit_ts: Some(commit_ts), .. }
+                    | Outcome::RangeDeleted { commit_ts, .. } = &outcome
+                    {
                         self.note_issued(*commit_ts);
                     }
                     return Ok(target.user_outcome(&kind, outcome));
@@ -174,6 +178,7 @@ impl Coordinator {
         match kind {
             WriteKind::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
             WriteKind::CompareAndSet { update, .. } => self.check_update(update),
+            WriteKind::Atomic { op, .. } => self.check_ttl_ms(op.ttl_ms),
             WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } | WriteKind::Txn(_) => {
                 Ok(())
             }
@@ -217,11 +222,11 @@ impl Coordinator {
             return Ok(Answer::RangeDeleted { deleted: 0, cursor: None, commit_ts: Timestamp::ZERO });
         };
         self.check_position(keyspace, rest.start())?;
-        let routes = self.routes_with(keyspace, deadline).await?;
+        let routes = self.routes_for(keyspace, deadline).await?;
         // Skipping is a batch of its own, because `Settle` finds a batch's record by the key at which it starts.
         if let Some(end) = skipped(&Layout::new(&routes, keyspace)?, interval, &rest)? {
             let cursor = end.as_key().filter(|next| rest.contains(next)).cloned().map(token);
-            return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.fresh_timestamp(deadline).await? });
+            return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.next_timestamp(deadline).await? });
         }
         let kind = WriteKind::DeleteRange { interval: rest, resume: None };
         match self.routed_write(Some(sender), Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {
@@ -237,7 +242,7 @@ impl Coordinator {
         let routes = self.routes().current();
         let adopted = routes.keyspaces().of_legacy_key(key).filter(|_| keyspace == KeyspaceId::DEFAULT);
         let prefix_bytes = adopted.and_then(|adopted| adopted.prefix.as_ref()).map_or(0, Bytes::len);
-        self.limits().check_write(&WriteKind::Settle { key: key.slice(prefix_bytes..) })
+        Ok(self.limits().check_operation(&WriteKind::Settle { key: key.slice(prefix_bytes..) })?)
     }
 }
 
@@ -261,7 +266,8 @@ fn new_write_bytes(kind: &WriteKind) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use drover_kv::{RollbackCause, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare, TxnRef, TxnRollback, TxnWrite};
+    use drover_kv::node::{TxnPrepare, TxnRollback, TxnWrite};
+    use drover_kv::{RollbackCause, TxnFinish, TxnHeartbeat, TxnId, TxnRef};
 
     use super::*;
 

@@ -6,7 +6,8 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Done, Job, Row, Store, Txn};
+use drover_adapter::node::{Command, Job, Store, Txn};
+use drover_adapter::{Done, Row};
 use drover_aws::{Call, Error, Result};
 use drover_dynamotypes::{Item, encode_item};
 use futures::future::BoxFuture;
@@ -46,8 +47,12 @@ impl Database {
         drover_front::trace::key(name.as_bytes());
         let rows = [rows::all_of(name)];
         let unless = |only| if access == only { &[][..] } else { &rows[..] };
-        let checked =
-            call.session.check(self.store.attachment().id(), unless(Access::Write), unless(Access::Read), None);
+        let checked = call.session.authorize_ranges(
+            self.store.attachment().id(),
+            unless(Access::Write),
+            unless(Access::Read),
+            None,
+        );
         checked.await.map_err(|error| Error::from(error).naming(format_args!("table {name}")))?;
         Ok(name)
     }
@@ -109,7 +114,7 @@ impl Database {
         command: F,
     ) -> Result<Done<T>>
     where
-        F: for<'a> Fn(&'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<T>> + Send + Sync + 'static,
+        F: for<'a> Fn(&'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<T>> + Send + Sync + 'static,
     {
         self.run(call, leases, reads, writes, command).await
     }
@@ -117,7 +122,7 @@ impl Database {
     /// Reads one row, normally in one round trip.
     pub async fn get(&self, call: &Call, table: &Lease, row: Bytes) -> Result<Option<Row>> {
         if let Some(end) = table.end() {
-            let now = || Box::pin(call.session.newest_timestamp(None));
+            let now = || Box::pin(call.session.latest_timestamp(None));
             let (found, during) = tokio::try_join!(self.store.get(&call.session, row.clone()), now())?;
             // A row that was found is valid even if the table was deleted during the read. An absent one may have been
             // removed by the sweeper after such a deletion, so confirm that the lease outlasted the read.
@@ -153,7 +158,7 @@ struct Leased<T> {
 }
 
 impl<T: 'static> Command<Option<T>> for Leased<T> {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<T>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<T>>> {
         Box::pin(async move {
             for lease in &self.leases {
                 if !lease.protect(txn).await? {
@@ -172,7 +177,7 @@ struct Put {
 }
 
 impl Command<()> for Put {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<()>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<()>> {
         Box::pin(async move {
             let old = txn.get(&self.row).await?.as_ref().map(item_of).transpose()?;
             self.table.write_item(txn, &self.row, old.as_ref(), Some(&self.item))

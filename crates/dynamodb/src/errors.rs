@@ -36,12 +36,12 @@ pub(crate) fn stale() -> Error {
 pub(crate) fn timeout(table: &str) -> Error {
     let message =
         format!("the definition of table {table} is contended or unavailable; nothing was changed; try again");
-    drover_kv::Error::definite(Reason::Timeout, message).into()
+    drover_kv::node::Error::definite(Reason::Timeout, message).into()
 }
 
-pub(crate) fn corrupt(what: &str) -> drover_kv::Error {
+pub(crate) fn corrupt(what: &str) -> drover_kv::node::Error {
     let message = format!("a stored {what} is damaged or has a newer format; nothing was changed");
-    drover_kv::Error::definite(Reason::Internal, message)
+    drover_kv::node::Error::definite(Reason::Internal, message)
 }
 
 /// Converts an error about a value or an expression.

@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Result, Txn};
+use drover_adapter::node::{Result, Txn};
 use drover_hlc::Timestamp;
 use tokio::time::Instant;
 

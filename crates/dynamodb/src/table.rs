@@ -117,7 +117,7 @@ impl Table {
         bytes.into()
     }
 
-    pub fn decode(bytes: &[u8]) -> drover_adapter::Result<Self> {
+    pub fn decode(bytes: &[u8]) -> drover_adapter::node::Result<Self> {
         let table = bytes.strip_prefix(&[FORMAT]).and_then(|json| serde_json::from_slice(json).ok());
         table.ok_or_else(|| errors::corrupt("table definition"))
     }

@@ -1,7 +1,8 @@
 //! Writes an item together with its index rows. All of them have the same expiry.
 
 use bytes::Bytes;
-use drover_adapter::{Result, Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::{Result, Txn};
 use drover_aws::Error;
 use drover_dynamotypes::{Item, Value, decode_item, encode_item};
 use drover_guards::{self as guards, Guard};
@@ -80,7 +81,7 @@ impl Table {
         let Value::N(seconds) = item.get(self.ttl.attribute.as_ref()?)? else { return None };
         let time = PhysicalMs::new(u64::try_from(seconds.floor_i64()?).ok()?.checked_mul(1000)?).ok()?;
         let expiry = Timestamp::new(time, 0);
-        let is_storable = drover_wire::checked_put(Bytes::new(), None, Some(expiry)).is_ok();
+        let is_storable = drover_wire::node::checked_put(Bytes::new(), None, Some(expiry)).is_ok();
         (is_storable && time >= now.physical().saturating_sub_ms(MAX_OVERDUE_MS)).then_some(expiry)
     }
 

@@ -11,7 +11,7 @@ use crate::{Call, Error, Result, pb};
 
 /// Identifies the caller by its token, or else by its certificate.
 pub(crate) async fn session(connection: &Connection, info: &ConnectionInfo, headers: &HeaderMap) -> Result<Session> {
-    identify(info, headers, |credentials| connection.authenticate(credentials)).await
+    identify(info, headers, |credentials| connection.log_in(credentials)).await
 }
 
 /// Authenticates the caller against the node's last known list of users, so it works without a quorum.
@@ -20,10 +20,10 @@ pub(crate) async fn admit_by_last_known(
     info: &ConnectionInfo,
     headers: &HeaderMap,
 ) -> Result<()> {
-    identify(info, headers, |credentials| connection.admit_scrape(credentials, Operation::AUTHENTICATED)).await
+    identify(info, headers, |credentials| connection.authorize_scrape(credentials, Operation::AUTHENTICATED)).await
 }
 
-async fn identify<'a, T, F: Future<Output = Result<T, drover_kv::Error>>>(
+async fn identify<'a, T, F: Future<Output = Result<T, drover_kv::node::Error>>>(
     info: &'a ConnectionInfo,
     headers: &'a HeaderMap,
     verify: impl FnOnce(Credentials<'a>) -> F,
@@ -54,7 +54,7 @@ pub(crate) async fn authenticate(
         return Err(Error::AUTH_NOT_ENABLED);
     }
     let token = request.password.trim_ascii();
-    let session = connection.authenticate(info.credentials().with_token(token.as_bytes())).await;
+    let session = connection.log_in(info.credentials().with_token(token.as_bytes())).await;
     let session = session.map_err(|error| reword(error, Error::AUTH_FAILED))?;
     if session.caller().name() != Some(&request.name) {
         return Err(Error::AUTH_FAILED);
@@ -70,7 +70,7 @@ pub(crate) async fn status(node: &Node, call: &Call, _: pb::AuthStatusRequest) -
 
 /// Replaces an `invalid auth token` error with `wording`. Clients react to the former by authenticating again, which
 /// would not help here.
-fn reword(cause: drover_kv::Error, wording: Error) -> Error {
+fn reword(cause: drover_kv::node::Error, wording: Error) -> Error {
     match Error::from(cause) {
         error if error == Error::INVALID_TOKEN => Error { cause: error.cause, ..wording },
         error => error,

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::{Answer, Reader, Request, Session};
+use drover_front::node::{Answer, Request};
+use drover_front::{Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_txn::{Transaction, TransactionOptions};
@@ -73,13 +74,13 @@ impl Call {
 
     /// Checks the caller's rights on stored keys.
     pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
-        Ok(self.session.check(self.store.attachment.id(), reads, writes, self.timeout()).await?)
+        Ok(self.session.authorize_ranges(self.store.attachment.id(), reads, writes, self.timeout()).await?)
     }
 
     /// Runs a request on stored keys. Rows that stay in memory across another request need [`Call::hold`].
     pub async fn execute(&self, request: Request) -> Result<Answer> {
         let request = request.in_keyspace(self.store.attachment.id());
-        Ok(Box::pin(self.session.execute(request, self.timeout())).await?.answer)
+        Ok(Box::pin(self.session.run(request, self.timeout())).await?.answer)
     }
 
     /// A reader of the latest stored rows. It reads a single key without asking the timestamp oracle.
@@ -89,7 +90,7 @@ impl Call {
 
     /// The keyspace at its current revision.
     pub async fn now(&self) -> Result<View<'_>> {
-        let (newest, revisions) = (self.session.newest_timestamp(self.timeout()).await?, self.store.revisions);
+        let (newest, revisions) = (self.session.latest_timestamp(self.timeout()).await?, self.store.revisions);
         // Round down to a revision. No write is missed, because this keyspace commits only at revisions' timestamps.
         Ok(self.at(revisions.timestamp(revisions.revision(newest))))
     }

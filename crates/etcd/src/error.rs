@@ -16,7 +16,7 @@ pub(crate) struct Error {
     pub code: Code,
     pub message: Cow<'static, str>,
     /// Drover's own error, which goes in a trailer.
-    pub cause: Option<Box<drover_kv::Error>>,
+    pub cause: Option<Box<drover_kv::node::Error>>,
 }
 
 macro_rules! errors {
@@ -72,7 +72,7 @@ impl Error {
     /// was written.
     pub fn after_commit(self) -> Self {
         let message = format!("the request was applied, but a later step failed: {self}");
-        drover_kv::Error::unknown(Reason::TimeoutIndefinite, message).into()
+        drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, message).into()
     }
 
     /// The reason of the underlying Drover error, if that error guarantees that nothing was written.
@@ -92,12 +92,18 @@ impl Error {
 
     /// The error for a response that does not belong to its request.
     pub fn unexpected() -> Self {
-        drover_kv::Error::unknown(Reason::Internal, "a response has the wrong type").into()
+        drover_kv::node::Error::unknown(Reason::Internal, "a response has the wrong type").into()
     }
 }
 
 impl From<drover_kv::Error> for Error {
-    fn from(cause: drover_kv::Error) -> Self {
+    fn from(error: drover_kv::Error) -> Self {
+        drover_kv::node::Error::from(error).into()
+    }
+}
+
+impl From<drover_kv::node::Error> for Error {
+    fn from(cause: drover_kv::node::Error) -> Self {
         let verbatim = |code| Self::new(code, format!("etcdserver: {}", cause.message));
         let error = match cause.reason {
             _ if cause.is_unknown() => Self::TIMED_OUT,
@@ -153,8 +159,11 @@ mod tests {
     #[test]
     fn an_unknown_outcome_is_a_timeout_whatever_its_reason() {
         for reason in Reason::ALL {
-            assert_eq!(Error::from(drover_kv::Error::unknown(*reason, "lost")), Error::TIMED_OUT);
-            assert_eq!(Error::from(drover_kv::Error::definite(*reason, "refused")).after_commit(), Error::TIMED_OUT);
+            assert_eq!(Error::from(drover_kv::node::Error::unknown(*reason, "lost")), Error::TIMED_OUT);
+            assert_eq!(
+                Error::from(drover_kv::node::Error::definite(*reason, "refused")).after_commit(),
+                Error::TIMED_OUT
+            );
         }
     }
 }

@@ -34,7 +34,7 @@ impl HeldRows {
         self.charges.last().map_or(self.own_bytes, |(_, total)| *total)
     }
 
-    fn add(&mut self, memory: &Memory, bytes: usize) -> Result<(), drover_kv::Error> {
+    fn add(&mut self, memory: &Memory, bytes: usize) -> Result<(), drover_kv::node::Error> {
         let total = self.bytes + bytes;
         if let missing @ CHARGE_BYTES.. = total.saturating_sub(self.charged()) {
             self.charges.push((memory.receive(missing)?, total));
@@ -120,5 +120,5 @@ fn too_much(bytes: usize) -> Error {
         bytes >> 20
     );
     let error = Error::new(Code::ResourceExhausted, format!("etcdserver: {message}"));
-    Error { cause: Some(Box::new(drover_kv::Error::definite(Reason::BatchTooLarge, message))), ..error }
+    Error { cause: Some(Box::new(drover_kv::node::Error::definite(Reason::BatchTooLarge, message))), ..error }
 }

@@ -7,7 +7,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Entry, ScanLimits, Versioned};
-use drover_wire::ScanPageRequest;
+use drover_wire::node::ScanPageRequest;
 
 use crate::{Call, Error, Result, pb};
 

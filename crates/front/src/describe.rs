@@ -5,9 +5,11 @@ use std::slice::from_ref;
 use bytes::Bytes;
 use drover_datadir::disk::DiskUse;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Error, Expectation, Mutation, ReadSet, Reason, TxnId, Update, WriteKind};
-use drover_wire::atomic::{AtomicOp, Change};
-use drover_wire::{CommitRequest, Request, WriteOptions, encode_changes_query};
+use drover_kv::node::atomic::Change;
+use drover_kv::node::{Error, Mutation, TxnUpdate, WriteKind};
+use drover_kv::{Expectation, ReadSet, Reason, TxnId, Update};
+use drover_wire::node::{CommitRequest, Request};
+use drover_wire::{WriteOptions, encode_changes_query};
 
 use crate::budget::signature;
 
@@ -73,11 +75,11 @@ pub(crate) fn describe(request: &mut Request) -> Result<Description<'_>, Error> 
             named("Settle", keys).writing(true, Some(RetryId::IdempotencyKey(idempotency_key)))
         }
         Request::Commit(CommitRequest { id, mutations, reads, .. }) => {
-            let only_deletes = mutations.iter().all(|one| one.update == Update::Delete);
+            let only_deletes = mutations.iter().all(|one| one.update == TxnUpdate::Delete);
             let commit =
                 named("Commit", Keys::Commit(mutations, reads)).writing(only_deletes, Some(RetryId::Transaction(id)));
             let disk = if mutations.is_empty() { DiskUse::Negligible } else { commit.disk };
-            Description { disk, value_bytes: mutations.iter().map(|one| value_bytes(&one.update)).sum(), ..commit }
+            Description { disk, value_bytes: mutations.iter().map(|one| one.update.value().len()).sum(), ..commit }
         }
         // As in the coordinator, the outermost keyspace counts.
         Request::InKeyspace { keyspace, request } => {
@@ -93,11 +95,11 @@ fn describe_write(kind: &WriteKind) -> Result<Description<'_>, Error> {
             Ok(Description { value_bytes: value.len(), ..named("Put", Keys::Write(key)) })
         }
         WriteKind::Delete { key } => Ok(named("Delete", Keys::Write(key))),
-        WriteKind::CompareAndSet { key, .. } if let Some(op) = AtomicOp::unpack(kind) => {
+        WriteKind::Atomic { key, op } => {
             let name = match op.change {
-                Some(Change::Increment(_)) => "Increment",
-                Some(Change::Append(_)) => "Append",
-                _ => "Swap",
+                Change::Increment(_) => "Increment",
+                Change::Append => "Append",
+                Change::Replace(_) => "Swap",
             };
             let response = op.returns_previous().then(|| signature((key, "swap")));
             Ok(Description { value_bytes: op.value.len(), response, ..named(name, Keys::ReadWrite(key)) })

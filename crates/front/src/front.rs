@@ -8,19 +8,21 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_catalog::node::Operation;
-use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_catalog::{CatalogReply, RequestId};
 use drover_coordinator::keyspace::Sender;
-use drover_coordinator::{Answer, Coordinator, Hold};
+use drover_coordinator::node::Answer;
+use drover_coordinator::{Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_hlc::Timestamp;
 use drover_keys::{KeyspaceId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_metrics::Metrics;
-use drover_wire::Request;
+use drover_wire::node::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::source::cluster_version;
+use crate::source::read_version;
 
 const VERSION_MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -88,7 +90,7 @@ impl Front {
         if let Some((known, _)) = known {
             return Ok(known >= wanted);
         }
-        let version = Box::pin(cluster_version(self.coordinator(), self.deadline(0, None))).await?.unwrap_or_default();
+        let version = Box::pin(read_version(self.coordinator(), self.deadline(0, None))).await?.unwrap_or_default();
         let mut known = self.version.lock();
         *known = Some((version, tokio::time::Instant::now())).max(*known);
         Ok(version >= wanted)
@@ -161,12 +163,12 @@ impl Front {
     ) -> Result<Answer, Error> {
         let permit = self.admit(disk_use)?;
         if !is_commit(&request) {
-            return self.parts.coordinator.handle_from(sender, request, deadline, hold).await;
+            return self.parts.coordinator.execute(sender, request, None, deadline, hold).await;
         }
         // A commit runs to completion, and keeps its permit, even if the client disconnects.
         let coordinator = Arc::clone(&self.parts.coordinator);
         let committing = tokio::spawn(async move {
-            let result = coordinator.handle_by(sender, request, commit_by, deadline, &|_| Ok(())).await;
+            let result = coordinator.execute(sender, request, commit_by, deadline, &|_| Ok(())).await;
             drop((permit, charges));
             result
         });
@@ -195,7 +197,7 @@ impl Front {
     /// A node may serve for a moment before [`Front::set_peer_disks`] is first called.
     pub(crate) fn check_own_disk_until_peers_are_known(&self, disk_use: DiskUse) -> Result<(), Error> {
         let is_too_full = self.parts.disk.borrow().is_too_full_for(disk_use);
-        if is_too_full && self.peer_disks.read().is_none() { Err(disk_full()) } else { Ok(()) }
+        if is_too_full && self.peer_disks.read().is_none() { Err(disk_full().into()) } else { Ok(()) }
     }
 
     /// The disks of all nodes that are up, including this one.
@@ -212,7 +214,7 @@ impl Front {
     pub(crate) fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {
         self.check_serving()?;
         if self.parts.disk.borrow().is_too_full_for(disk_use) {
-            return Err(disk_full());
+            return Err(disk_full().into());
         }
         self.permit()
     }
@@ -232,32 +234,19 @@ impl Front {
     /// # Errors
     /// The catalog's refusal, [`Reason::ShuttingDown`], [`Reason::DiskFull`] (except for upkeep commands), or any write
     /// error.
-    pub async fn change_catalog(
-        &self,
-        id: RequestId,
-        actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.run_catalog(id, actor, Operation::Base(kind), deadline).await
-    }
-
-    /// Like [`Front::change_catalog`], for an operation of any release.
-    ///
-    /// # Errors
-    /// As [`Front::change_catalog`].
     pub async fn run_catalog(
         &self,
         id: RequestId,
         actor: String,
-        kind: Operation,
+        kind: impl Into<Operation>,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
+        let kind: Operation = kind.into();
         match kind.is_allowed_on_full_disk() {
             true => self.check_serving()?,
             false => self.may_write()?,
         }
-        self.parts.coordinator.run_catalog(id, actor, kind, deadline).await
+        self.parts.coordinator.change_catalog(id, actor, kind, deadline).await
     }
 
     /// Admits a request that finishes earlier work, unless the node is stopping. Ignores a full disk, because the
@@ -265,19 +254,22 @@ impl Front {
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`], or [`Reason::FailedPrecondition`] if the node needs `drover init`; definite.
-    pub fn check_serving(&self) -> Result<(), Error> {
+    pub fn check_serving(&self) -> Result<(), drover_kv::Error> {
         if self.is_disputed() {
             crate::trace::blame_server();
-            return Err(Error::definite(Reason::FailedPrecondition, format!("nothing happened: {DISPUTED}")));
+            return Err(drover_kv::Error::definite(
+                Reason::FailedPrecondition,
+                format!("nothing happened: {DISPUTED}"),
+            ));
         }
-        if self.is_draining() { Err(stopping()) } else { Ok(()) }
+        if self.is_draining() { Err(stopping().into()) } else { Ok(()) }
     }
 
     /// Admits a write, unless the node is stopping or its disk is full.
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`], [`Reason::DiskFull`]; definite.
-    pub fn may_write(&self) -> Result<(), Error> {
+    pub fn may_write(&self) -> Result<(), drover_kv::Error> {
         self.check_serving()?;
         if self.parts.disk.borrow().full { Err(disk_full()) } else { Ok(()) }
     }
@@ -309,8 +301,8 @@ fn stopping() -> Error {
 }
 
 /// The error for a write to a node with a full disk.
-pub fn disk_full() -> Error {
-    Error::definite(
+pub fn disk_full() -> drover_kv::Error {
+    drover_kv::Error::definite(
         Reason::DiskFull,
         "the disk of this node is too full to accept writes; nothing happened; free space, or write through another \
          node",

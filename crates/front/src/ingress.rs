@@ -3,7 +3,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_metrics::Metrics;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;

@@ -17,7 +17,7 @@
 //! async fn get(port: &Port, token: &[u8], key: &'static str) -> Option<Answer> {
 //!     let connection = port.connect().await?;
 //!     let session = connection.authenticate(Credentials::tls(None, None).with_token(token)).await.ok()?;
-//!     let reply = session.execute(Request::Get { key: key.into(), options: Default::default() }, None).await;
+//!     let reply = session.run(Request::Get { key: key.into(), options: Default::default() }, None).await;
 //!     reply.ok().map(|reply| reply.answer)
 //! }
 //! ```
@@ -51,12 +51,21 @@ pub use activity::{SlowLog, trace};
 pub use auth::{
     Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, access_key, source, token,
 };
-pub use drover_coordinator::Answer;
-pub use drover_wire::Request;
 pub use front::{DISPUTED, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
+pub use released::{Answer, Reply, Request, WatchUpdate, WatchUpdates};
 pub use served::{Attachment, BacklogReporter, Backlogs, Large, PerAttachment, ServedKeyspace};
-pub use session::{Page, Reader, Reply, Session};
-pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};
+pub use session::{Page, Reader, Session};
+pub use watch::{WatchCommand, WatchLimits, WatchRequest};
+
+/// The requests and responses that a protocol works on. Like `drover_kv::node`, they are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use drover_coordinator::node::Answer;
+    pub use drover_wire::node::Request;
+
+    pub use crate::session::Reply;
+    pub use crate::watch::{WatchUpdate, WatchUpdates};
+}

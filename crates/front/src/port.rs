@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 
 use crate::access_key::Claim;
 use crate::activity::Client;
@@ -41,21 +41,21 @@ impl Connection {
     ///
     /// # Errors
     /// As [`crate::Authority::authenticate`], or `OVERLOADED` if the port has too many clients.
-    pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Session, Error> {
-        self.authenticate_for(credentials, None).await
+    pub async fn log_in(&self, credentials: Credentials<'_>) -> Result<Session, Error> {
+        self.log_in_for(credentials, None).await
     }
 
-    /// Like [`Connection::authenticate`], but a caller that may not run `operation` gets no session and no slot.
+    /// Like [`Connection::log_in`], but a caller that may not run `operation` gets no session and no slot.
     ///
     /// # Errors
-    /// Also as [`crate::Caller::require`].
-    pub async fn authenticate_for(
+    /// Also as [`crate::Caller::authorize_operation`].
+    pub async fn log_in_for(
         &self,
         credentials: Credentials<'_>,
         operation: Option<Operation>,
     ) -> Result<Session, Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        self.admit(self.authority().authenticate(credentials).await?, operation).await
+        self.admit(self.authority().identify(credentials).await?, operation).await
     }
 
     /// Starts to authenticate by the access key `id`, on a node that enforces. `credentials` describe only the connection.
@@ -74,7 +74,7 @@ impl Connection {
     pub(crate) async fn admit(&self, caller: Caller, operation: Option<Operation>) -> Result<Session, Error> {
         trace::identify_as(&self.memory, caller.name());
         if let Some(operation) = operation {
-            caller.require(operation).await?;
+            caller.authorize_operation(operation).await?;
         }
         self.slot.keep_as_client().inspect_err(|_| trace::blame_server())?;
         Ok(Session::new(caller, self.memory.clone()))
@@ -84,8 +84,8 @@ impl Connection {
     /// old it is, because both must work while the catalog is unavailable. There is therefore no session.
     ///
     /// # Errors
-    /// As [`Connection::authenticate_for`].
-    pub async fn admit_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
+    /// As [`Connection::log_in_for`].
+    pub async fn authorize_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
         self.client().address.get_or_init(|| credentials.remote);
         self.authority().require_last_known(credentials, operation).await?;
         trace::identify_as(&self.memory, credentials.claimed_name().as_deref());

@@ -4,39 +4,33 @@
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
-use drover_kv::{Outcome, Versioned, WriteKind};
-use drover_wire::atomic::{
-    AtomicOp, AtomicOutcome, AtomicReplace, Change, Evaluation, Mismatch, Replaced, Rule, Scale, TooLarge,
-    reserved_bytes,
-};
+use drover_kv::Versioned;
+use drover_kv::node::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
+use drover_kv::node::{Outcome, WriteKind};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
-const MISMATCH: Evaluation = Evaluation::Mismatch(Mismatch {});
 const MAX_FIELD: u64 = i64::MAX as u64;
 
 /// Returns the new value and the result, or why nothing is written.
 pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Evaluation), Evaluation> {
     let old = current.map(|current| current.value.clone()).unwrap_or_default();
-    let (head, result) = match op.change.as_ref().expect("an unpacked operation has a change") {
+    let (head, result) = match &op.change {
         Change::Increment(by) => {
-            let count = current.map_or(Some(0), |_| str::from_utf8(&old).ok()?.parse::<i64>().ok()).ok_or(MISMATCH)?;
+            let count = current
+                .map_or(Some(0), |_| str::from_utf8(&old).ok()?.parse::<i64>().ok())
+                .ok_or(Evaluation::Mismatch)?;
             let sum = count.checked_add(*by).ok_or(Evaluation::Overflow(count))?;
             (sum.to_string().into(), Evaluation::Count(sum))
         }
-        Change::Append(_) => (old.clone(), Evaluation::Length((old.len() + op.value.len()) as u64)),
+        Change::Append => (old.clone(), Evaluation::Length((old.len() + op.value.len()) as u64)),
         Change::Replace(replace) => {
-            let previous = current.filter(|_| replace.returns_previous).map(|previous| Replaced {
-                value: old.clone(),
-                commit_ts: previous.commit_ts.raw(),
-                expire_at: previous.expire_at.map_or(0, Timestamp::raw),
-            });
-            (next_header(replace, current).ok_or(MISMATCH)?, Evaluation::Replaced(previous.unwrap_or_default()))
+            let previous = current.filter(|_| replace.returns_previous).cloned();
+            (next_header(replace, current).ok_or(Evaluation::Mismatch)?, Evaluation::Replaced(previous))
         }
     };
     let (bytes, limit) = ((head.len() + op.value.len()) as u64, op.max_value_bytes);
     if bytes > limit {
-        return Err(Evaluation::TooLarge(TooLarge { bytes, limit }));
+        return Err(Evaluation::TooLarge { bytes, limit });
     }
     if op.copies_value() {
         check_reserved(&old, op.reserved_bytes as usize)?;
@@ -46,14 +40,15 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
 
 /// The reply to a retry or a settle of an operation with the outcome `recorded`.
 pub fn replay(recorded: Outcome, kind: &WriteKind) -> Outcome {
-    let Some(AtomicOutcome { commit_ts, evaluation }) = AtomicOutcome::unpack(&recorded) else { return recorded };
+    let Outcome::Atomic { commit_ts, evaluation } = &recorded else { return recorded };
     match (kind, evaluation) {
         // A settle needs no read grant, so it learns only whether the key was written.
-        (WriteKind::Settle { .. }, _) if commit_ts == 0 => Outcome::CompareFailed { current: None },
-        (WriteKind::Settle { .. }, _) => Outcome::Written { commit_ts: Timestamp::from_raw(commit_ts) },
-        (_, Some(Evaluation::Replaced(previous))) => match check_reserved(&previous.value, reserved_bytes(kind)) {
+        (WriteKind::Settle { .. }, _) => {
+            commit_ts.map_or(Outcome::CompareFailed { current: None }, |commit_ts| Outcome::Written { commit_ts })
+        }
+        (_, Evaluation::Replaced(Some(previous))) => match check_reserved(&previous.value, kind.reserved_bytes()) {
             Ok(()) => recorded,
-            Err(needs) => AtomicOutcome::unwritten(needs).pack(),
+            Err(evaluation) => Outcome::Atomic { commit_ts: None, evaluation },
         },
         _ => recorded,
     }
@@ -68,24 +63,24 @@ fn check_reserved(copied: &[u8], reserved_bytes: usize) -> Result<(), Evaluation
 }
 
 /// The header of the new value, or `None` if the current one does not meet the conditions.
-pub fn next_header(replace: &AtomicReplace, current: Option<&Versioned>) -> Option<Bytes> {
-    let commit_ts = current.map(|current| current.commit_ts.raw());
+pub fn next_header(replace: &Replace, current: Option<&Versioned>) -> Option<Bytes> {
+    let commit_ts = current.map(|current| current.commit_ts);
     let is_stale = replace.version.is_some() && replace.version != commit_ts;
     if (is_stale || replace.requires_absence && current.is_some()) && guards::on(Guard::CompareGate) {
         return None;
     }
     let (mut rest, mut header) = (current.map(|current| &current.value[..]), Vec::new());
-    for field in &replace.header {
+    for rule in &replace.header {
         let old = if let Some(rest) = &mut rest { Some(take_field(rest)?) } else { None };
-        let new = match (field.rule?, old) {
+        let new = match (*rule, old) {
             (Rule::Constant(number), old) if old.is_none_or(|old| old == number) => number,
-            (Rule::Counter(_), None) => 1,
-            (Rule::Counter(_), Some(count @ 1..MAX_FIELD)) => count + 1,
-            (Rule::Constant(_) | Rule::Counter(_), _) => return None,
-            (Rule::Created(Scale { base, origin, step }), Some(0)) => {
-                base.saturating_add(commit_ts?.saturating_sub(origin).checked_div(step)?).min(MAX_FIELD)
+            (Rule::Counter, None) => 1,
+            (Rule::Counter, Some(count @ 1..MAX_FIELD)) => count + 1,
+            (Rule::Constant(_) | Rule::Counter, _) => return None,
+            (Rule::Created { base, origin, step }, Some(0)) => {
+                base.saturating_add(commit_ts?.raw().saturating_sub(origin).checked_div(step)?).min(MAX_FIELD)
             }
-            (Rule::Created(_), old) => old.unwrap_or(0),
+            (Rule::Created { .. }, old) => old.unwrap_or(0),
         };
         encode_varint(new, &mut header);
     }
@@ -101,7 +96,7 @@ fn take_field(rest: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use drover_wire::atomic::HeaderField;
+    use drover_hlc::Timestamp;
 
     use super::*;
 
@@ -112,28 +107,24 @@ mod tests {
     #[test]
     fn a_counter_is_a_decimal_integer_that_never_wraps() {
         let add = |value: &'static str, by| {
-            let op = AtomicOp { change: Some(Change::Increment(by)), max_value_bytes: 2, ..Default::default() };
+            let op = AtomicOp { max_value_bytes: 2, ..AtomicOp::new(Change::Increment(by), Bytes::new()) };
             evaluate(&op, Some(&version(value.as_bytes())))
         };
         assert_eq!(add("+007", -9), Ok(("-2".into(), Evaluation::Count(-2))));
         for value in ["", " 1", "1\n", "1.0", "1e3", "0x1", "9223372036854775808"] {
-            assert_eq!(add(value, 1), Err(MISMATCH), "{value:?}");
+            assert_eq!(add(value, 1), Err(Evaluation::Mismatch), "{value:?}");
         }
         assert_eq!(add("1", i64::MAX), Err(Evaluation::Overflow(1)));
         assert_eq!(add("-1", i64::MIN), Err(Evaluation::Overflow(-1)));
-        assert_eq!(add("99", 1), Err(Evaluation::TooLarge(TooLarge { bytes: 3, limit: 2 })));
+        assert_eq!(add("99", 1), Err(Evaluation::TooLarge { bytes: 3, limit: 2 }));
     }
 
     #[test]
     fn a_header_follows_its_rules_or_does_not_match() {
-        let rules = [
-            Rule::Constant(1),
-            Rule::Created(Scale { base: 3, origin: 10, step: 8 }),
-            Rule::Counter(Default::default()),
-        ];
-        let next = |required, value: Option<&'static [u8]>| {
-            let header = rules.map(|rule| HeaderField { rule: Some(rule) }).into();
-            let replace = AtomicReplace { header, version: required, ..Default::default() };
+        let rules = [Rule::Constant(1), Rule::Created { base: 3, origin: 10, step: 8 }, Rule::Counter];
+        let next = |required: Option<u64>, value: Option<&'static [u8]>| {
+            let replace =
+                Replace { header: rules.into(), version: required.map(Timestamp::from_raw), ..Default::default() };
             next_header(&replace, value.map(version).as_ref()).map(Vec::from)
         };
         assert_eq!(next(None, None), Some(vec![1, 0, 1]));

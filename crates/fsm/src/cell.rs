@@ -95,7 +95,7 @@ impl StateCell {
     ///
     /// # Errors
     /// If RocksDB fails. Nothing is published.
-    pub fn commit(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
+    pub(crate) fn commit_batch(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
         let differs = prepared.state.differs_for_readers(&self.state());
         let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
         let committed = self.publish(differs, || prepared.commit())?;

@@ -1,10 +1,10 @@
 //! Estimates the work of applying entries. The estimate chooses batches and threads, and never affects a result.
 
-use drover_kv::{KeyspaceStep, WriteKind};
-use drover_wire::atomic::reserved_bytes;
+use drover_kv::KeyspaceStep;
+use drover_kv::node::WriteKind;
 
 use crate::apply::{Body, DecodedEntry};
-use crate::codec::command::Command;
+use crate::codec::entry::Command;
 use crate::moving::MoveStep;
 
 /// Work of up to this many blind writes takes a few milliseconds at most, and stays on the runtime's worker.
@@ -34,7 +34,7 @@ impl Cost {
             Command::Write(writes) => {
                 let kinds = writes.iter().map(|write| &write.op.kind);
                 self.bytes +=
-                    kinds.clone().map(|kind| kind.lock_overhead_bytes() + reserved_bytes(kind)).sum::<usize>();
+                    kinds.clone().map(|kind| kind.lock_overhead_bytes() + kind.reserved_bytes()).sum::<usize>();
                 kinds.map(in_writes).sum()
             }
             Command::RemoveRecords(names) => names.len() * LOOKUP,
@@ -56,7 +56,7 @@ impl Cost {
 fn in_writes(kind: &WriteKind) -> usize {
     match kind {
         WriteKind::Put { .. } | WriteKind::Delete { .. } => 1,
-        WriteKind::CompareAndSet { .. } | WriteKind::Settle { .. } => LOOKUP,
+        WriteKind::CompareAndSet { .. } | WriteKind::Atomic { .. } | WriteKind::Settle { .. } => LOOKUP,
         WriteKind::DeleteRange { .. } => SCAN,
         WriteKind::Txn(step) => match step.reads() {
             Some(reads) if !reads.intervals.is_empty() => SCAN,

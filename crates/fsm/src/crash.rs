@@ -3,7 +3,8 @@
 use drover_catalog::CatalogCommandKind;
 use drover_catalog::job::JobEvent;
 use drover_guards::{CrashPoint, JobMark, Moment, MoveEntry, TxnEntry, crash_point, crashes_are_possible};
-use drover_kv::{TxnWrite, Verdict, WriteKind};
+use drover_kv::Verdict;
+use drover_kv::node::{TxnWrite, WriteKind};
 use drover_mvcc::RowKind;
 
 use crate::moving::{Chunk, ChunkRows, MoveStep};
@@ -15,7 +16,7 @@ pub struct TxnCrash(Option<TxnEntry>);
 impl TxnCrash {
     /// Returns the crash points of `step`.
     #[inline]
-    pub fn of(step: &TxnWrite) -> Self {
+    pub fn of_step(step: &TxnWrite) -> Self {
         Self(crashes_are_possible().then(|| entry_of(step)))
     }
 
@@ -27,9 +28,9 @@ impl TxnCrash {
 
     /// Crashes the process if `kind` is a transaction step and a test has armed its crash point at `moment`.
     #[inline]
-    pub fn in_write(kind: &WriteKind, moment: Moment) {
+    pub fn trigger(kind: &WriteKind, moment: Moment) {
         if let WriteKind::Txn(step) = kind
-            && let Some(point) = Self::of(step).point(moment)
+            && let Some(point) = Self::of_step(step).point(moment)
         {
             crash_point(point);
         }
@@ -69,6 +70,12 @@ impl MoveCrash {
     #[inline]
     pub fn of(step: &MoveStep) -> Self {
         Self(crashes_are_possible().then(|| MoveCrashSite::Entry(move_entry_of(step))))
+    }
+
+    /// Like [`MoveCrash::in_catalog`], for any operation.
+    #[inline]
+    pub fn of_operation(operation: &drover_catalog::node::Operation) -> Self {
+        operation.base().map_or(Self(None), Self::in_catalog)
     }
 
     /// Returns the crash points of a job event in the catalog.

@@ -12,8 +12,11 @@
 //! The hash is persisted, so tags must never be reused.
 
 use drover_hlc::Timestamp;
-use drover_kv::{Expectation, Idempotency, Mutation, Update, WriteKind};
-use drover_wire::atomic::{AtomicOp, Change, Rule, Scale};
+use drover_kv::node::atomic::{AtomicOp, Change, Rule};
+use drover_kv::node::{Mutation, TxnUpdate, WriteKind};
+use drover_kv::{Expectation, Idempotency};
+use drover_wire::node::encode_atomic;
+use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 const PUT: u8 = 1;
@@ -23,12 +26,16 @@ const DELETE_RANGE: u8 = 4;
 const SETTLE: u8 = 5;
 const ATOMIC: u8 = 6;
 
+/// Two kinds of update share the tag of a put. They set these bits in the place of its time to live, which is lower.
+const UNTIL_BITS: u64 = 0b10 << 62;
+const ATOMIC_BITS: u64 = 0b11 << 62;
+
 /// Computes the fingerprint of an operation.
 pub fn fingerprint(kind: &WriteKind, idempotency: &Idempotency) -> u64 {
     let mut out = Canonical(Vec::with_capacity(64 + kind.payload_bytes()));
     out.number(idempotency.not_after.raw());
     match kind {
-        _ if let Some(op) = AtomicOp::unpack(kind) => out.atomic(&op),
+        WriteKind::Atomic { key, op } => out.atomic(key, op),
         WriteKind::Put { key, value, ttl_ms } => {
             out.tag(PUT);
             out.field(key);
@@ -42,7 +49,7 @@ pub fn fingerprint(kind: &WriteKind, idempotency: &Idempotency) -> u64 {
             out.tag(COMPARE_AND_SET);
             out.field(key);
             out.expectation(expect);
-            out.update(update);
+            out.update(&update.clone().into());
         }
         WriteKind::DeleteRange { interval, .. } => {
             out.tag(DELETE_RANGE);
@@ -97,31 +104,33 @@ impl Canonical {
         }
     }
 
-    fn update(&mut self, update: &Update) {
+    fn update(&mut self, update: &TxnUpdate) {
+        self.tag(if *update == TxnUpdate::Delete { DELETE } else { PUT });
         match update {
-            Update::Put { value, ttl_ms } => {
-                self.tag(PUT);
-                self.put(value, *ttl_ms);
+            TxnUpdate::Put { value, ttl_ms } => self.put(value, *ttl_ms),
+            TxnUpdate::PutUntil { value, expire_at } => self.put(value, Some(UNTIL_BITS | expire_at.raw())),
+            TxnUpdate::Atomic(op) => {
+                self.put(&encode_atomic(Default::default(), op).encode_to_vec(), Some(ATOMIC_BITS))
             }
-            Update::Delete => self.tag(DELETE),
+            TxnUpdate::Delete => {}
         }
     }
 
-    fn atomic(&mut self, op: &AtomicOp) {
+    fn atomic(&mut self, key: &[u8], op: &AtomicOp) {
         self.tag(ATOMIC);
-        self.field(&op.key);
-        self.put(&op.value, Some(op.ttl_ms));
-        match op.change.as_ref().expect("an unpacked operation has a change") {
+        self.field(key);
+        self.put(&op.value, Some(op.ttl_ms.unwrap_or(0)));
+        match &op.change {
             Change::Increment(by) => self.tagged(1, &[by.cast_unsigned()]),
-            Change::Append(_) => self.tag(2),
+            Change::Append => self.tag(2),
             Change::Replace(replace) => {
                 self.tagged(3, &[replace.returns_previous.into()]);
-                self.tagged(replace.version.is_some().into(), replace.version.as_slice());
-                for rule in replace.header.iter().filter_map(|field| field.rule) {
+                self.tagged(replace.version.is_some().into(), replace.version.map(Timestamp::raw).as_slice());
+                for &rule in &replace.header {
                     match rule {
                         Rule::Constant(number) => self.tagged(1, &[number]),
-                        Rule::Counter(_) => self.tag(2),
-                        Rule::Created(Scale { base, origin, step }) => self.tagged(3, &[base, origin, step]),
+                        Rule::Counter => self.tag(2),
+                        Rule::Created { base, origin, step } => self.tagged(3, &[base, origin, step]),
                     }
                 }
             }
@@ -151,6 +160,7 @@ impl Canonical {
 
 #[cfg(test)]
 mod tests {
+    use drover_kv::Update;
     use std::collections::BTreeSet;
 
     use super::*;
@@ -205,17 +215,36 @@ mod tests {
     #[test]
     fn an_atomic_operation_hashes_its_golden_bytes_whatever_its_limits() {
         let n = u64::to_be_bytes;
-        let swap = drover_wire::atomic::AtomicReplace { returns_previous: true, ..Default::default() };
+        let swap = drover_kv::node::atomic::Replace { returns_previous: true, ..Default::default() };
         let table: [(Change, &[u8]); 3] = [
             (Change::Increment(9), &[1, 0, 0, 0, 0, 0, 0, 0, 9]),
-            (Change::Append(Default::default()), &[2]),
+            (Change::Append, &[2]),
             (Change::Replace(swap), &[3, 0, 0, 0, 0, 0, 0, 0, 1, 0]),
         ];
         for (change, tail) in table {
-            let (key, value, change) = ("k".into(), "v".into(), Some(change));
-            let op = AtomicOp { key, value, ttl_ms: 5, max_value_bytes: 8, reserved_bytes: 4, change };
+            let op = Box::new(AtomicOp {
+                value: "v".into(),
+                ttl_ms: Some(5),
+                max_value_bytes: 8,
+                reserved_bytes: 4,
+                change,
+            });
             let golden = [&n(7)[..], &[6], &n(1), b"k", &n(1), b"v", &[1], &n(5), tail].concat();
-            assert_eq!(fingerprint(&op.pack(), &idempotency(7)), xxh3_64(&golden));
+            assert_eq!(fingerprint(&WriteKind::Atomic { key: "k".into(), op }, &idempotency(7)), xxh3_64(&golden));
+        }
+    }
+
+    #[test]
+    fn a_transaction_hashes_an_expiry_and_an_atomic_operation_as_release_0_5_does() {
+        let n = u64::to_be_bytes;
+        let until = TxnUpdate::PutUntil { value: "vv".into(), expire_at: Timestamp::from_raw(9) };
+        let increment = TxnUpdate::Atomic(AtomicOp::new(Change::Increment(1), Default::default()).into());
+        for (update, value, ttl) in
+            [(until, b"vv", 0x8000_0000_0000_0009), (increment, &[0x30, 2], 0xc000_0000_0000_0000)]
+        {
+            let golden = [&n(7)[..], &n(1), b"k", &[1], &n(2), value, &[1], &n(ttl)].concat();
+            let mutations = [Mutation { key: "k".into(), update }];
+            assert_eq!(txn_fingerprint(Timestamp::from_raw(7), &mutations), xxh3_64(&golden));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use drover_hlc::Timestamp;
 use drover_kv::Versioned;
-use drover_wire::atomic::{AtomicReplace, HeaderField, Rule, Scale};
+use drover_kv::node::atomic::{Replace, Rule};
 
 use crate::{atomic, group_dir};
 
@@ -23,10 +23,8 @@ pub fn actives() -> Vec<Vec<u8>> {
 
 /// Whether the bytes start with a header that has one field of each rule.
 pub fn atomic_header(bytes: &[u8]) -> bool {
-    let rules =
-        [Rule::Constant(1), Rule::Created(Scale { base: 1, origin: 0, step: 1 }), Rule::Counter(Default::default())];
-    let replace =
-        AtomicReplace { header: rules.map(|rule| HeaderField { rule: Some(rule) }).into(), ..Default::default() };
+    let header = vec![Rule::Constant(1), Rule::Created { base: 1, origin: 0, step: 1 }, Rule::Counter];
+    let replace = Replace { header, ..Default::default() };
     let current = Versioned { value: bytes.to_vec().into(), commit_ts: Timestamp::MAX, expire_at: None };
     atomic::next_header(&replace, Some(&current)).is_some()
 }

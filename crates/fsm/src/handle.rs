@@ -21,6 +21,7 @@ use crate::codec::table;
 use crate::digest::{self, DigestCache};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
+use crate::reply::ReplySlots;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
 
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) durable_imports: Mutex<Vec<(JobId, ShardId)>>,
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
+    pub(crate) reply_slots: ReplySlots,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) applied: watch::Sender<Option<LogId>>,
     pub(crate) flushed: watch::Sender<Option<LogId>>,

@@ -62,19 +62,20 @@ mod ownership;
 mod read;
 mod released;
 mod remote_locks;
+mod reply;
 mod state;
 pub mod watch;
 
 pub use drover_mvcc::RecordPosition;
 
-pub use apply::{Body, Committed, DecodedEntry, Prepared, advance_safe_point, apply_batch, check_keyspace_step};
+pub use apply::{advance_safe_point, check_keyspace_step};
 pub use cell::{Current, StateCell, View};
 pub use codec::applied::Applied;
 pub use codec::catalog::{
     catalog_rows, decode_catalog_command, decode_catalog_reply, decode_catalog_row, encode_catalog_command,
     encode_catalog_reply,
 };
-pub use codec::command::{Command, Grant, MoveCommand, RecordName, TimedWrite, TxnRecordName};
+pub use codec::entry::{Grant, MoveCommand, RecordName, TxnRecordName};
 pub use codec::export::{
     decode_export, decode_exported, decode_import_request, decode_import_response, decode_move_facts, encode_export,
     encode_exported, encode_import_request, encode_import_response, encode_move_facts,
@@ -82,7 +83,6 @@ pub use codec::export::{
 pub use codec::moving::{decode_move_command, encode_move_command};
 pub use crash::{MoveCrash, TxnCrash};
 pub use error::{ApplyError, ReadError};
-pub use fingerprint::txn_fingerprint;
 pub use group_dir::{StoreHome, TABLES};
 pub use handle::{ExpectedContents, FsmHandle, gc_rules};
 pub use join::{JoinRefusal, join_intervals};
@@ -90,10 +90,23 @@ pub use machine::{FlushReporter, FsmStateMachine};
 pub use ownership::OwnershipChange;
 pub use read::{
     At, Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome,
-    SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnfinishedTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
-    recheck_snapshot,
+    SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnfinishedTxn, VERSION_BYTES, ValidationLimits, admit, recheck_snapshot,
 };
 pub use read::{SpanOutcome, Walk, WatchRead};
-pub use released::*;
+pub use released::{
+    Body, Command, Committed, DecodedEntry, Kept, Prepared, TimedWrite, UnsettledTxn, apply_batch,
+    decode_import_answer, encode_import_answer, may_become_visible, still_kept, txn_fingerprint,
+};
 pub use remote_locks::RemoteLocks;
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};
+
+/// The commands and replies that a node works on. Like `drover_kv::node`, they are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::apply::{Body, Committed, DecodedEntry, Prepared, apply_batch};
+    pub use crate::codec::entry::{Command, TimedWrite};
+    pub use crate::codec::lock::Lock;
+    pub use crate::fingerprint::txn_fingerprint;
+    pub use crate::read::may_become_visible;
+    pub use crate::reply::{Reply, ReplySlot};
+}

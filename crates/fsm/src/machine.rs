@@ -20,7 +20,7 @@ use crate::apply::{Body, DecodedEntry, apply_keeping};
 use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::node::decode_row;
-use crate::codec::command::Command;
+use crate::codec::entry::Command;
 use crate::codec::{command, kept, state, table};
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
@@ -61,6 +61,7 @@ impl FsmStateMachine {
             tables: Arc::new(TableDir::open(tables)?),
             durable_imports: Default::default(),
             digests: DigestCache::new(),
+            reply_slots: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
             applied: watch::Sender::new(current.applied.log_id),
             flushed: watch::Sender::new(current.applied.log_id),
@@ -95,7 +96,7 @@ impl FsmStateMachine {
             // waits.
             drover_seams::blocking::here(|| store.wait_until_writable())?;
         }
-        let committed = shared.cell.commit(prepared)?;
+        let committed = shared.cell.commit_batch(prepared)?;
         if committed.state.owned != current.state.owned
             || !pinned(&committed.state).eq(pinned(&current.state))
             || store.kept() != kept
@@ -107,9 +108,9 @@ impl FsmStateMachine {
         }
         shared.publish_catalog(&committed.catalog);
         shared.applied.send_replace(committed.applied.log_id);
-        for (responder, reply) in pending.responders.into_iter().zip(committed.replies) {
-            if let Some(responder) = responder {
-                responder.send(reply);
+        for ((entry, responder), reply) in pending.entries.iter().zip(pending.responders).zip(committed.replies) {
+            if let Some((responder, command)) = responder {
+                responder.send(shared.reply_slots.deliver(entry.log_id.index, &command, reply));
             }
         }
         Ok(())
@@ -161,7 +162,8 @@ fn pinned(state: &GroupState) -> impl Iterator<Item = JobId> {
 struct Pending {
     entries: Vec<DecodedEntry>,
     kept: BTreeMap<u64, KeptHistory>,
-    responders: Vec<Option<Responder>>,
+    /// For each entry that this replica proposed, its responder and its encoded command.
+    responders: Vec<Option<(Responder, bytes::Bytes)>>,
     cost: Cost,
 }
 
@@ -179,7 +181,7 @@ impl Pending {
         self.kept.extend(kept::decode(&entry, &encoded)?.map(|kept| (entry.log_id.index, kept)));
         self.cost.add(&entry, bytes);
         self.entries.push(entry);
-        self.responders.push(responder);
+        self.responders.push(responder.map(|responder| (responder, encoded)));
         Ok(())
     }
 
@@ -189,10 +191,10 @@ impl Pending {
             let Body::Command { command, .. } = &entry.body else { continue };
             match command {
                 Command::Write(writes) => {
-                    writes.iter().for_each(|write| TxnCrash::in_write(&write.op.kind, Moment::Committed));
+                    writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Committed));
                 }
                 Command::Move(step) => MoveCrash::of(&step.step).at(Moment::Committed),
-                Command::Catalog(command) => MoveCrash::in_catalog(&command.kind).at(Moment::Committed),
+                Command::Catalog(command) => MoveCrash::of_operation(&command.kind).at(Moment::Committed),
                 _ => {}
             }
         }

@@ -8,14 +8,15 @@
 use drover_catalog::{CatalogCommandKind, job::JobEvent};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, escape};
-use drover_kv::{OpResult, Outcome, TxnWrite, Verdict, WriteKind};
+use drover_kv::Verdict;
+use drover_kv::node::{OpResult, Outcome, TxnWrite, WriteKind};
 use drover_mvcc::RowChecksum;
-use drover_rafttypes::ApplyReply;
 use tracing::Level;
 
 use crate::apply::{Body, DecodedEntry};
-use crate::codec::command::{Command, Grant, MoveCommand, TimedWrite};
+use crate::codec::entry::{Command, Grant, MoveCommand, TimedWrite};
 use crate::moving::MoveStep;
+use crate::reply::Reply;
 use crate::state::{GroupState, OwnedInterval};
 
 /// The log target that enables the per-key lines.
@@ -144,12 +145,12 @@ impl OwnershipChange {
 }
 
 /// Logs the keys that a batch writes, if the trace target is enabled.
-pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[ApplyReply]) {
+pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[Reply]) {
     if !tracing::enabled!(target: WRITES, Level::TRACE) {
         return;
     }
     for (entry, reply) in entries.iter().zip(replies) {
-        let (Body::Command { command: Command::Write(writes), .. }, ApplyReply::Writes(results)) = (&entry.body, reply)
+        let (Body::Command { command: Command::Write(writes), .. }, Reply::Writes(results)) = (&entry.body, reply)
         else {
             continue;
         };
@@ -187,6 +188,7 @@ fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Times
         Outcome::Written { commit_ts }
         | Outcome::TxnCommitted { commit_ts }
         | Outcome::RangeDeleted { commit_ts, .. } => *commit_ts,
+        Outcome::Atomic { commit_ts, .. } => (*commit_ts)?,
         Outcome::TxnLocked { .. } | Outcome::TxnResolved => write.commit_ts,
         Outcome::CompareFailed { .. } | Outcome::Settled | Outcome::TxnRolledBack => return None,
     };
@@ -194,7 +196,7 @@ fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Times
     match &write.op.kind {
         WriteKind::Put { .. } => now.then_some(("put", at)),
         WriteKind::Delete { .. } => now.then_some(("delete", at)),
-        WriteKind::CompareAndSet { .. } => now.then_some(("compare-and-set", at)),
+        WriteKind::CompareAndSet { .. } | WriteKind::Atomic { .. } => now.then_some(("compare-and-set", at)),
         WriteKind::DeleteRange { .. } => now.then_some(("delete-range", at)),
         WriteKind::Settle { .. } => None,
         WriteKind::Txn(step) => match (&**step, result) {
@@ -214,7 +216,7 @@ fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Times
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use drover_kv::WriteOp;
+    use drover_kv::node::WriteOp;
 
     use super::*;
     use crate::state::tests::ts;

@@ -120,6 +120,51 @@ impl fmt::Display for Reason {
 }
 
 impl Reason {
+    /// Whether the condition is temporary, so that an unchanged retry may succeed.
+    pub(crate) fn is_transient(self) -> bool {
+        match self {
+            Reason::NotLeader
+            | Reason::Unavailable
+            | Reason::RouteMoved
+            | Reason::CutoverPending
+            | Reason::StaleRoute
+            | Reason::RouteFenced
+            | Reason::TimestampTooLow
+            | Reason::Locked
+            | Reason::Overloaded
+            | Reason::ShuttingDown
+            | Reason::ReplicaStopped => true,
+            Reason::KeyEmpty
+            | Reason::KeyTooLarge
+            | Reason::ValueTooLarge
+            | Reason::BatchTooLarge
+            | Reason::RangeReversed
+            | Reason::InvalidArgument
+            | Reason::CursorInvalid
+            | Reason::UnknownGroup
+            | Reason::UnknownNode
+            | Reason::UnknownRoute
+            | Reason::UnknownJob
+            | Reason::VersionMismatch
+            | Reason::WrongCluster
+            | Reason::WrongNode
+            | Reason::SnapshotTooOld
+            | Reason::TimestampInFuture
+            | Reason::TxnConflict
+            | Reason::TxnAborted
+            | Reason::TxnTooOld
+            | Reason::TxnReused
+            | Reason::Timeout
+            | Reason::TimeoutIndefinite
+            | Reason::IdempotencyExpired
+            | Reason::IdempotencySettled
+            | Reason::IdempotencyReused
+            | Reason::DiskFull
+            | Reason::FailedPrecondition
+            | Reason::Internal => false,
+        }
+    }
+
     /// Parses a stable reason name.
     pub fn parse(text: &str) -> Option<Reason> {
         Reason::ALL.iter().copied().find(|reason| reason.as_str() == text)
@@ -190,47 +235,7 @@ impl Error {
 
     /// Whether the condition is temporary, so that an unchanged retry may succeed.
     pub fn is_transient(&self) -> bool {
-        match self.reason {
-            Reason::NotLeader
-            | Reason::Unavailable
-            | Reason::RouteMoved
-            | Reason::CutoverPending
-            | Reason::StaleRoute
-            | Reason::RouteFenced
-            | Reason::TimestampTooLow
-            | Reason::Locked
-            | Reason::Overloaded
-            | Reason::ShuttingDown
-            | Reason::ReplicaStopped => true,
-            Reason::KeyEmpty
-            | Reason::KeyTooLarge
-            | Reason::ValueTooLarge
-            | Reason::BatchTooLarge
-            | Reason::RangeReversed
-            | Reason::InvalidArgument
-            | Reason::CursorInvalid
-            | Reason::UnknownGroup
-            | Reason::UnknownNode
-            | Reason::UnknownRoute
-            | Reason::UnknownJob
-            | Reason::VersionMismatch
-            | Reason::WrongCluster
-            | Reason::WrongNode
-            | Reason::SnapshotTooOld
-            | Reason::TimestampInFuture
-            | Reason::TxnConflict
-            | Reason::TxnAborted
-            | Reason::TxnTooOld
-            | Reason::TxnReused
-            | Reason::Timeout
-            | Reason::TimeoutIndefinite
-            | Reason::IdempotencyExpired
-            | Reason::IdempotencySettled
-            | Reason::IdempotencyReused
-            | Reason::DiskFull
-            | Reason::FailedPrecondition
-            | Reason::Internal => false,
-        }
+        self.reason.is_transient()
     }
 }
 

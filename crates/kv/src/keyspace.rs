@@ -15,7 +15,7 @@ pub enum KeyspaceStep {
     Purge(Interval),
 }
 
-/// What [`crate::ReadOp::Summarize`] computes for a page.
+/// What [`crate::node::ReadOp::Summarize`] computes for a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Summary {
     /// The wrapping sum of the hashes of the exported versions, without the first `prefix_bytes` of each key.

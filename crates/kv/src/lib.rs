@@ -7,18 +7,17 @@
 //! apply, recorded under the idempotency key) or a [`Refusal`] (a gate rejected the write, and nothing changed).
 //! Clients see every failure as an [`Error`] with a stable [`Reason`] and a [`Certainty`].
 //!
+//! Writes, reads, their results and errors exist twice. A node works on those in `node`, which can grow. Those at the
+//! crate's root are released, and keep their shapes.
+//!
 //! This crate knows nothing about the wire protocol, storage, Raft or time sources.
 
 mod changes;
-mod denial;
 mod error;
-mod expiry;
-#[doc(hidden)]
-pub mod heads;
 mod keyspace;
 mod limits;
 #[doc(hidden)]
-pub mod named_key;
+pub mod node;
 mod outcome;
 mod read;
 mod released;
@@ -34,12 +33,11 @@ pub use changes::{Change, ChangesCursor, ChangesPage, ChangesQuery};
 pub use error::{Certainty, Error, Reason};
 pub use keyspace::{KeyspaceStep, Summary};
 pub use limits::Limits;
-pub use outcome::{OpResult, Outcome, Refusal, RouteHint};
-pub use read::{Entry, ReadOp, ReadReply, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};
+pub use outcome::{Refusal, RouteHint};
+pub use read::{Entry, RefreshRequest, ScanCursor, ScanLimits, ScanPage, Versioned};
 pub use released::*;
 pub use reservation::Reservation;
 pub use txn::{
-    Attempt, LockInfo, Mutation, ReadSet, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
-    TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,
+    Attempt, LockInfo, ReadSet, RollbackCause, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnRef, TxnStatus, Verdict,
 };
-pub use write::{Expectation, Idempotency, Update, WriteKind, WriteOp};
+pub use write::{Expectation, Idempotency, Update};

@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_keys::{Interval, escape};
 
-use crate::{Error, Expectation, Mutation, ReadSet, Reason, Update, WriteKind};
+use crate::node::{Mutation, WriteKind};
+use crate::{Error, Expectation, ReadSet, Reason, Update};
 
 /// Request size limits, in bytes unless stated otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +106,7 @@ impl Limits {
         interval.end().as_key().map_or(Ok(()), |end| self.check_bound(end))
     }
 
-    fn check_bound(&self, bound: &[u8]) -> Result<(), Error> {
+    pub(crate) fn check_bound(&self, bound: &[u8]) -> Result<(), Error> {
         // The successor of a maximum-length key is one byte longer.
         let limit = self.key_bytes + 1;
         match bound.len() {
@@ -118,7 +119,8 @@ impl Limits {
     ///
     /// # Errors
     /// The first limit exceeded; definite.
-    pub fn check_write(&self, kind: &WriteKind) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn check_operation(&self, kind: &WriteKind) -> Result<(), Error> {
         match kind {
             WriteKind::Put { key, value, .. } => {
                 self.check_key(key)?;
@@ -136,6 +138,10 @@ impl Limits {
                     self.check_value(value)?;
                 }
             }
+            WriteKind::Atomic { key, op } => {
+                self.check_key(key)?;
+                self.check_value(&op.value)?;
+            }
             WriteKind::DeleteRange { interval, .. } => self.check_interval(interval)?,
             WriteKind::Txn(step) => step.keys().try_for_each(|key| self.check_key(key))?,
         }
@@ -146,7 +152,8 @@ impl Limits {
     ///
     /// # Errors
     /// The first limit it exceeds, a duplicate key, or bounds that are reversed; definite.
-    pub fn check_txn(&self, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn check_mutations(&self, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error> {
         let count = |what: &str, count: usize, limit: usize| match count > limit {
             true => Err(Error::definite(
                 Reason::BatchTooLarge,
@@ -158,9 +165,7 @@ impl Limits {
         count("has read", reads.keys.len() + reads.intervals.len(), self.txn_reads)?;
         for mutation in mutations {
             self.check_key(&mutation.key)?;
-            if let Update::Put { value, .. } = &mutation.update {
-                self.check_value(value)?;
-            }
+            self.check_value(mutation.update.value())?;
         }
         reads.keys.iter().try_for_each(|key| self.check_key(key))?;
         reads.intervals.iter().try_for_each(|interval| self.check_interval(interval))?;
@@ -246,7 +251,7 @@ mod tests {
             (vec![put("a", "1"), delete("a")], reads(&[]), Err(Reason::InvalidArgument)),
         ];
         for (mutations, reads, expect) in table {
-            let got = limits.check_txn(&mutations, &reads).map_err(|error| error.reason);
+            let got = limits.check_mutations(&mutations, &reads).map_err(|error| error.reason);
             assert_eq!(got, expect, "{mutations:?} {reads:?}");
         }
     }
@@ -267,7 +272,7 @@ mod tests {
             (WriteKind::Settle { key: vec![1; 6].into() }, Err(Reason::KeyTooLarge)),
         ];
         for (kind, expect) in table {
-            let got = limits.check_write(&kind);
+            let got = limits.check_operation(&kind);
             assert_eq!(got.clone().map_err(|e| e.reason), expect, "{kind:?}");
             if let Err(error) = got
                 && error.reason != Reason::KeyEmpty

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId};
 
+use crate::node::atomic::Evaluation;
 use crate::{Attempt, LockInfo, Versioned};
 
 /// The result of applying an operation that passed the gates, which run before its conditions. Apply records it under
@@ -13,6 +14,8 @@ pub enum Outcome {
     /// A compare-and-set failed and wrote nothing. `current` is the version it found. A recorded outcome keeps the
     /// version's timestamps but not its value.
     CompareFailed { current: Option<Versioned> },
+    /// An atomic operation was evaluated. `commit_ts` is set if it wrote the key.
+    Atomic { commit_ts: Option<Timestamp>, evaluation: Evaluation },
     /// One batch of a range delete: how many keys it deleted, and where the rest starts.
     RangeDeleted { commit_ts: Timestamp, deleted: u64, resume: Option<Bytes> },
     /// A settle found no outcome: the operation never applied and never will.

@@ -72,6 +72,9 @@ pub struct ScanRequest {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
+    /// Return only the start and the length of each value, as [`crate::node::value_prefix`] encodes them. Since cluster
+    /// version 0.5.
+    pub prefixes_only: bool,
     /// Only count the rows; none are returned, and `limits.rows` bounds the rows counted.
     pub count_only: bool,
     /// Limits for this page.

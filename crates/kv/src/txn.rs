@@ -10,6 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
 use crate::Update;
+use crate::node::atomic::AtomicOp;
 
 /// A transaction id: 16 random bytes, chosen when the transaction begins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -91,18 +92,54 @@ impl fmt::Display for TxnRef {
 pub struct Mutation {
     /// Route key.
     pub key: Bytes,
-    /// The put or delete. A TTL counts from the commit timestamp.
-    pub update: Update,
+    /// What the commit writes there.
+    pub update: TxnUpdate,
+}
+
+/// What a transaction writes to one key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum TxnUpdate {
+    /// Put this value; it expires `ttl_ms` milliseconds after the commit timestamp, if given.
+    Put { value: Bytes, ttl_ms: Option<u64> },
+    /// Put this value with an absolute expiry, which is one of [`TxnUpdate::EXPIRIES`]. Since cluster version 0.3.
+    PutUntil { value: Bytes, expire_at: Timestamp },
+    /// Delete the key.
+    Delete,
+    /// Derive the value from the current one. From cluster version 0.5, a protocol may commit this within one group.
+    /// Across groups, or if the operation fails, the transaction has a conflict.
+    Atomic(Box<AtomicOp>),
+}
+
+impl TxnUpdate {
+    /// The raw timestamps that every release accepts as an absolute expiry. They end in the year 4199.
+    pub const EXPIRIES: std::ops::Range<u64> = 1..1 << 62;
+
+    /// The bytes that the update brings along. A deletion has none.
+    pub fn value(&self) -> &[u8] {
+        match self {
+            TxnUpdate::Put { value, .. } | TxnUpdate::PutUntil { value, .. } => value,
+            TxnUpdate::Atomic(op) => &op.value,
+            TxnUpdate::Delete => &[],
+        }
+    }
+}
+
+impl From<Update> for TxnUpdate {
+    fn from(update: Update) -> Self {
+        match update {
+            Update::Put { value, ttl_ms } => TxnUpdate::Put { value, ttl_ms },
+            Update::Delete => TxnUpdate::Delete,
+        }
+    }
 }
 
 impl Mutation {
     /// Bytes of key and value.
     pub fn payload_bytes(&self) -> usize {
-        let value = match &self.update {
-            Update::Put { value, .. } => value.len(),
-            Update::Delete => 0,
-        };
-        self.key.len() + value
+        /// Covers the encoded rules of an atomic operation.
+        const RULE_BYTES: usize = 128;
+        let rules = if matches!(self.update, TxnUpdate::Atomic(_)) { RULE_BYTES } else { 0 };
+        self.key.len() + self.update.value().len() + rules
     }
 }
 

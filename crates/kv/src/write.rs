@@ -2,7 +2,8 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 
-use crate::{TxnCommit, TxnPrepare, TxnWrite};
+use crate::node::atomic::AtomicOp;
+use crate::node::{TxnCommit, TxnPrepare, TxnUpdate, TxnWrite};
 
 /// Identifies a logical client operation so that it applies at most once across retries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub enum WriteKind {
     Delete { key: Bytes },
     /// Write if the current value matches the expectation.
     CompareAndSet { key: Bytes, expect: Expectation, update: Update },
+    /// Write a value that apply derives from the current one. Since cluster version 0.4.
+    Atomic { key: Bytes, op: Box<AtomicOp> },
     /// Delete every live key in an interval. A client's interval may span the whole owned range. Before proposing, the
     /// leader narrows it to a bounded batch and sets `resume` to the start of the remainder.
     DeleteRange { interval: Interval, resume: Option<Bytes> },
@@ -74,6 +77,7 @@ impl WriteKind {
             WriteKind::Put { key, .. }
             | WriteKind::Delete { key }
             | WriteKind::CompareAndSet { key, .. }
+            | WriteKind::Atomic { key, .. }
             | WriteKind::Settle { key } => Interval::point(key.clone()),
             WriteKind::DeleteRange { interval, .. } => interval.clone(),
         }
@@ -86,6 +90,7 @@ impl WriteKind {
             WriteKind::Put { key, .. }
             | WriteKind::Delete { key }
             | WriteKind::CompareAndSet { key, .. }
+            | WriteKind::Atomic { key, .. }
             | WriteKind::Settle { key } => key,
             WriteKind::DeleteRange { interval, .. } => interval.start(),
         }
@@ -101,10 +106,13 @@ impl WriteKind {
         match self {
             WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } => true,
             // Even a compare-and-set that deletes can carry a full-size expected value.
-            WriteKind::Put { .. } | WriteKind::CompareAndSet { .. } | WriteKind::Settle { .. } => false,
+            WriteKind::Put { .. }
+            | WriteKind::CompareAndSet { .. }
+            | WriteKind::Atomic { .. }
+            | WriteKind::Settle { .. } => false,
             WriteKind::Txn(step) => match &**step {
                 TxnWrite::Commit(TxnCommit { mutations, .. }) | TxnWrite::Prepare(TxnPrepare { mutations, .. }) => {
-                    mutations.iter().all(|mutation| mutation.update == Update::Delete)
+                    mutations.iter().all(|mutation| mutation.update == TxnUpdate::Delete)
                 }
                 _ => false,
             },
@@ -116,6 +124,11 @@ impl WriteKind {
         let WriteKind::Txn(step) = self else { return 0 };
         let TxnWrite::Prepare(prepare) = step.as_ref() else { return 0 };
         prepare.mutations.len() * prepare.primary.len()
+    }
+
+    /// Bytes of the current value that apply may copy for an atomic operation.
+    pub fn reserved_bytes(&self) -> usize {
+        if let WriteKind::Atomic { op, .. } = self { op.reserved_bytes as usize } else { 0 }
     }
 
     /// Bytes of payload, for batching and limits.
@@ -134,6 +147,7 @@ impl WriteKind {
                 };
                 key.len() + expect + update
             }
+            WriteKind::Atomic { key, op } => key.len() + op.value.len(),
             WriteKind::Txn(step) => step.payload_bytes(),
             WriteKind::DeleteRange { interval, .. } => {
                 interval.start().len() + interval.end().as_key().map_or(0, Bytes::len)

@@ -11,11 +11,10 @@ use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::MigratorOptions;
 use crate::cluster::Cluster;
 use crate::driver::Driver;
-use crate::keyspace;
 use crate::respawn::Respawn;
+use crate::{MigratorOptions, keyspace};
 
 /// The first job id. No markers exist below it.
 const FIRST_JOB: JobId = JobId(1);

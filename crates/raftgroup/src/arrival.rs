@@ -9,7 +9,8 @@ use std::time::Instant;
 use drover_fsm::GroupState;
 use drover_fsm::moving::ImportPhase;
 use drover_keys::{CatalogVersion, Interval};
-use drover_kv::{Error, ReadOp, ReadSet, Reason, WriteKind};
+use drover_kv::node::{Error, ReadOp, WriteKind};
+use drover_kv::{ReadSet, Reason};
 
 use crate::group::Group;
 
@@ -39,6 +40,7 @@ pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
         WriteKind::Put { .. }
         | WriteKind::Delete { .. }
         | WriteKind::CompareAndSet { .. }
+        | WriteKind::Atomic { .. }
         | WriteKind::DeleteRange { .. }
         | WriteKind::Settle { .. } => vec![kind.footprint()],
     }
@@ -129,7 +131,7 @@ impl Group {
         match leadership.wait(until, activated).await {
             Ok(()) => Ok(true),
             Err(error) if error.reason == Reason::Timeout && until < deadline => Ok(false),
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_fsm::codec::catalog::node::{decode_command, refusal_to_error};
-use drover_fsm::{Command, MoveCrash, ReadError, catalog_rows, decode_catalog_command, encode_catalog_reply};
+use drover_fsm::node::{Command, Reply};
+use drover_fsm::{MoveCrash, ReadError, catalog_rows, encode_catalog_reply};
 use drover_guards::Moment;
 use drover_keys::Interval;
 use drover_kv::{Error, Reason};
@@ -13,6 +14,7 @@ use drover_rafttypes::ControlReply;
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
 use crate::group::Group;
+use crate::proposer::propose_command;
 use crate::read::read_store;
 use crate::step::reached;
 
@@ -23,22 +25,18 @@ impl Group {
     ///
     /// # Errors
     /// A definite error if the catalog refuses the command; otherwise as for writes.
-    pub async fn catalog(&self, encoded: Bytes, deadline: Instant) -> Result<Bytes, Error> {
+    pub async fn catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
         let leadership = self.leadership()?;
-        let mut command = decode_catalog_command(encoded.clone())?;
+        let mut command = decode_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         // Apply would refuse the command too, but by then it is in a log that older builds cannot read.
-        let allowed = self.fsm.catalog().borrow().check_loggable(&command.kind);
+        let allowed = self.fsm.catalog().borrow().check_version(&command.kind);
         allowed.map_err(|refusal| catalog_refusal_to_error(&refusal))?;
-        let crash = MoveCrash::in_catalog(&command.kind);
+        let crash = MoveCrash::of_operation(&command.kind);
         let command = Command::Catalog(Box::new(command)).encode(leadership.term)?;
         reached(crash.point(Moment::Unproposed)).await;
-        let reply = self.propose(&leadership, command, deadline).await?;
+        let (_, reply) = propose_command(self, &leadership, command, deadline, || ()).await?;
         reached(crash.point(Moment::Applied)).await;
-        if matches!(reply, ControlReply::Refused(_)) {
-            // This reply has only a text. Evaluate the command again to learn whether the catalog refuses it, and why.
-            Box::pin(self.dry_run_catalog(encoded, deadline)).await?;
-        }
         to_response(reply)
     }
 
@@ -103,20 +101,20 @@ impl Group {
             Ok(facts)
         });
         let facts: Result<_, ReadError> = read_store(0, intervals.len(), || facts.collect());
-        facts.map_err(|error| self.read_error(error))
+        Ok(facts.map_err(|error| self.read_error(error))?)
     }
 }
 
 /// Converts the apply result of a catalog command into the caller's response.
-fn to_response(reply: ControlReply) -> Result<Bytes, Error> {
+fn to_response(reply: Reply) -> Result<Bytes, Error> {
     match reply {
-        ControlReply::Catalog(result) => match *result {
+        Reply::Catalog(result) => match *result {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
-            Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
+            Err(refusal) => Err(refusal_to_error(&refusal)),
         },
-        // The entry was admitted in one term and appended in another, or its refusal no longer holds, so a retry may
-        // succeed. This must not look like a catalog refusal: a registering node would treat that as permanent and stop.
-        ControlReply::Refused(why) => Err(Error::definite(Reason::NotLeader, why)),
+        // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
+        // catalog refusal: a registering node would treat that as permanent and stop.
+        Reply::Control(ControlReply::Refused(why)) => Err(Error::definite(Reason::NotLeader, why)),
         other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a catalog command: {other:?}"))),
     }
 }
@@ -130,11 +128,11 @@ mod tests {
 
     #[test]
     fn only_a_catalog_refusal_is_final() {
-        let refusal = ControlReply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
+        let refusal = Reply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) }.into())));
         let table = [
             (refusal, Reason::UnknownNode, false, false),
-            (ControlReply::Refused("the term is over".to_owned()), Reason::NotLeader, false, true),
-            (ControlReply::AlreadyDone, Reason::Internal, true, false),
+            (Reply::Control(ControlReply::Refused("the term is over".to_owned())), Reason::NotLeader, false, true),
+            (Reply::None, Reason::Internal, true, false),
         ];
         for (reply, reason, unknown, transient) in table {
             let error = to_response(reply.clone()).unwrap_err();

@@ -1,7 +1,8 @@
 //! Completes the result of a failed comparison, from which apply omits a large value.
 
 use bytes::Bytes;
-use drover_kv::{Error, Outcome, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Error, Outcome};
 
 use crate::group::Group;
 

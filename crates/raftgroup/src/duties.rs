@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, Grant, RecordPosition};
+use drover_fsm::node::Command;
+use drover_fsm::{Grant, RecordPosition};
 use drover_guards::{self as guards, Guard, InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};

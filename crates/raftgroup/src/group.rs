@@ -3,15 +3,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use drover_fsm::{Command, FsmHandle, FsmStateMachine};
+use drover_fsm::node::Command;
+use drover_fsm::{FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard, Place};
-use drover_hlc::Timestamp;
 use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{GroupId, JobId, NodeId};
-use drover_kv::{Error, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
+use drover_kv::{Error, Reason};
 use drover_raftlog::{GroupLog, GroupLogReader};
 use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
-use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
@@ -23,18 +22,16 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::contact::Contact;
+use crate::incomplete;
 use crate::leadership::Leadership;
-use crate::load::Request;
 use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
-use crate::read::{read_store, scans_before_proposal};
 use crate::shared_proof::SharedProof;
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
 use crate::timestamps::SharedTimestamps;
-use crate::{arrival, incomplete, stamps};
 
 /// The Raft node of one replica.
 pub type GroupRaft = Raft<TypeConfig, FsmStateMachine>;
@@ -84,7 +81,7 @@ pub struct Group {
     /// The indexes of the logged entries that lack their table files.
     pub(crate) incomplete: Mutex<Vec<u64>>,
     pub(crate) history_source: tokio::sync::Mutex<Option<crate::HistorySource>>,
-    proposer: Proposer,
+    pub(crate) proposer: Proposer,
     proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
     lease_check: Option<LeaseCheck>,
@@ -141,6 +138,7 @@ impl Group {
         let proposer = Proposer::start(ProposerParts {
             contact: Arc::clone(&contact),
             raft: raft.clone(),
+            fsm: parts.fsm.clone(),
             leadership: Arc::clone(&leadership),
             timestamps: Arc::clone(&parts.timestamps),
             options: Arc::clone(&options),
@@ -349,95 +347,6 @@ impl Group {
         self.not_leader()
     }
 
-    /// Proposes one write on this leader and waits until it is applied.
-    ///
-    /// # Errors
-    /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
-    pub fn write(&self, op: WriteOp, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Error>> {
-        async move {
-            if !self.has_pending_activation() {
-                return self.write_now(op, deadline).await;
-            }
-            let touched = arrival::written(&op.kind);
-            let attempt = || self.write_now(op.clone(), deadline);
-            Box::pin(self.after_activation(&touched, op.observed_version, deadline, attempt)).await
-        }
-        .boxed()
-    }
-
-    async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        let leadership = self.leadership()?;
-        if let WriteKind::Txn(step) = &op.kind
-            && let TxnWrite::Decide(decide) = step.as_ref()
-            && let Some(routes) = self.timestamps.routes()
-        {
-            stamps::check_decision(decide, routes.keyspaces())?;
-        }
-        self.check_horizon(&op, deadline).await?;
-        self.throttle_write(&leadership, &op.kind, deadline).await;
-        let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
-        if matches!(op.kind, WriteKind::DeleteRange { .. }) {
-            // The batch boundary is computed from applied state, which must be current.
-            Box::pin(self.prove_leadership(&leadership, deadline)).await?;
-        }
-        let turn = self.validation_turn(scans_before_proposal(&op.kind), deadline).await?;
-        self.fail_fast(&op)?;
-        if let WriteKind::DeleteRange { interval, resume } = &op.kind {
-            let bounded = blocking::here(|| {
-                self.fsm.bound_delete_range(interval, Timestamp::ZERO, self.options.delete_range, op.observed_version)
-            })
-            .map_err(|error| self.read_error(error))?;
-            let part = WriteKind::DeleteRange { interval: bounded.interval.clone(), resume: None };
-            self.fsm.unfenced(&part).map_err(|error| self.read_error(error))?;
-            let unlocked = || self.fsm.interval_unlocked(&bounded.interval, op.observed_version);
-            blocking::here(unlocked).map_err(|error| self.read_error(error))?;
-            let resume = bounded.resume.or_else(|| resume.clone());
-            op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
-        }
-        drop(turn);
-        self.record_load(&Request::write(&op.kind));
-        let known = self.known_leader();
-        let compared = matches!(op.kind, WriteKind::CompareAndSet { .. }).then(|| op.kind.record_key().clone());
-        let is_recorded = op.idempotency.is_some();
-        let outcome = self.proposer.write(op, deadline).await.map_err(|error| match error.leader_hint {
-            None if error.reason == Reason::NotLeader => error.leader_hint(known.filter(|leader| *leader != self.node)),
-            _ => error,
-        })?;
-        match compared {
-            Some(key) => self.with_compared_value(outcome, &key, is_recorded),
-            None => Ok(outcome),
-        }
-    }
-
-    /// Rejects a write that apply would currently refuse (a fenced range or a locked key) or that would occupy apply
-    /// for too long (a transaction that read too many rows). A write blocked by a lock thus gets no timestamp and does
-    /// not block other requests. Safety does not depend on this check: apply validates the write again.
-    fn fail_fast(&self, op: &WriteOp) -> Result<(), Error> {
-        let state = self.fsm.state();
-        if state.locks == 0 && state.moves.sources.is_empty() && !matches!(op.kind, WriteKind::Txn(_)) {
-            return Ok(());
-        }
-        let observed = op.observed_version;
-        if !matches!(op.kind, WriteKind::DeleteRange { .. }) {
-            self.fsm.unfenced(&op.kind).map_err(|error| self.read_error(error))?;
-        }
-        let checked = match &op.kind {
-            WriteKind::Put { key, .. } | WriteKind::Delete { key } | WriteKind::CompareAndSet { key, .. } => {
-                self.fsm.key_unlocked(key, observed)
-            }
-            WriteKind::Txn(step) => match step.as_ref() {
-                TxnWrite::Commit(commit) if commit.reads.intervals.is_empty() && state.locks == 0 => Ok(()),
-                TxnWrite::Commit(commit) => read_store(commit.mutations.len(), commit.reads.intervals.len(), || {
-                    self.fsm.commit_unlocked(commit, observed)?;
-                    self.fsm.bounded_reads(commit, self.options.validation, observed)
-                }),
-                _ => Ok(()),
-            },
-            WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } => Ok(()),
-        };
-        checked.map_err(|error| self.read_error(error))
-    }
-
     /// Proposes a command that needs no timestamp, in the term of `leadership`, and waits until it is applied.
     ///
     /// # Errors
@@ -448,7 +357,7 @@ impl Group {
         command: CommandBytes,
         deadline: Instant,
     ) -> Result<ControlReply, Error> {
-        proposer::propose_control(&self.raft, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)
+        Ok(proposer::propose_control(self, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)?)
     }
 
     /// Waits for this replica's digest at log index `index`, and returns the index, the hash and the row count. On the
@@ -479,7 +388,7 @@ impl Group {
     async fn take_digest(&self, deadline: Instant) -> Result<u64, Error> {
         let leadership = self.leadership()?;
         let command = Command::TakeDigest { request_id: 0 }.encode(leadership.term)?;
-        let (index, _) = proposer::propose_control(&self.raft, &leadership, command, deadline, || ()).await?;
+        let (index, _) = proposer::propose_control(self, &leadership, command, deadline, || ()).await?;
         Ok(index)
     }
 

@@ -5,7 +5,8 @@
 use std::time::Instant;
 
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason, WriteOp};
+use drover_kv::Reason;
+use drover_kv::node::{Error, WriteOp};
 
 use crate::group::Group;
 use crate::read::Scope;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_fsm::Command;
+use drover_fsm::node::Command;
 use drover_kv::Error;
 use drover_mvcc::KeptHistory;
 use drover_rafttypes::ControlReply;

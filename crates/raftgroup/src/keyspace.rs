@@ -2,10 +2,12 @@
 
 use std::time::Instant;
 
-use drover_fsm::{Command, check_keyspace_step};
+use drover_fsm::check_keyspace_step;
+use drover_fsm::node::Command;
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
-use drover_kv::{Error, KeyspaceStep, ReadOp, ReadReply, Reason};
+use drover_kv::node::{ReadOp, ReadReply};
+use drover_kv::{Error, KeyspaceStep, Reason};
 use drover_rafttypes::ControlReply;
 use drover_seams::blocking;
 use drover_wire::refusal_to_error;
@@ -20,7 +22,7 @@ impl Group {
     /// Proposes a step and waits until it is applied. A map with keyspaces proves that the cluster version allows it.
     ///
     /// # Errors
-    /// As for [`Group::write`].
+    /// As for [`Group::serve_write`].
     pub fn keyspace_step(
         &self,
         step: KeyspaceStep,
@@ -50,7 +52,7 @@ impl Group {
         op: ReadOp,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> Result<ReadReply, Error> {
+    ) -> Result<ReadReply, drover_kv::node::Error> {
         let reply = match op {
             ReadOp::PrimaryGet { keys, mut read_ts } => {
                 let at = Some(read_ts).filter(|at| *at < Timestamp::MAX);
@@ -68,7 +70,7 @@ impl Group {
             ReadOp::PrimaryScan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
                 let _turn = self.bulk_read_turn(deadline).await?;
-                blocking::here(|| self.fsm.primary_scan(&request, observed))
+                blocking::here(|| self.fsm.primary_scan_page(&request, observed))
                     .inspect(|page| self.record_load(&Request::scan(&request, page)))
                     .map(ReadReply::Scan)
             }

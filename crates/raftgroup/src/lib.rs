@@ -64,6 +64,7 @@ mod throttle;
 mod timestamps;
 mod transfer;
 mod watch;
+mod write;
 mod write_queue;
 
 pub use duties::{FloorSource, GrantSource, granted};

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use drover_catalog::job::BaseChecksum;
 use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep};
-use drover_fsm::{Command, MoveCommand, MoveCrash, MoveView, ReadError};
+use drover_fsm::node::Command;
+use drover_fsm::{MoveCommand, MoveCrash, MoveView, ReadError};
 use drover_guards::Moment;
 use drover_keys::{Interval, JobId};
 use drover_kv::{Error, Reason};
@@ -86,7 +87,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<bool, Error> {
         let (command, on_queued) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
-        let (_, reply) = propose_control(self.raft(), leadership, command, deadline, on_queued).await?;
+        let (_, reply) = propose_control(self, leadership, command, deadline, on_queued).await?;
         Self::changed(reply)
     }
 
@@ -205,7 +206,7 @@ impl Group {
             ));
         }
         match blocking::aside(read).await {
-            Ok(found) => found.map_err(|error| self.read_error(error)),
+            Ok(found) => Ok(found.map_err(|error| self.read_error(error))?),
             Err(error) => Err(Error::definite(Reason::Internal, format!("failed to read a moving range: {error}"))),
         }
     }

@@ -13,12 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, TimedWrite, TxnCrash};
+use drover_fsm::FsmHandle;
+use drover_fsm::TxnCrash;
+use drover_fsm::node::{Command, Reply, ReplySlot, TimedWrite};
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::{Issued, Step, Timestamp};
-use drover_kv::{Error, OpResult, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
+use drover_kv::Reason;
+use drover_kv::node::{Error, OpResult, Outcome, TxnWrite, WriteKind, WriteOp};
 use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
-use drover_wire::atomic::reserved_bytes;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture};
 use openraft::errors::ClientWriteError;
@@ -26,6 +28,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::WriteRequest;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::Group;
 use crate::contact::Contact;
 use crate::group::{GroupRaft, LeadershipCell};
 use crate::leadership::Leadership;
@@ -56,6 +59,7 @@ pub struct Proposer {
 /// The pipeline's dependencies.
 pub struct ProposerParts {
     pub raft: GroupRaft,
+    pub fsm: FsmHandle,
     pub contact: Arc<Contact>,
     pub leadership: LeadershipCell,
     pub timestamps: SharedTimestamps,
@@ -90,7 +94,7 @@ impl Proposer {
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub async fn write(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
         let (lane, bytes) =
-            (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + reserved_bytes(&op.kind));
+            (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + op.kind.reserved_bytes());
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
         let capacity = Arc::clone(&self.capacity[lane as usize]).acquire_many_owned(size);
@@ -168,7 +172,7 @@ fn unblock(leadership: &Leadership, ticket: Ticket) {
 /// The outcome of a proposal.
 enum ProposalOutcome {
     /// Applied, at this log index.
-    Applied(u64, ApplyReply),
+    Applied(u64, Reply),
     /// The entry was not and will not be appended.
     Refused(Error),
     /// The entry may be in some log.
@@ -337,7 +341,7 @@ impl Pipeline {
                 false => timestamps.timestamps(batch.demand.count, deadline).map_ok(Issued::consecutive).right_future(),
             };
             let issued = tokio::select! {
-                issued = request => issued,
+                issued = request => issued.map_err(Error::from),
                 () = batch.leadership.over.cancelled() => Err(Error::definite(
                     Reason::NotLeader,
                     "the leadership of the group ended before the write was proposed; nothing happened",
@@ -368,7 +372,7 @@ impl Pipeline {
         let stamps = match batch.demand.assign(issued, self.last_ts) {
             Ok(stamps) => stamps,
             Err(error) => {
-                batch.fail(&error);
+                batch.fail(&error.into());
                 return None;
             }
         };
@@ -394,12 +398,13 @@ impl Pipeline {
         let command = match Command::Write(operations).encode(batch.leadership.term) {
             Ok(command) => command,
             Err(error) => {
-                batch.fail(&error);
+                batch.fail(&error.into());
                 return None;
             }
         };
-        batch.writes.iter().for_each(|write| TxnCrash::in_write(&write.op.kind, Moment::Unproposed));
+        batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Unproposed));
         let (responder, outcome) = ProgressResponder::complete_only();
+        let slot = self.parts.fsm.reply_slot(&command);
         let sent = bind_to_term(self.parts.raft.write(command), &batch.leadership).responder(responder).await;
         if sent.is_err() {
             // The Raft task has stopped without receiving the entry, so it cannot append it.
@@ -414,7 +419,7 @@ impl Pipeline {
                     tokio::time::sleep(GRACE_AFTER_LEADERSHIP).await;
                 };
                 let outcome = tokio::select! {
-                    outcome = outcome => interpret(outcome.ok()),
+                    outcome = outcome => interpret(outcome.ok(), &slot),
                     () = late => ProposalOutcome::Unknown(unknown(
                         "the leadership of the group ended while the write was being replicated",
                     )),
@@ -438,8 +443,8 @@ impl Pipeline {
                     let _ = write.reply.send(Err(error.clone()));
                 }
             }
-            ProposalOutcome::Applied(_, ApplyReply::Writes(results)) if results.len() == batch.writes.len() => {
-                batch.writes.iter().for_each(|write| TxnCrash::in_write(&write.op.kind, Moment::Applied));
+            ProposalOutcome::Applied(_, Reply::Writes(results)) if results.len() == batch.writes.len() => {
+                batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Applied));
                 batch.leadership.pending.remove(batch.ticket);
                 for (write, result) in batch.writes.into_iter().zip(results) {
                     let _ = write.reply.send(to_response(result));
@@ -457,7 +462,7 @@ impl Pipeline {
 }
 
 fn to_response(result: OpResult) -> Result<Outcome, Error> {
-    result.map_err(|refusal| drover_wire::refusal_to_error(&refusal))
+    result.map_err(|refusal| drover_wire::node::refusal_to_error(&refusal))
 }
 
 /// Returns the footprint of each write that gets a timestamp, in entry order. Readers derive a lower bound on that
@@ -485,6 +490,7 @@ fn footprint(kind: &WriteKind) -> Footprint {
         WriteKind::Put { key, .. }
         | WriteKind::Delete { key }
         | WriteKind::CompareAndSet { key, .. }
+        | WriteKind::Atomic { key, .. }
         | WriteKind::Settle { key } => Footprint::Key(key.clone()),
     }
 }
@@ -509,9 +515,12 @@ fn bind_to_term<'a, F>(
 }
 
 /// Classifies openraft's response to a proposal. Only a refusal before the append is definite.
-fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> ProposalOutcome {
+fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>, slot: &ReplySlot) -> ProposalOutcome {
     match outcome {
-        Some(Ok(response)) => ProposalOutcome::Applied(response.log_id.index, response.data),
+        Some(Ok(response)) => {
+            let index = response.log_id.index;
+            ProposalOutcome::Applied(index, slot.take(index).expect("apply fills the slot before it responds"))
+        }
         Some(Err(ClientWriteError::ForwardToLeader(forward))) => ProposalOutcome::Refused(
             Error::definite(Reason::NotLeader, "this replica does not lead the group; nothing happened")
                 .leader_hint(forward.leader_id.map(drover_keys::NodeId)),
@@ -545,13 +554,13 @@ pub(crate) async fn enqueue_unadmitted(
 ///
 /// # Errors
 /// As for writes.
-pub(crate) async fn propose_control(
-    raft: &GroupRaft,
+pub(crate) async fn propose_command(
+    group: &Group,
     leadership: &Leadership,
     command: CommandBytes,
     deadline: Instant,
     on_queued: impl FnOnce(),
-) -> Result<(u64, ControlReply), Error> {
+) -> Result<(u64, Reply), Error> {
     let (responder, outcome) = ProgressResponder::complete_only();
     leadership.admission().await;
     // Fail before proposing, while the error is still definite.
@@ -559,11 +568,12 @@ pub(crate) async fn propose_control(
         let message = "the leadership of the group ended before the command was proposed; nothing happened";
         return Err(Error::definite(Reason::NotLeader, message));
     }
-    bind_to_term(raft.write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
+    let slot = group.fsm().reply_slot(&command);
+    bind_to_term(group.raft().write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
     on_queued();
     let outcome = tokio::select! {
         biased;
-        outcome = outcome => interpret(outcome.ok()),
+        outcome = outcome => interpret(outcome.ok(), &slot),
         () = tokio::time::sleep_until(deadline.into()) => ProposalOutcome::Unknown(unknown(
             "the deadline passed while a command was being replicated",
         )),
@@ -572,10 +582,22 @@ pub(crate) async fn propose_control(
         )),
     };
     match outcome {
-        ProposalOutcome::Applied(index, ApplyReply::Control(reply)) => Ok((index, reply)),
-        ProposalOutcome::Applied(_, other) => {
-            Err(Error::definite(Reason::Internal, format!("unexpected apply reply to a command: {other:?}")))
-        }
+        ProposalOutcome::Applied(index, reply) => Ok((index, reply)),
         ProposalOutcome::Refused(error) | ProposalOutcome::Unknown(error) => Err(error),
+    }
+}
+
+/// Like [`propose_command`], for a command whose reply is a [`ControlReply`].
+pub(crate) async fn propose_control(
+    group: &Group,
+    leadership: &Leadership,
+    command: CommandBytes,
+    deadline: Instant,
+    on_queued: impl FnOnce(),
+) -> Result<(u64, ControlReply), Error> {
+    let (index, reply) = propose_command(group, leadership, command, deadline, on_queued).await?;
+    match reply.try_into() {
+        Ok(ApplyReply::Control(reply)) => Ok((index, reply)),
+        other => Err(Error::unknown(Reason::Internal, format!("unexpected apply reply to a command: {other:?}"))),
     }
 }

@@ -16,7 +16,8 @@ use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_keys::Interval;
-use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, Versioned, WriteKind};
+use drover_kv::node::{Error, ReadOp, ReadReply, WriteKind};
+use drover_kv::{ReadSet, Reason, Versioned};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -66,7 +67,7 @@ impl Group {
     ///
     /// # Errors
     /// All definite: a read has no effect.
-    pub fn read(
+    pub fn serve_read(
         &self,
         op: ReadOp,
         observed: Option<CatalogVersion>,
@@ -112,7 +113,7 @@ impl Group {
                 let snapshot = Snapshot { at: request.read_ts, observed };
                 self.admit_snapshot(&Scope::Interval(&request.interval), snapshot, deadline).await?;
                 let _turn = self.bulk_read_turn(deadline).await?;
-                let page = blocking::here(|| self.fsm.scan(&request, observed));
+                let page = blocking::here(|| self.fsm.scan_page(&request, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
                 self.record_load(&Request::scan(&request, &page));
                 Ok(ReadReply::Scan(page))
@@ -125,7 +126,7 @@ impl Group {
                 self.record_load(&Request::changes(&query, &page));
                 Ok(ReadReply::Changes(page))
             }
-            ReadOp::Watch(op) => Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch),
+            ReadOp::Watch(op) => Ok(Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch)?),
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
@@ -234,12 +235,12 @@ impl Group {
     /// replica.
     pub(crate) fn read_error(&self, error: ReadError) -> Error {
         match error {
-            ReadError::Refused(refusal) => drover_wire::refusal_to_error(&refusal),
+            ReadError::Refused(refusal) => drover_wire::node::refusal_to_error(&refusal),
             ReadError::Failed(error) => {
                 if error.reason == Reason::ReplicaStopped {
                     self.fsm.report_failure(&error.message);
                 }
-                error
+                error.into()
             }
         }
     }

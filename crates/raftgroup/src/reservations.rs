@@ -14,9 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_keys::CatalogVersion;
-use drover_kv::named_key::name_key;
-use drover_kv::{Error, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnPrepare, TxnStatus, TxnWrite};
-use drover_kv::{WriteKind, WriteOp};
+use drover_kv::node::{Error, ReadOp, ReadReply, TxnPrepare, TxnWrite, WriteKind, WriteOp};
+use drover_kv::{Reason, Reservation, TxnId, TxnStatus};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -65,9 +64,10 @@ impl Slot {
     fn blocks(&self, kind: &WriteKind) -> bool {
         let reserved = &self.reservation;
         match kind {
-            WriteKind::Put { key, .. } | WriteKind::Delete { key } | WriteKind::CompareAndSet { key, .. } => {
-                reserved.contains(key)
-            }
+            WriteKind::Put { key, .. }
+            | WriteKind::Delete { key }
+            | WriteKind::CompareAndSet { key, .. }
+            | WriteKind::Atomic { key, .. } => reserved.contains(key),
             WriteKind::DeleteRange { interval, .. } => reserved.overlaps(interval),
             WriteKind::Settle { .. } => false,
             WriteKind::Txn(step) => {
@@ -213,7 +213,7 @@ impl Group {
     ///
     /// # Errors
     /// All definite: nothing is reserved.
-    pub fn reserve(
+    pub fn serve_reservation(
         &self,
         reservation: Reservation,
         observed: Option<CatalogVersion>,
@@ -285,10 +285,9 @@ impl Group {
             }
             let reserved = &blockers[0].reservation;
             let key = step.keys().find(|key| reserved.contains(key)).expect("the reservation blocks this step");
-            let (holder, key) = (reserved.id(), name_key(key));
-            let message =
-                format!("transaction {holder} has reserved {key}; nothing was changed; run the transaction again");
-            return Err(Error::definite(Reason::TxnConflict, message));
+            let before = format!("transaction {} has reserved ", reserved.id());
+            let after = "; nothing was changed; run the transaction again";
+            return Err(Error::naming_key(Reason::TxnConflict, &before, key, after));
         }
         // Leave time to respond, or the coordinator would have to treat the outcome as unknown.
         let timeout = deadline.saturating_duration_since(Instant::now()) / 2;
@@ -306,7 +305,10 @@ impl Group {
             return Ok(false);
         }
         let status = ReadOp::TxnStatus { id: prepare.txn.id, primary: prepare.primary.clone() };
-        Ok(matches!(self.read(status, observed, deadline).await?, ReadReply::TxnStatus(TxnStatus::Committed { .. })))
+        Ok(matches!(
+            self.serve_read(status, observed, deadline).await?,
+            ReadReply::TxnStatus(TxnStatus::Committed { .. })
+        ))
     }
 }
 

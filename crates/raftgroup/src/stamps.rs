@@ -7,7 +7,8 @@ use bytes::Bytes;
 use drover_catalog::keyspace::Keyspaces;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{Issued, Step, Timestamp};
-use drover_kv::{Error, Reason, TxnDecide, TxnWrite, WriteKind};
+use drover_kv::node::{TxnWrite, WriteKind};
+use drover_kv::{Error, Reason, TxnDecide};
 
 /// The timestamp that one operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,9 +25,10 @@ impl Need {
     pub fn of(kind: &WriteKind, keyspaces: &Keyspaces) -> Self {
         let of_key = |key: &Bytes| Self::of_step(keyspaces.step_of(key));
         match kind {
-            WriteKind::Put { key, .. } | WriteKind::Delete { key } | WriteKind::CompareAndSet { key, .. } => {
-                of_key(key)
-            }
+            WriteKind::Put { key, .. }
+            | WriteKind::Delete { key }
+            | WriteKind::CompareAndSet { key, .. }
+            | WriteKind::Atomic { key, .. } => of_key(key),
             WriteKind::DeleteRange { interval, .. } => Self::of_step(keyspaces.step_within(interval)),
             WriteKind::Settle { .. } => Self::Fresh,
             WriteKind::Txn(step) => match step.as_ref() {

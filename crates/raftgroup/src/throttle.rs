@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use drover_fsm::moving::Fence;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{Interval, JobEpoch, JobId};
-use drover_kv::{Error, Mutation, Reason, TxnWrite, WriteKind};
+use drover_kv::node::{Mutation, TxnWrite, WriteKind};
+use drover_kv::{Error, Reason};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -121,7 +122,7 @@ impl Throttle {
         leases.retain(|lease| lease.until > now);
         self.any.store(!leases.is_empty(), Ordering::Release);
         let lease = leases.iter_mut().find(|lease| writes_into(kind, &lease.interval))?;
-        let bytes = kind.payload_bytes() + drover_wire::atomic::reserved_bytes(kind);
+        let bytes = kind.payload_bytes() + kind.reserved_bytes();
         let cost = Duration::from_secs_f64(bytes as f64 / lease.bytes_per_second.max(1) as f64);
         let turn = lease.next.max(now);
         // Cap the debt at the maximum delay, so that the throttle does not build a queue.
@@ -140,6 +141,7 @@ fn is_throttled(kind: &WriteKind) -> bool {
         WriteKind::Put { .. }
         | WriteKind::Delete { .. }
         | WriteKind::CompareAndSet { .. }
+        | WriteKind::Atomic { .. }
         | WriteKind::DeleteRange { .. } => true,
         WriteKind::Settle { .. } => false,
         WriteKind::Txn(step) => match step.as_ref() {
@@ -177,6 +179,7 @@ fn writes_into(kind: &WriteKind, interval: &Interval) -> bool {
         WriteKind::Put { key, .. }
         | WriteKind::Delete { key }
         | WriteKind::CompareAndSet { key, .. }
+        | WriteKind::Atomic { key, .. }
         | WriteKind::Settle { key } => interval.contains(key),
     }
 }
@@ -229,7 +232,8 @@ impl Group {
 mod tests {
     use drover_hlc::Timestamp;
     use drover_keys::End;
-    use drover_kv::{Attempt, TxnHeartbeat, TxnId, TxnPrepare, TxnRef, Update};
+    use drover_kv::node::TxnPrepare;
+    use drover_kv::{Attempt, TxnHeartbeat, TxnId, TxnRef, Update};
 
     use super::*;
 

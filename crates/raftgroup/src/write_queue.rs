@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use drover_kv::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
+use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::options::GroupOptions;

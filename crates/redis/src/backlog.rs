@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_config::node::Config;
 use drover_front::{Attachment, BacklogReporter, Backlogs};
 use drover_keys::Interval;
@@ -50,9 +50,9 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    async fn sample(&mut self, attachment: &Attachment) -> drover_adapter::Result<Backlogs> {
+    async fn sample(&mut self, attachment: &Attachment) -> drover_adapter::node::Result<Backlogs> {
         let (session, context, mut backlogs) = (attachment.background(), Context::default(), Backlogs::default());
-        let (at, mut failure) = (session.timestamp(None).await?, None);
+        let (at, mut failure) = (session.next_timestamp(None).await?, None);
         let past = || Txn::past(attachment, &session, at);
         for (pattern, rest) in &mut self.searches {
             match search(&mut Db::new(&mut past(), &context), pattern.as_bytes(), rest).await {

@@ -9,7 +9,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Forwardable, Job, Store, Txn};
+use drover_adapter::Forwardable;
+use drover_adapter::node::{Command, Job, Store, Txn};
 use drover_front::Session;
 use drover_front::trace::{self, Phase};
 use drover_hlc::Timestamp;
@@ -54,7 +55,7 @@ async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
 async fn try_once(client: &Client, first: &FirstRun) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
     let session = client.session()?;
     let Some(store) = client.node.databases.existing(client.db).await? else {
-        let mut txn = Txn::empty(session.timestamp(None).await?);
+        let mut txn = Txn::empty(session.next_timestamp(None).await?);
         return Ok((None, first.run(&mut txn).await?, Timestamp::ZERO));
     };
     let (reads, writes) = table::resolve(&first.command)?.rows(&first.command);
@@ -144,7 +145,7 @@ struct FirstRun {
 }
 
 impl Command<Attempt> for FirstRun {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Attempt>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Attempt>> {
         Box::pin(async move {
             // Check for a disconnection here, instead of dropping the job's future. A stopping node also cancels
             // `left`, and must still deliver the reply of a commit in flight.
@@ -241,7 +242,7 @@ impl Retry {
 }
 
 impl Command<Option<Reply>> for BlockedCommand {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Reply>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Reply>>> {
         Box::pin(async move {
             let FirstRun { context, admission, .. } = &self.first;
             admission.begin(context);

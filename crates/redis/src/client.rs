@@ -110,7 +110,7 @@ impl Client {
             None if self.info.enforces && self.info.subject.is_none() => return Ok(None),
             None => self.info.credentials(),
         };
-        match self.entry.slot.authenticate(credentials).await {
+        match self.entry.slot.log_in(credentials).await {
             Ok(session) => Ok(Some(session)),
             Err(error) if error.is_denial() => Ok(None),
             Err(error) if error.reason == Reason::Overloaded => Err(TOO_MANY_CLIENTS),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use drover_front::{PerAttachment, ServedKeyspace, Session};
 use drover_keys::{Interval, KeyspaceId};
 use futures::future::join_all;
@@ -49,7 +49,7 @@ impl Databases {
 
     /// Makes [`Databases::known`] include every database that was attached before the call.
     pub async fn refresh(&self) -> Result<()> {
-        self.database(0).keyspace().refresh(None).await?;
+        self.database(0).keyspace().reload(None).await?;
         self.all.iter().for_each(|database| drop(database.known()));
         Ok(())
     }
@@ -67,8 +67,8 @@ impl Databases {
         if let Some(store) = self.existing(index).await? {
             return Ok(store);
         }
-        match session.check(NEW_KEYSPACE, &[], &[Interval::all()], None).await {
-            Err(error) if error.is_permission_denied() => Err(drover_kv::Error::permission_denied(format!(
+        match session.authorize_ranges(NEW_KEYSPACE, &[], &[Interval::all()], None).await {
+            Err(error) if error.is_permission_denied() => Err(drover_kv::node::Error::permission_denied(format!(
                 "database {index} does not exist, and creating it needs a write grant on all keyspaces; nothing was \
                  changed; ask an administrator to write its first key"
             )))?,

@@ -16,7 +16,7 @@ pub(crate) enum Error {
     /// An error that Redis has too. The text starts with its code.
     Redis(Cow<'static, str>),
     /// A denial, a limit or a failure of the cluster.
-    Cluster(drover_kv::Error),
+    Cluster(drover_kv::node::Error),
 }
 
 impl Error {
@@ -48,7 +48,7 @@ impl Error {
 
     /// A refusal that Redis does not have, such as a limit. It is [fatal](Error::is_fatal).
     pub fn fatal(message: impl Into<String>) -> Self {
-        Self::Cluster(drover_kv::Error::definite(Reason::FailedPrecondition, message))
+        Self::Cluster(drover_kv::node::Error::definite(Reason::FailedPrecondition, message))
     }
 
     /// Whether the enclosing `EXEC` or script must have no effect. Programs do not expect a command to fail where it
@@ -73,7 +73,7 @@ impl Error {
     }
 
     /// The reply of a command in a transaction, or the error that rolls its whole job back.
-    pub fn into_reply(self) -> Result<Reply, drover_kv::Error> {
+    pub fn into_reply(self) -> Result<Reply, drover_kv::node::Error> {
         match (self.is_fatal(), self) {
             (true, Self::Cluster(error)) => Err(error),
             (_, error) => Ok(error.into()),
@@ -83,6 +83,12 @@ impl Error {
 
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
+        drover_kv::node::Error::from(error).into()
+    }
+}
+
+impl From<drover_kv::node::Error> for Error {
+    fn from(error: drover_kv::node::Error) -> Self {
         Self::Cluster(error)
     }
 }
@@ -98,10 +104,14 @@ impl From<Error> for Reply {
 }
 
 /// Makes a denial name what the client sent, instead of a range of rows.
-pub(crate) fn denied(grant: &str, what: &str, name: &[u8]) -> impl FnOnce(drover_kv::Error) -> drover_kv::Error {
+pub(crate) fn denied(
+    grant: &str,
+    what: &str,
+    name: &[u8],
+) -> impl FnOnce(drover_kv::node::Error) -> drover_kv::node::Error {
     move |error| match error.is_permission_denied() {
         false => error,
-        true => drover_kv::Error::permission_denied(format!(
+        true => drover_kv::node::Error::permission_denied(format!(
             "this user has no {grant} grant on {what} '{}'; the command changed nothing; `drover user whoami` shows the \
              user's roles and grants",
             quoted(name)
@@ -109,7 +119,7 @@ pub(crate) fn denied(grant: &str, what: &str, name: &[u8]) -> impl FnOnce(drover
     }
 }
 
-fn code(error: &drover_kv::Error) -> &'static str {
+fn code(error: &drover_kv::node::Error) -> &'static str {
     match error.reason {
         _ if error.is_permission_denied() => "NOPERM",
         _ if error.is_unauthenticated() => "NOAUTH",

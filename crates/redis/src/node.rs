@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_config::node::Config;
 use drover_front::ServedKeyspace;
 use drover_keys::{KeyspaceId, NodeId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_metrics::Metrics;
 use futures::future::BoxFuture;
 

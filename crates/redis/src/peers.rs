@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use prost::{Message, Oneof};
 
 use crate::{Node, pubsub, script, sentinel};

@@ -1,7 +1,7 @@
 //! Runs data commands on an empty transaction, for unit tests.
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_hlc::{PhysicalMs, Timestamp};
 
 use crate::{Context, Db, Reply, dispatch};

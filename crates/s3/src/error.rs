@@ -110,6 +110,12 @@ impl From<store::Error> for Error {
 
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
+        drover_kv::node::Error::from(error).into()
+    }
+}
+
+impl From<drover_kv::node::Error> for Error {
+    fn from(error: drover_kv::node::Error) -> Self {
         let (status, code) = match error.reason {
             _ if error.is_unknown() => (400, UNKNOWN),
             _ if error.is_permission_denied() || error.is_unauthenticated() => (403, "AccessDenied"),
@@ -175,10 +181,10 @@ mod tests {
     #[test]
     fn sdks_retry_temporary_failures_but_no_unknown_outcome() {
         for &reason in Reason::ALL {
-            let unknown = Error::from(store::Error::Cluster(drover_kv::Error::unknown(reason, "")));
+            let unknown = Error::from(store::Error::Cluster(drover_kv::node::Error::unknown(reason, "")));
             assert_eq!((unknown.status, unknown.code), (400, "OutcomeUnknown"), "{reason}");
             assert!(!unknown.message.contains("nothing") && unknown.late().is_none());
-            let definite = drover_kv::Error::definite(reason, "");
+            let definite = drover_kv::node::Error::definite(reason, "");
             assert!(!definite.is_transient() || Error::from(definite).status == 503, "{reason}");
         }
     }

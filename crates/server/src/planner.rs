@@ -12,7 +12,8 @@ use drover_coordinator::JoinOutcome;
 use drover_fsm::encode_catalog_command;
 use drover_hlc::PhysicalMs;
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_planner::{Action, Observations, Step, forecast, is_idle, plan};
 use drover_raftgroup::Group;
 use drover_wire::proto::v1;
@@ -150,8 +151,7 @@ impl PlannerDriver {
         let deadline = Instant::now() + ACTION_TIMEOUT;
         if let Step::MergeRoutes { left, right, .. } = action.step {
             let route = |id| catalog.routes().and_then(|routes| routes.route(id)).expect("the plan names these routes");
-            let joined =
-                self.nodes.view().front.coordinator().join_intervals(route(left), route(right), deadline).await?;
+            let joined = self.nodes.view().front.coordinator().join_routes(route(left), route(right), deadline).await?;
             if let JoinOutcome::Waiting(why) = joined {
                 return Err(Error::definite(Reason::FailedPrecondition, why));
             }
@@ -175,7 +175,7 @@ impl PlannerDriver {
             // Run it in its own task, because giving up the default group cancels this one.
             let replica = view.directory.serving(group)?;
             let transfer = tokio::spawn(async move { replica.transfer_leader(to, deadline).await.map(drop) });
-            return transfer.await.map_err(|error| Error::unknown(Reason::Internal, error.to_string()))?;
+            return Ok(transfer.await.map_err(|error| Error::unknown(Reason::Internal, error.to_string()))??);
         }
         let timeout_ms = u32::try_from(ACTION_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
         let request = v1::TransferLeaderRequest { group_id: group.0, to_node: to.0, timeout_ms };

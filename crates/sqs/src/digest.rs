@@ -1,6 +1,6 @@
 //! Digests, and the ids that derive from them.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use md5::{Digest, Md5};
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use parking_lot::Mutex;
 
 use crate::name::Name;

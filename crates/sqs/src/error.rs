@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use drover_aws::Error;
 use drover_kv::Reason;
+use drover_kv::node::Detail;
 
 /// An error whose code in the XML protocol starts with `AWS.SimpleQueueService.`.
 macro_rules! prefixed {
@@ -23,7 +24,7 @@ pub(crate) fn no_resource(parameter: &str) -> Error {
 }
 
 pub(crate) fn denied(resource: impl Display) -> Error {
-    Error::from(drover_kv::Error::permission_denied("")).naming(resource)
+    Error::from(drover_kv::node::Error::permission_denied("")).naming(resource)
 }
 
 pub(crate) fn queue_exists(attribute: &str) -> Error {
@@ -95,5 +96,5 @@ pub(crate) fn batch_too_long(limit: u64, bytes: u64) -> Error {
 /// A row is missing or cannot be decoded, as after a native write to the detached keyspace.
 pub(crate) fn damaged() -> Error {
     let message = "the queue's rows are damaged; nothing was changed; restore the keyspace, or delete the queue";
-    drover_kv::Error::definite(Reason::FailedPrecondition, message).into()
+    drover_kv::node::Error::definite(Reason::FailedPrecondition, message).with_detail(Detail::DamagedRows).into()
 }

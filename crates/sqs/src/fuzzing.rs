@@ -1,7 +1,8 @@
 //! Fuzz entry points and seed inputs, and the in-memory service that unit tests share with them. Not part of the API.
 
 use bytes::Bytes;
-use drover_adapter::{Layout, Txn};
+use drover_adapter::Layout;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::Interval;
@@ -147,7 +148,7 @@ impl Memory {
             let savepoint = self.0.savepoint();
             let step = ready(operations::step(&mut self.0, &request, &progress));
             self.0.release(savepoint);
-            match step.inspect_err(|error| assert_eq!(error.cluster(), None))? {
+            match step.inspect_err(|error| assert_eq!(error.cause(), None))? {
                 Step::Reply(response) => return Ok(response),
                 Step::Empty { retry_ms, .. } => return Ok(json!({"RetryMs": retry_ms})),
                 Step::Continue(next) => progress = next,

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Job, Layout, Purpose, Result, Store, Txn};
+use drover_adapter::node::{Job, Result, Store, Txn};
+use drover_adapter::{Layout, Purpose};
 use futures::future::BoxFuture;
 
 use crate::name::Name;
@@ -41,5 +42,5 @@ async fn retention_step(txn: &mut Txn, name: Name) -> Result<bool> {
     txn.admit_as(Purpose::Takes);
     let step = async { Queue::open(txn, name).await?.continue_retention_change(txn).await };
     // The only other error is that the queue was deleted.
-    step.await.or_else(|error| error.cluster().cloned().map_or(Ok(false), Err))
+    step.await.or_else(|error| error.cause().cloned().map_or(Ok(false), Err))
 }

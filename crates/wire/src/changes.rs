@@ -4,9 +4,10 @@ use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::{Change, ChangesCursor, ChangesPage, ChangesQuery};
 
+use crate::node::Request;
 use crate::proto::v1;
 use crate::version::{optional_ts, raw_ts};
-use crate::{Request, WireError, decode_key_range, encode_key_range};
+use crate::{WireError, decode_key_range, encode_key_range};
 
 /// Encodes the request for one page, without a timeout or keyspace.
 pub fn encode_changes_query(query: &ChangesQuery) -> v1::ChangesRequest {

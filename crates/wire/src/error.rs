@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_keys::NodeId;
-use drover_kv::{Certainty, Error, Reason};
+use drover_kv::node::Error;
+use drover_kv::{Certainty, Reason};
 use prost::Message;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -85,6 +86,7 @@ pub fn error_to_status(error: &Error) -> Status {
     if let Some(ms) = error.retry_after_ms {
         metadata.insert(RETRY_AFTER_MS.to_owned(), ms.to_string());
     }
+    crate::error_detail::encode(error, &mut metadata);
     let mut details = ErrorDetails::with_error_info(error.name(), ERROR_DOMAIN, metadata);
     if let Some(ms) = error.retry_after_ms {
         details.set_retry_info(Some(Duration::from_millis(ms)));
@@ -107,13 +109,18 @@ pub fn status_to_error(status: &Status) -> Error {
         _ => Certainty::Unknown,
     };
     let number = |name: &str| info.metadata.get(name).and_then(|text| text.parse::<u64>().ok());
-    Error {
+    // A node before 0.6 sends no detail. The conversion from the released type finds it in the message.
+    let error = Error::from(drover_kv::Error {
         reason: Reason::parse(&info.reason).unwrap_or_else(|| reason_of(status.code())),
         message: status.message().to_owned(),
         certainty,
         retry_after_ms: number(RETRY_AFTER_MS),
         leader_hint: number(LEADER_HINT).map(NodeId),
         lock: None,
+    });
+    match crate::error_detail::decode(&info) {
+        Some(detail) => error.with_detail(detail),
+        None => error,
     }
 }
 

@@ -3,10 +3,10 @@ use drover_catalog::RouteDelta;
 use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
-use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
-use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp, heads};
+use drover_kv::node::{Error, Outcome, ReadOp, ReadReply, ScanRequest, WriteOp};
+use drover_kv::{Entry, Idempotency, KeyspaceStep, Reason, ScanCursor, ScanLimits, ScanPage, Summary, Versioned};
 
-use crate::atomic::AtomicOutcome;
+use crate::atomics::{decode_atomic_outcome, encode_atomic_outcome};
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
 use crate::changes::{
     decode_changes_page, decode_changes_query, decode_cursor, encode_changes_page, encode_changes_query, encode_cursor,
@@ -24,8 +24,7 @@ use crate::txn::{
     encode_txn_status,
 };
 use crate::version::{decode_version, encode_version, optional_ts, raw_ts};
-use crate::watch;
-use crate::{DryRunCatalog, DryRunReply, WireError};
+use crate::{WireError, error_detail, watch};
 
 /// An operation on one group that a node sends to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,9 +66,7 @@ pub enum GroupOp {
         duration_ms: u32,
     },
     /// A dry run of [`GroupOp::Catalog`]. Changes nothing.
-    ///
-    /// Use it as [`DryRunCatalog`].
-    JudgeCatalog { command: Bytes },
+    DryRunCatalog { command: Bytes },
     /// Returns the progress of these jobs. Default group leader only.
     JobProgress { jobs: Vec<JobId> },
 }
@@ -174,11 +171,9 @@ pub enum GroupReply {
     MoveFacts(Bytes),
     /// Response to [`GroupOp::SumRange`].
     RangeSum(BaseChecksum),
-    /// Response to [`DryRunCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command
+    /// Response to [`GroupOp::DryRunCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command
     /// would change something. A refusal is an error.
-    ///
-    /// Use it as [`DryRunReply`].
-    Judged {
+    DryRun {
         /// The reply that the command would get.
         reply: Bytes,
         /// False if the command already applied or is a no-op.
@@ -216,7 +211,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
             };
             (None, Body::ReadCatalog(v1::GroupReadCatalog { part: part.into(), limit: *limit, newest_job }))
         }
-        DryRunCatalog { command } => (None, Body::JudgeCatalog(command.clone())),
+        GroupOp::DryRunCatalog { command } => (None, Body::JudgeCatalog(command.clone())),
         GroupOp::JobProgress { jobs } => {
             (None, Body::JobProgress(v1::GroupJobs { job_ids: jobs.iter().map(|job| job.0).collect() }))
         }
@@ -322,7 +317,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::SlowWriters(v1::GroupSlowWriters { job_id, epoch, bytes_per_second, duration_ms }) => {
             GroupOp::SlowWriters { job: JobId(job_id), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
         }
-        Body::JudgeCatalog(command) => DryRunCatalog { command },
+        Body::JudgeCatalog(command) => GroupOp::DryRunCatalog { command },
         Body::JobProgress(v1::GroupJobs { job_ids }) => {
             GroupOp::JobProgress { jobs: job_ids.into_iter().map(JobId).collect() }
         }
@@ -369,16 +364,15 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
 }
 
 fn encode_scan(scan: &ScanRequest) -> v1::GroupScan {
-    let (limits, heads) = heads::unmark(scan.limits);
     v1::GroupScan {
         range: Some(encode_range(&scan.interval)),
         read_ts: scan.read_ts.raw(),
         reverse: scan.reverse,
         keys_only: scan.keys_only,
         count_only: scan.count_only,
-        limit_rows: limits.rows,
-        limit_bytes: limits.bytes,
-        heads,
+        limit_rows: scan.limits.rows,
+        limit_bytes: scan.limits.bytes,
+        heads: scan.prefixes_only,
     }
 }
 
@@ -389,15 +383,16 @@ fn decode_scan(scan: v1::GroupScan) -> Result<ScanRequest, WireError> {
         reverse: scan.reverse,
         keys_only: scan.keys_only,
         count_only: scan.count_only,
-        limits: heads::mark(ScanLimits { rows: scan.limit_rows, bytes: scan.limit_bytes }, scan.heads),
+        limits: ScanLimits { rows: scan.limit_rows, bytes: scan.limit_bytes },
+        prefixes_only: scan.heads,
     })
 }
 
 /// Encodes a group response.
-pub fn encode_group_response(mut result: Result<GroupReply, Error>) -> v1::GroupResponse {
+pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResponse {
     use v1::group_response::Body;
     let lock = result.as_ref().err().and_then(|error| error.lock.as_deref()).map(encode_lock);
-    let error_key = result.as_mut().err().and_then(crate::error_key::encode);
+    let error_key = result.as_ref().err().and_then(error_detail::encode_key);
     let body = match result {
         Err(error) => Body::Error(error_to_status_bytes(&error)),
         Ok(GroupReply::Written(outcome)) => Body::Written(v1::GroupWritten { outcome: Some(encode_outcome(outcome)) }),
@@ -438,7 +433,7 @@ pub fn encode_group_response(mut result: Result<GroupReply, Error>) -> v1::Group
         Ok(GroupReply::Moved(changed)) => Body::Moved(changed),
         Ok(GroupReply::MoveFacts(facts)) => Body::MoveFacts(facts),
         Ok(GroupReply::RangeSum(sum)) => Body::RangeSum(encode_base_checksum(&sum)),
-        Ok(DryRunReply { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
+        Ok(GroupReply::DryRun { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
         Ok(GroupReply::JobProgress(jobs)) => {
             Body::JobProgress(v1::GroupJobProgress { jobs: jobs.iter().map(encode_job_progress).collect() })
         }
@@ -499,10 +494,10 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
     match response.body.ok_or(WireError::Missing("body"))? {
         Body::Error(bytes) => {
             let lock = response.lock.map(decode_lock).transpose()?.map(Box::new);
-            Ok(Err(Error { lock, ..crate::error_key::decode(status_bytes_to_error(&bytes), response.error_key) }))
+            Ok(Err(error_detail::decode_key(status_bytes_to_error(&bytes), response.error_key).with_lock(lock)))
         }
         Body::Written(v1::GroupWritten { outcome }) => {
-            Ok(Ok(GroupReply::Written(decode_outcome(outcome.ok_or(WireError::Missing("outcome"))?))))
+            Ok(Ok(GroupReply::Written(decode_outcome(outcome.ok_or(WireError::Missing("outcome"))?)?)))
         }
         Body::Get(got) => {
             read(ReadReply::Get { version: got.version.map(decode_version), read_ts: optional_ts(got.read_ts) })
@@ -539,7 +534,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
         Body::Moved(changed) => Ok(Ok(GroupReply::Moved(changed))),
         Body::MoveFacts(facts) => Ok(Ok(GroupReply::MoveFacts(facts))),
         Body::RangeSum(sum) => Ok(Ok(GroupReply::RangeSum(decode_base_checksum(&sum)))),
-        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(DryRunReply { reply, changes })),
+        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(GroupReply::DryRun { reply, changes })),
         Body::JobProgress(v1::GroupJobProgress { jobs }) => {
             Ok(Ok(GroupReply::JobProgress(jobs.into_iter().map(decode_job_progress).collect())))
         }
@@ -559,9 +554,6 @@ fn decode_page(scanned: v1::GroupScanned) -> Result<ScanPage, WireError> {
 }
 
 fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
-    if let Some(atomic) = AtomicOutcome::unpack(&outcome) {
-        return v1::group_written::Outcome::Atomic(atomic);
-    }
     match outcome {
         Outcome::Written { commit_ts } => v1::group_written::Outcome::CommitTs(commit_ts.raw()),
         Outcome::CompareFailed { current } => {
@@ -574,6 +566,9 @@ fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
                 resume,
             })
         }
+        Outcome::Atomic { commit_ts, evaluation } => {
+            v1::group_written::Outcome::Atomic(encode_atomic_outcome(commit_ts, evaluation))
+        }
         Outcome::Settled => v1::group_written::Outcome::Settled(v1::Unit {}),
         Outcome::TxnCommitted { commit_ts } => v1::group_written::Outcome::TxnCommitted(commit_ts.raw()),
         Outcome::TxnLocked { expire_at, changes_at } => v1::group_written::Outcome::TxnLocked(v1::GroupTxnLocked {
@@ -585,8 +580,8 @@ fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
     }
 }
 
-fn decode_outcome(outcome: v1::group_written::Outcome) -> Outcome {
-    match outcome {
+fn decode_outcome(outcome: v1::group_written::Outcome) -> Result<Outcome, WireError> {
+    Ok(match outcome {
         v1::group_written::Outcome::CommitTs(raw) => Outcome::Written { commit_ts: Timestamp::from_raw(raw) },
         v1::group_written::Outcome::CompareFailed(failed) => {
             Outcome::CompareFailed { current: failed.current.map(decode_version) }
@@ -596,7 +591,7 @@ fn decode_outcome(outcome: v1::group_written::Outcome) -> Outcome {
             deleted: deleted.deleted,
             resume: deleted.resume,
         },
-        v1::group_written::Outcome::Atomic(atomic) => atomic.pack(),
+        v1::group_written::Outcome::Atomic(atomic) => decode_atomic_outcome(atomic)?,
         v1::group_written::Outcome::Settled(v1::Unit {}) => Outcome::Settled,
         v1::group_written::Outcome::TxnCommitted(raw) => Outcome::TxnCommitted { commit_ts: Timestamp::from_raw(raw) },
         v1::group_written::Outcome::TxnLocked(locked) => Outcome::TxnLocked {
@@ -605,7 +600,7 @@ fn decode_outcome(outcome: v1::group_written::Outcome) -> Outcome {
         },
         v1::group_written::Outcome::TxnRolledBack(v1::Unit {}) => Outcome::TxnRolledBack,
         v1::group_written::Outcome::TxnResolved(v1::Unit {}) => Outcome::TxnResolved,
-    }
+    })
 }
 
 #[cfg(test)]
@@ -618,7 +613,7 @@ mod tests {
 
     #[test]
     fn a_forwarded_write_must_not_choose_its_commit_timestamp() {
-        let op = drover_kv::WriteKind::Delete { key: "k".into() };
+        let op = drover_kv::node::WriteKind::Delete { key: "k".into() };
         let op = WriteOp { kind: op, observed_version: Some(CatalogVersion(4)), idempotency: None };
         let call = GroupCall { group: GroupId(1), timeout_ms: 5, pass_on: false, op: GroupOp::Write(op) };
         let good = encode_group_request(&call);

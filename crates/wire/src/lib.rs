@@ -21,13 +21,12 @@
 //! This crate knows nothing about sockets, Raft, storage, clocks or configured limits.
 
 mod access;
-#[doc(hidden)]
-pub mod atomic;
+mod atomics;
 mod base_checksum;
 mod catalog_refusal;
 mod changes;
 mod error;
-mod error_key;
+mod error_detail;
 mod group;
 mod jobs;
 mod keyspace_state;
@@ -50,36 +49,39 @@ pub use access::{decode_role_change, decode_user_change, encode_grant};
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
 pub use changes::{decode_changes_page, encode_changes_page, encode_changes_query};
-pub use error::{
-    ERROR_DOMAIN, code_of, error_to_status, error_to_status_bytes, status_bytes_to_error, status_to_error,
-};
-pub use group::{
-    CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
-    decode_group_response, encode_group_request, encode_group_response, take_newer_routes,
-};
+pub use error::{ERROR_DOMAIN, code_of};
+pub use group::{CatalogPart, GroupDigest, OwnershipFacts, RangeFacts, take_newer_routes};
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
 pub use keyspace_state::{
     decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces, decode_revisions,
     encode_freed_prefix, encode_keyspace_location, encode_keyspace_step, encode_keyspaces,
 };
-pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
-pub use refusal::refusal_to_error;
 pub use released::*;
-pub use request::{CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions, checked_put};
+pub use request::{IdempotencyKey, ReadOptions, WriteOptions};
 pub use reservation::{decode_reservation, encode_reservation};
-pub use response::{
-    batch_get_response, compare_and_set_response, delete_range_response, delete_response, get_response,
-    latest_commit_ts_response, put_response, scan_response, settle_response,
-};
+pub use response::{batch_get_response, delete_range_response, get_response, latest_commit_ts_response, scan_response};
 pub use routes::{decode_route, decode_route_delta, encode_route, encode_route_delta};
 pub use topology::{decode_topology, encode_replicas, encode_topology};
-pub use txn::{
-    decode_attempt, decode_txn_id, decode_txn_update, decode_update, encode_attempt, encode_txn_id, encode_txn_update,
-    encode_update,
-};
+pub use txn::{decode_attempt, decode_txn_id, decode_update, encode_attempt, encode_txn_id, encode_update};
 pub use version::{decode_version, encode_version};
 pub use watch::{WATCH_CREDIT_BYTES, encode_watch_event, watch_event_cost};
+
+/// The requests and conversions that a node works on. Like `drover_kv::node`, they are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::atomics::{decode_atomic_outcome, encode_atomic, encode_atomic_outcome};
+    pub use crate::error::{error_to_status, error_to_status_bytes, status_bytes_to_error, status_to_error};
+    pub use crate::group::{
+        GroupCall, GroupOp, GroupReply, decode_group_request, decode_group_response, encode_group_request,
+        encode_group_response,
+    };
+    pub use crate::operation::{decode_operation, encode_operation};
+    pub use crate::refusal::refusal_to_error;
+    pub use crate::request::{CommitRequest, Request, ScanPageRequest, checked_put};
+    pub use crate::response::{compare_and_set_response, delete_response, put_response, settle_response};
+    pub use crate::txn::{decode_txn_update, encode_txn_update};
+}
 
 /// The largest message that a client sends or receives, and that a server decodes. The configured request limits are
 /// far lower, so the server can refuse an oversized request with an error that states the limit. The client does not

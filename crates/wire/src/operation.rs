@@ -1,9 +1,10 @@
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
-use drover_kv::{Expectation, Idempotency, WriteKind, WriteOp};
+use drover_kv::node::{WriteKind, WriteOp};
+use drover_kv::{Expectation, Idempotency};
 
 use crate::WireError;
-use crate::atomic::{AtomicOp, refuse_marker};
+use crate::atomics::{decode_atomic, encode_atomic};
 use crate::proto::storage::v1 as pb;
 use crate::range::{decode_range, encode_range};
 use crate::txn::{decode_step, decode_update, encode_step, encode_update};
@@ -40,9 +41,6 @@ pub fn decode_operation(op: pb::Operation) -> Result<(WriteOp, Timestamp), WireE
 }
 
 fn encode_kind(kind: &WriteKind) -> pb::operation::Kind {
-    if let Some(op) = AtomicOp::unpack(kind) {
-        return pb::operation::Kind::Atomic(op);
-    }
     match kind {
         WriteKind::Put { key, value, ttl_ms } => {
             pb::operation::Kind::Put(pb::PutOp { key: key.clone(), value: value.clone(), ttl_ms: *ttl_ms })
@@ -58,6 +56,7 @@ fn encode_kind(kind: &WriteKind) -> pb::operation::Kind {
             resume: resume.clone(),
         }),
         WriteKind::Settle { key } => pb::operation::Kind::Settle(pb::SettleOp { key: key.clone() }),
+        WriteKind::Atomic { key, op } => pb::operation::Kind::Atomic(encode_atomic(key.clone(), op)),
         WriteKind::Txn(step) => encode_step(step),
     }
 }
@@ -67,11 +66,11 @@ fn decode_kind(kind: pb::operation::Kind) -> Result<WriteKind, WireError> {
         pb::operation::Kind::Put(pb::PutOp { key, value, ttl_ms }) => WriteKind::Put { key, value, ttl_ms },
         pb::operation::Kind::Delete(pb::DeleteOp { key }) => WriteKind::Delete { key },
         pb::operation::Kind::CompareAndSet(op) => {
-            let update = refuse_marker(decode_update(op.put_value, op.ttl_ms)?)?;
+            let update = decode_update(op.put_value, op.ttl_ms)?;
             let expect = decode_expectation(op.expect.ok_or(WireError::Missing("expect"))?)?;
             WriteKind::CompareAndSet { key: op.key, expect, update }
         }
-        pb::operation::Kind::Atomic(op) => op.validated()?.pack(),
+        pb::operation::Kind::Atomic(op) => decode_atomic(op).map(|(key, op)| WriteKind::Atomic { key, op })?,
         pb::operation::Kind::DeleteRange(op) => {
             WriteKind::DeleteRange { interval: decode_range(op.range)?, resume: op.resume }
         }

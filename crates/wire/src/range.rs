@@ -34,6 +34,12 @@ impl From<WireError> for Error {
     }
 }
 
+impl From<WireError> for drover_kv::node::Error {
+    fn from(error: WireError) -> Self {
+        Error::from(error).into()
+    }
+}
+
 /// Builds an interval from its bounds.
 ///
 /// # Errors

@@ -1,5 +1,5 @@
-use drover_kv::named_key::name_key;
-use drover_kv::{Error, Reason, Refusal};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Refusal};
 
 /// Converts a gate's refusal to a caller-facing error. The refused proposal had no effect and never will. Only
 /// [`Refusal::IdempotencyExpired`] has an unknown outcome: an earlier attempt with the same key may have applied, and
@@ -37,25 +37,18 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
             Reason::TimestampTooLow,
             format!("the commit timestamp is not above {floor}; nothing was changed; retry with a new timestamp"),
         ),
-        Refusal::Locked { lock } => Error {
-            lock: Some(lock.clone()),
-            ..Error::definite(
-                Reason::Locked,
-                format!(
-                    "transaction {} holds a lock on {}; nothing was changed; retry",
-                    lock.txn.id,
-                    name_key(&lock.key)
-                ),
-            )
-        },
-        Refusal::Conflict { key, changed_at } => Error::definite(
-            Reason::TxnConflict,
-            format!(
-                "{} changed at {changed_at}, after the snapshot that the transaction reads; nothing was changed; run the \
-                 transaction again",
-                name_key(key)
-            ),
-        ),
+        Refusal::Locked { lock } => {
+            let before = format!("transaction {} holds a lock on ", lock.txn.id);
+            Error::naming_key(Reason::Locked, &before, &lock.key, "; nothing was changed; retry")
+                .with_lock(Some(lock.clone()))
+        }
+        Refusal::Conflict { key, changed_at } => {
+            let after = format!(
+                " changed at {changed_at}, after the snapshot that the transaction reads; nothing was changed; run the \
+                 transaction again"
+            );
+            Error::naming_key(Reason::TxnConflict, "", key, &after)
+        }
         Refusal::TxnTooOld { start_ts, oldest } => Error::definite(
             Reason::TxnTooOld,
             format!(

@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind, heads};
+use drover_kv::node::{Mutation, TxnUpdate, WriteKind};
+use drover_kv::{ChangesQuery, Expectation, ReadSet, ScanLimits, TxnId, Update};
 
 use crate::WireError;
-use crate::atomic::refuse_marker;
 use crate::proto::v1;
 use crate::range::decode_key_range;
 use crate::txn::decode_txn_id;
@@ -46,6 +46,8 @@ pub struct ScanPageRequest {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
+    /// Return only the start and the length of each value. Only a protocol can ask for this.
+    pub prefixes_only: bool,
     /// Only count the rows.
     pub count_only: bool,
     /// Limits for this page.
@@ -132,7 +134,7 @@ pub(crate) fn write_options(options: Option<v1::Options>) -> Result<WriteOptions
     Ok(WriteOptions { idempotency, timeout_ms: timeout(options.timeout_ms) })
 }
 
-fn ttl(ttl_ms: u64) -> Option<u64> {
+pub(crate) fn ttl(ttl_ms: u64) -> Option<u64> {
     (ttl_ms != 0).then_some(ttl_ms)
 }
 
@@ -189,7 +191,7 @@ impl TryFrom<v1::CompareAndSetRequest> for Request {
             v1::compare_and_set_request::Update::Put(put) => Update::Put { value: put.value, ttl_ms: ttl(put.ttl_ms) },
             v1::compare_and_set_request::Update::Delete(_) => Update::Delete,
         };
-        let kind = WriteKind::CompareAndSet { key: request.key, expect, update: refuse_marker(update)? };
+        let kind = WriteKind::CompareAndSet { key: request.key, expect, update };
         Ok(Request::Write { kind, options: write_options(request.options)? }.in_keyspace(keyspace))
     }
 }
@@ -204,7 +206,8 @@ impl TryFrom<v1::ScanRequest> for Request {
             reverse: request.reverse,
             keys_only: request.keys_only,
             count_only: request.count_only,
-            limits: heads::mark(ScanLimits { rows: request.limit_rows, bytes: request.limit_bytes }, false),
+            limits: ScanLimits { rows: request.limit_rows, bytes: request.limit_bytes },
+            prefixes_only: false,
             cursor: present(request.cursor),
             options: read_options(request.options)?,
         })
@@ -263,18 +266,17 @@ impl TryFrom<v1::SettleRequest> for Request {
     }
 }
 
-/// Converts a transaction's put to a node's form. `expire_at` takes the place of `ttl_ms`.
+/// Builds a transaction's put. `expire_at` takes the place of `ttl_ms`.
 ///
 /// # Errors
 /// If the expiry cannot be represented.
-pub fn checked_put(value: Bytes, ttl_ms: Option<u64>, expire_at: Option<Timestamp>) -> Result<Update, WireError> {
+pub fn checked_put(value: Bytes, ttl_ms: Option<u64>, expire_at: Option<Timestamp>) -> Result<TxnUpdate, WireError> {
     match expire_at {
-        None => Some(refuse_marker(Update::Put { value, ttl_ms })?)
-            .filter(|update| update.as_until().is_none())
-            .ok_or(WireError::Contradiction("the time to live is above the limit")),
-        Some(at) => {
-            Update::until(value, at).ok_or(WireError::Contradiction("expire_at must be above zero and below 2^62"))
+        None => Ok(TxnUpdate::Put { value, ttl_ms }),
+        Some(expire_at) if TxnUpdate::EXPIRIES.contains(&expire_at.raw()) => {
+            Ok(TxnUpdate::PutUntil { value, expire_at })
         }
+        Some(_) => Err(WireError::Contradiction("expire_at must be above zero and below 2^62")),
     }
 }
 
@@ -282,7 +284,7 @@ fn mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
     let update = match mutation.update.ok_or(WireError::Missing("update"))? {
         v1::mutation::Update::Put(put) => checked_put(put.value, ttl(put.ttl_ms), None)?,
         v1::mutation::Update::PutUntil(put) => checked_put(put.value, None, Some(Timestamp::from_raw(put.expire_at)))?,
-        v1::mutation::Update::Delete(_) => Update::Delete,
+        v1::mutation::Update::Delete(_) => TxnUpdate::Delete,
     };
     Ok(Mutation { key: mutation.key, update })
 }

@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, Error, Outcome, Reason, Versioned};
+use drover_kv::node::{Error, Outcome};
+use drover_kv::{Entry, Reason, Versioned};
 
 use crate::proto::v1;
 use crate::version::{encode_version, raw_ts};
@@ -81,6 +82,9 @@ pub fn settle_response(outcome: &Outcome) -> Result<v1::SettleResponse, Error> {
     let (verdict, succeeded, commit_ts) = match outcome {
         Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } => {
             (v1::settle_response::Verdict::Applied, true, commit_ts.raw())
+        }
+        Outcome::Atomic { commit_ts, .. } => {
+            (v1::settle_response::Verdict::Applied, commit_ts.is_some(), raw_ts(*commit_ts))
         }
         Outcome::CompareFailed { .. } => (v1::settle_response::Verdict::Applied, false, 0),
         Outcome::Settled => (v1::settle_response::Verdict::Never, false, 0),

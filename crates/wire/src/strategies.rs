@@ -8,9 +8,8 @@ use drover_kv::*;
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::{
-    CatalogPart, DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts,
-};
+use crate::node::{GroupCall, GroupOp, GroupReply};
+use crate::{CatalogPart, DryRunCatalog, DryRunReply, GroupDigest, OwnershipFacts, RangeFacts};
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     any::<Vec<u8>>().prop_map(Bytes::from)

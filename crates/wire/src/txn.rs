@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
+use drover_kv::node::{Mutation, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
 use drover_kv::{
-    Attempt, LockInfo, Mutation, ReadSet, RefreshRequest, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat,
-    TxnId, TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Update, Verdict,
+    Attempt, LockInfo, ReadSet, RefreshRequest, RollbackCause, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnRef,
+    TxnStatus, Update, Verdict,
 };
 
 use crate::WireError;
-use crate::atomic::{AtomicOp, refuse_marker};
+use crate::atomics::{decode_atomic, encode_atomic};
 use crate::proto::storage::v1 as pb;
 use crate::proto::v1;
 use crate::range::{decode_range, encode_range};
+use crate::request::checked_put;
 
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
@@ -55,17 +57,17 @@ fn decode_ref(txn: Option<pb::TxnRef>) -> Result<TxnRef, WireError> {
 }
 
 fn encode_mutation(mutation: &Mutation) -> pb::TxnMutation {
-    let atomic = AtomicOp::from_update(&mutation.update);
-    let (put_value, ttl_ms, put_until) =
-        if atomic.is_some() { (None, Some(0), None) } else { encode_txn_update(&mutation.update) };
+    let atomic =
+        if let TxnUpdate::Atomic(op) = &mutation.update { Some(encode_atomic(Bytes::new(), op)) } else { None };
+    let (put_value, ttl_ms, put_until) = encode_txn_update(&mutation.update);
     pb::TxnMutation { key: mutation.key.clone(), put_value, ttl_ms, put_until, atomic }
 }
 
 fn decode_mutations(mutations: Vec<pb::TxnMutation>) -> Result<Vec<Mutation>, WireError> {
     let decode = |pb::TxnMutation { key, put_value, ttl_ms, put_until, atomic }| {
         let update = match (atomic, put_value, put_until) {
-            (None, put_value, put_until) => refuse_marker(decode_txn_update(put_value, ttl_ms, put_until)?)?,
-            (Some(op), None, None) => op.validated()?.into_update(),
+            (None, put_value, put_until) => decode_txn_update(put_value, ttl_ms, put_until)?,
+            (Some(op), None, None) => TxnUpdate::Atomic(decode_atomic(op)?.1),
             (Some(_), ..) => return Err(WireError::Malformed("atomic")),
         };
         Ok(Mutation { key, update })
@@ -94,12 +96,14 @@ pub fn decode_update(put_value: Option<Bytes>, ttl_ms: Option<u64>) -> Result<Up
 }
 
 /// Encodes a transaction's update as the fields `put_value`, `ttl_ms` and `put_until`.
-pub fn encode_txn_update(update: &Update) -> (Option<Bytes>, Option<u64>, Option<Bytes>) {
-    if let Some((value, expire_at)) = update.as_until() {
-        return (None, Some(expire_at.raw()), Some(value.clone()));
+pub fn encode_txn_update(update: &TxnUpdate) -> (Option<Bytes>, Option<u64>, Option<Bytes>) {
+    match update {
+        TxnUpdate::Put { value, ttl_ms } => (Some(value.clone()), *ttl_ms, None),
+        TxnUpdate::PutUntil { value, expire_at } => (None, Some(expire_at.raw()), Some(value.clone())),
+        TxnUpdate::Delete => (None, None, None),
+        // The operation has its own field. A decoder that ignores that field must fail, rather than see a deletion.
+        TxnUpdate::Atomic(_) => (None, Some(0), None),
     }
-    let (put_value, ttl_ms) = encode_update(update);
-    (put_value, ttl_ms, None)
 }
 
 /// Decodes a transaction's update.
@@ -110,10 +114,10 @@ pub fn decode_txn_update(
     put_value: Option<Bytes>,
     ttl_ms: Option<u64>,
     put_until: Option<Bytes>,
-) -> Result<Update, WireError> {
-    let Some(value) = put_until else { return decode_update(put_value, ttl_ms) };
+) -> Result<TxnUpdate, WireError> {
+    let Some(value) = put_until else { return decode_update(put_value, ttl_ms).map(Into::into) };
     let expire_at = ttl_ms.filter(|_| put_value.is_none());
-    expire_at.and_then(|raw| Update::until(value, ts(raw))).ok_or(WireError::Malformed("put_until"))
+    expire_at.and_then(|raw| checked_put(value, None, Some(ts(raw))).ok()).ok_or(WireError::Malformed("put_until"))
 }
 
 fn nonempty<T>(items: Vec<T>, field: &'static str) -> Result<Vec<T>, WireError> {

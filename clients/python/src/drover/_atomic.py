@@ -7,11 +7,9 @@ from . import _transaction, _update
 from ._errors import DefiniteError, DroverError, UnknownOutcomeError
 from ._runtime import M
 from ._session import Atomic, Session
-from ._status import LACKS_CALL
 from ._types import Duration, to_ttl_ms
 from .v1 import kv_pb2 as kv
 
-_VERSION_TOO_LOW = "atomic operations need"
 # These may be the recorded result of an earlier attempt, or come from a node that knows nothing of that attempt.
 _AMBIGUOUS = ("FAILED_PRECONDITION", "VALUE_TOO_LARGE")
 
@@ -46,7 +44,7 @@ async def _send(session: Session, method: str, request: Atomic, response: type[M
         try:
             return await session.until(deadline).write(method, request, response)
         except DefiniteError as error:
-            if error.message.startswith(_VERSION_TOO_LOW) or error.message.endswith(LACKS_CALL):
+            if error.detail in ("ATOMICS_UNSUPPORTED", "UNIMPLEMENTED"):
                 return None
             raise
         except UnknownOutcomeError as error:

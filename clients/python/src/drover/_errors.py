@@ -7,6 +7,9 @@ from .v1.txn_pb2 import TxnAbortRequest
 class DroverError(Exception):
     """A request failed. `reason` is one of the stable names in docs/reference/errors.md."""
 
+    detail: str | None = None
+    """Narrows the reason of a refusal, such as `OVER_QUOTA`."""
+
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(reason, message)
         self.reason = reason

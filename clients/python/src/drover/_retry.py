@@ -3,7 +3,6 @@
 Once one attempt of a write has an unknown outcome, so has the write, until a result comes from the group's log.
 """
 
-import re
 from dataclasses import dataclass
 
 from ._errors import DroverError, UnknownOutcomeError, definite
@@ -24,8 +23,6 @@ _TRANSIENT = _TIMEOUTS | {
 }
 # If definite, these hold for all earlier attempts too.
 _FINAL = {"IDEMPOTENCY_REUSED", "IDEMPOTENCY_SETTLED", "TXN_ABORTED", "TXN_CONFLICT"}
-# The clause in which a node reports that it reaches no majority of a group.
-_NO_MAJORITY = re.compile("no majority: [^;]*")
 # An attempt with fewer seconds than this would probably end with an unknown outcome.
 _SHORTEST_ATTEMPT = 0.05
 
@@ -45,6 +42,10 @@ class Failure:
     retry_after: float = 0
     bad_endpoint: bool = False
     """Waiting will not help, but another endpoint may."""
+    detail: str | None = None
+    """One of the details in docs/reference/errors.md, or `UNIMPLEMENTED` if the node lacks the call."""
+    lost_majority: str | None = None
+    """Describes the majority that the node does not reach, if that is the cause."""
 
     @property
     def is_transient(self) -> bool:
@@ -58,7 +59,7 @@ class Failure:
     @property
     def is_disk_full(self) -> bool:
         """Whether the node lacks space. A quota, which has the same reason, holds on every node."""
-        return self.reason == "DISK_FULL" and "is over its quota" not in self.message
+        return self.reason == "DISK_FULL" and self.detail != "OVER_QUOTA"
 
 
 @dataclass
@@ -93,13 +94,15 @@ class Retry:
             raise self._error(failure.reason, failure.message)
         self.unknown |= self.is_write and failure.unknown
         self.full_disks += failure.is_disk_full
-        if clause := _NO_MAJORITY.search(failure.message):
-            self.lost_majority = clause[0]
+        if failure.lost_majority:
+            self.lost_majority = failure.lost_majority
         elif not failure.is_outage:
             self.lost_majority = None
         may_have_space = failure.is_disk_full and self.full_disks < self.endpoints
         if not (failure.is_transient or may_have_space or 0 < self.bad_endpoints < self.endpoints):
-            raise self._error(failure.reason, failure.message)
+            error = self._error(failure.reason, failure.message)
+            error.detail = failure.detail
+            raise error
 
         pause = max(failure.retry_after, min(0.005 * 2.0 ** min(self.attempts - 1, 20), 0.5) * (1 + jitter) / 2)
         if not failure.unknown and failure.reason not in _TIMEOUTS:

@@ -11,7 +11,6 @@ from ._node import Node
 from ._pool import Pool
 from ._retry import Failure
 from ._runtime import M
-from ._status import LACKS_CALL
 from ._types import TICKS_PER_SECOND, Entry, to_entry
 from .v1 import keyspaces_pb2 as keyspaces
 from .v1 import kv_pb2 as kv
@@ -65,7 +64,7 @@ class Session:
             if isinstance(request, kv.TxnCommitRequest):
                 request.attempt += 1
             result = await self.pool.send(node, method, request, response, timeout)
-            if isinstance(result, Failure) and isinstance(request, Atomic) and result.message.endswith(LACKS_CALL):
+            if isinstance(result, Failure) and isinstance(request, Atomic) and result.detail == "UNIMPLEMENTED":
                 # While one node is too old, the others refuse as well.
                 return replace(result, bad_endpoint=False)
             return result

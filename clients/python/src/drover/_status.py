@@ -1,5 +1,7 @@
 """Converts a gRPC status to a `Failure`. The outcome is unknown unless the status proves otherwise."""
 
+import re
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -11,7 +13,8 @@ from google.rpc.status_pb2 import Status
 
 from ._retry import Failure
 
-LACKS_CALL = "lacks this call; check its port and version"
+_NO_MAJORITY = "no majority: node {} reaches only {} of the {} replicas of group {}"
+_MAJORITY_FIELDS = ("node", "reached", "replicas", "group")
 
 # gRPC reports these only as text. If the text changes, the failure counts as unknown, which is safe.
 _NOT_CONNECTED = "failed to connect to all addresses"
@@ -50,15 +53,20 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
     code, message = status.code, status.message
     if info := _error_info(status.details):
         delay_ms = info.metadata.get("retry_after_ms", "")
+        fields = info.metadata if "detail" in info.metadata else _detail_in_text(info.reason, message)
+        detail = fields.get("detail")
         return Failure(
             info.reason,
             message,
             unknown=info.metadata.get("certainty") != "definite",
             retry_after=int(delay_ms) / 1000 if delay_ms.isdecimal() else 0,
             bad_endpoint=info.reason == "WRONG_CLUSTER",
+            detail=detail,
+            lost_majority=_NO_MAJORITY.format(*map(fields.get, _MAJORITY_FIELDS)) if detail == "NO_MAJORITY" else None,
         )
     if code == grpc.StatusCode.UNIMPLEMENTED:
-        return Failure("FAILED_PRECONDITION", f"{address} {LACKS_CALL}", bad_endpoint=True)
+        message = f"{address} lacks this call; check its port and version"
+        return Failure("FAILED_PRECONDITION", message, bad_endpoint=True, detail="UNIMPLEMENTED")
     if code == grpc.StatusCode.UNAVAILABLE and message.startswith(_NOT_CONNECTED):
         if any(text in message for text in _BAD_TLS):
             message = f"TLS with {address} failed; check both certificates, the CA and that it uses TLS: {message}"
@@ -68,6 +76,17 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
         return Failure("UNAVAILABLE", f"{address}: {message}")
     reason = "TIMEOUT" if code == grpc.StatusCode.DEADLINE_EXCEEDED else "UNAVAILABLE"
     return Failure(reason, f"{address}: {message}", unknown=True)
+
+
+def _detail_in_text(reason: str, message: str) -> Mapping[str, str]:
+    """Recovers the fields of a detail from the message of a node before 0.6, which sends none."""
+    if reason == "DISK_FULL" and "is over its quota" in message:
+        return {"detail": "OVER_QUOTA"}
+    if reason == "FAILED_PRECONDITION" and message.startswith("atomic operations need"):
+        return {"detail": "ATOMICS_UNSUPPORTED"}
+    if found := re.search(_NO_MAJORITY.replace("{}", r"(\d+)"), message):
+        return dict(zip(_MAJORITY_FIELDS, found.groups(), strict=True), detail="NO_MAJORITY")
+    return {}
 
 
 def _error_info(details: bytes) -> ErrorInfo | None:

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -19,7 +20,8 @@ use super::reply_record::Ticket;
 use super::{Forwardable, malformed};
 use crate::batch::MAX_JOBS;
 use crate::job::Committed;
-use crate::{Command, Job, Purpose, Result, Store, Txn, Version};
+use crate::node::{Command, Job, Result, Store, Txn};
+use crate::{Purpose, Version};
 
 const FORWARDING_SINCE: Version = Version::new(0, 5);
 /// A larger command runs on its origin.
@@ -154,7 +156,7 @@ impl Store {
                 self.origin.lock().pause(node, Instant::now());
                 return None;
             }
-            let fresh = Box::pin(self.background.timestamp(Some(self.forwarding_timeout()))).await.ok()?;
+            let fresh = Box::pin(self.background.next_timestamp(Some(self.forwarding_timeout()))).await.ok()?;
             self.origin.lock().observe(fresh, Instant::now());
         }
         self.origin.lock().issue(anchor, self.attachment().node(), Instant::now(), lifetime)

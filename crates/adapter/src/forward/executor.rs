@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::Session;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
@@ -17,7 +18,7 @@ use super::reply_record::Ticket;
 use super::{ForwardedCommand, malformed};
 use crate::batch::{MAX_BYTES, MAX_RUN};
 use crate::cost::Stopwatch;
-use crate::{Command, Job, Result, Store, Txn};
+use crate::node::{Command, Job, Result, Store, Txn};
 
 /// The limit on the outputs of one request, which are all stored in its reply record. A command whose output does not
 /// fit runs on its origin instead.

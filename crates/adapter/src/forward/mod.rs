@@ -31,13 +31,14 @@ mod sender;
 
 use bytes::Bytes;
 use drover_front::Session;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 pub(crate) use exchange::Outgoing;
 pub(crate) use messages::Outcome;
 pub(crate) use origin::Origin;
 pub(crate) use reply_record::REPLY_RECORD_MARK;
 
-use crate::Command;
+use crate::node::Command;
 
 /// A command that another node can run.
 ///

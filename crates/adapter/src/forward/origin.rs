@@ -10,8 +10,8 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use super::reply_record::{self, Ticket};
-use crate::Store;
 use crate::job::Pipeline;
+use crate::node::Store;
 use crate::queue::Keys;
 
 /// A row stays busy for one to two of these periods after its last contended batch or forwarded command.

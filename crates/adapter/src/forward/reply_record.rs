@@ -16,12 +16,13 @@ use bytes::{Buf, Bytes};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::malformed;
-use crate::{Result, Txn};
+use crate::node::{Result, Txn};
 
 pub(crate) const REPLY_RECORD_MARK: &[u8] = b"\0receipt";
 /// How long the reply record is kept after [`Ticket::not_after`]. The origin must learn the outcome within this time.

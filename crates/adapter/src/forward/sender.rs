@@ -10,8 +10,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Outcome, Outgoing};
-use crate::Store;
 use crate::job::Pipeline;
+use crate::node::Store;
 use crate::wait::Attempts;
 
 /// How many requests are sent per round trip. Fewer make commands wait, and more cost CPU time and reply records.

@@ -30,13 +30,15 @@ use cache::Cache;
 use drover_front::{Large, Received};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Error, Limits, Reason, Versioned};
+use drover_kv::node::Error;
+use drover_kv::{Limits, Reason, Versioned};
 use neighbours::Neighbours;
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;
 
-use crate::{Result, Version};
+use crate::Version;
+use crate::node::Result;
 
 /// The memory of a row besides its key and value.
 const ROW_BYTES: usize = 96;
@@ -245,7 +247,7 @@ impl Txn {
             return self.delete(key);
         }
         self.limits.check_value(&value)?;
-        drover_wire::checked_put(Bytes::new(), None, expire_at)?;
+        drover_wire::node::checked_put(Bytes::new(), None, expire_at)?;
         self.write(key, Some(Row::written(value, expire_at, None)))
     }
 
@@ -293,7 +295,8 @@ impl Txn {
                 }
                 let step = missing.max(self.charged.min(LARGE_CHARGE_BYTES));
                 let charge = memory.receive(step);
-                self.charges.push(charge.map_err(|error| if total < LARGE_BYTES { error } else { too_much(total) })?);
+                self.charges
+                    .push(charge.map_err(|error| if total < LARGE_BYTES { error.into() } else { too_much(total) })?);
                 self.charged += step;
             }
             _ => {}

@@ -9,7 +9,7 @@ use drover_keys::{End, Interval};
 use super::Txn;
 use super::snapshot::Snapshot;
 use super::writes::Rows;
-use crate::Result;
+use crate::node::Result;
 
 /// Prefetching starts after this many cache misses. A transaction with fewer would gain little.
 const MIN_MISSES: usize = 64;

@@ -6,7 +6,7 @@ use drover_hlc::Timestamp;
 use futures::future::{BoxFuture, try_join_all};
 
 use super::{Row, Snapshot, Txn};
-use crate::{Result, Store};
+use crate::node::{Result, Store};
 
 /// How many absent rows are looked up at once.
 const PARALLEL: usize = 16;

@@ -16,7 +16,7 @@ use drover_hlc::Timestamp;
 use drover_kv::TxnId;
 
 use super::{Row, Txn};
-use crate::{Result, Store};
+use crate::node::{Result, Store};
 
 /// How far an expiry is postponed: longer than the reads and the commit of a large transaction. This is part of the
 /// stored format, because readers subtract it.

@@ -12,7 +12,7 @@ use super::cache::bounds;
 use super::snapshot::PAGE_BYTES;
 use super::writes::Rows;
 use super::{ROW_BYTES, Row, Txn, payload_bytes};
-use crate::Result;
+use crate::node::Result;
 
 /// The most requests that [`Txn::page`] sends.
 const PAGE_REQUESTS: usize = 4;

@@ -10,7 +10,7 @@ use drover_kv::Reason;
 use futures::future::BoxFuture;
 
 use super::{ROW_BYTES, Row, Txn, check_count};
-use crate::Result;
+use crate::node::Result;
 
 /// Neighbouring rows are prefetched only for reads of at most this many keys. A larger read already saves round trips.
 const FEW_KEYS: usize = 8;

@@ -6,18 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_coordinator::cursor::Cursor;
-use drover_front::{Answer, Reader, Request, Session};
+use drover_front::node::{Answer, Request};
+use drover_front::{Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
-use drover_kv::{Entry, Error, Reason, ScanLimits, Versioned};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_kv::node::Error;
+use drover_kv::{Entry, Reason, ScanLimits, Versioned};
+use drover_wire::ReadOptions;
+use drover_wire::node::ScanPageRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Row;
 use super::writes::Rows;
 use crate::large::MAX_LARGE_TIME;
-use crate::{Result, Store, unexpected};
+use crate::node::{Result, Store};
+use crate::unexpected;
 
 /// The most rows that one request reads.
 pub(super) const PAGE_ROWS: usize = 4096;
@@ -69,7 +73,7 @@ impl Snapshot {
         let fetched = if keys.is_empty() { None } else { Some(store.reader(None).get_many(&keys).await) };
         let (rows, at) = match fetched {
             None | Some(Err(Error { reason: Reason::BatchTooLarge, .. })) => {
-                (Vec::new(), Box::pin(store.background.timestamp(None)).await?)
+                (Vec::new(), Box::pin(store.background.next_timestamp(None)).await?)
             }
             Some(fetched) => fetched?,
         };
@@ -79,7 +83,7 @@ impl Snapshot {
     }
 
     pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
-        self.user.check(self.store.attachment().id(), reads, writes, None).await
+        self.user.authorize_ranges(self.store.attachment().id(), reads, writes, None).await
     }
 
     /// Reads as many of the first `keys` as fit one response, at least one.

@@ -1,7 +1,7 @@
 //! Admits the writes of one job on a full disk.
 
 use super::{ROW_BYTES, Txn};
-use crate::Result;
+use crate::node::Result;
 
 /// Why a job writes. As a disk fills into its reserved space, the purposes are refused in this order, so that consumers
 /// can still drain their queues.

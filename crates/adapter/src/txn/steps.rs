@@ -8,12 +8,14 @@ use drover_front::{Large, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
+use drover_kv::node::{Error, Mutation, TxnUpdate};
+use drover_kv::{ReadSet, Reason, TxnId};
 
 use super::snapshot::Snapshot;
 use super::{Row, Savepoint, Txn};
+use crate::commit;
 use crate::job::Committed;
-use crate::{Result, Store, commit};
+use crate::node::{Result, Store};
 
 /// The most ranges that a large transaction reserves for each of its read keys, read ranges and written keys. All three
 /// together must fit one reservation.
@@ -103,8 +105,8 @@ impl Txn {
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         let mut mutations = Vec::with_capacity(self.writes.rows().len());
         for (key, row) in self.writes.take() {
-            let put = |row: Row| drover_wire::checked_put(row.value, row.ttl_ms, row.expire_at);
-            mutations.push(Mutation { key, update: row.map_or(Ok(Update::Delete), put)? });
+            let put = |row: Row| drover_wire::node::checked_put(row.value, row.ttl_ms, row.expire_at);
+            mutations.push(Mutation { key, update: row.map_or(Ok(TxnUpdate::Delete), put)? });
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
         let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };

@@ -13,7 +13,7 @@ use drover_hlc::Timestamp;
 use super::{Attempt, WaiterId};
 use crate::forward::{Outcome, Outgoing};
 use crate::job::Committed;
-use crate::{Result, Store};
+use crate::node::{Result, Store};
 
 /// The waiters in the first request. Each further one has twice as many, up to the maximum.
 const FIRST_WAITERS: usize = 16;

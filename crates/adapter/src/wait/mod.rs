@@ -29,7 +29,8 @@ use drover_front::Session;
 use drover_front::trace::{self, Phase};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 pub(crate) use forwarded::Attempts;
 use futures::future::BoxFuture;
 pub(crate) use queues::WaitQueues;
@@ -39,7 +40,8 @@ pub(crate) use woken::Woken;
 
 use crate::forward::malformed;
 use crate::job::Committed;
-use crate::{Command, Done, Forwardable, Result, Store, Txn};
+use crate::node::{Command, Result, Store, Txn};
+use crate::{Done, Forwardable};
 
 type Response<T> = Option<Result<Done<T>>>;
 

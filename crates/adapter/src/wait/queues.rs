@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use tokio::sync::Notify;
 
-use crate::Result;
+use crate::node::Result;
 
 /// The most wait queues of one store. Each needs a watch, and `watch.max_watchers` does not limit those.
 const MAX_QUEUES: usize = 50_000;

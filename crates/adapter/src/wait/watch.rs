@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::queues::Due;
 use super::{closed, forwarded};
-use crate::{Job, Result, Store};
+use crate::node::{Job, Result, Store};
 
 /// The interval of the check for an unused wait queue. An empty queue keeps its watch for a while, because a worker
 /// usually blocks again soon.
@@ -50,7 +50,7 @@ async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<(
     let mut request = WatchRequest::key(row.clone());
     (request.keyspace, request.after) =
         (store.attachment().id(), after.filter(|_| guards::on(Guard::WaitFromSnapshot)));
-    let mut updates = Box::pin(store.background.watch(request, None)).await?;
+    let mut updates = Box::pin(store.background.open_watch(request, None)).await?;
     let mut has_gap = after.is_none();
     while let Some((update, _charge)) = updates.try_next().await? {
         let written = update.events.last().filter(|event| event.version.is_some()).map(|event| event.position.ts);

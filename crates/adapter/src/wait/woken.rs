@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_txn::is_conflict;
 
 use super::{Attempt, WaiterId};
 use crate::job::Committed;
-use crate::{Result, Store, Txn};
+use crate::node::{Result, Store, Txn};
 
 /// The pause before a wait queue is served again after a failure.
 const BACKOFF: Duration = Duration::from_millis(100);

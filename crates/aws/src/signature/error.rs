@@ -6,7 +6,7 @@ pub enum SignatureError {
     /// The request's credentials or signature are invalid. Has the message for the user.
     Refused(Refusal, String),
     /// The node cannot check the credentials now, or has too many clients.
-    Cluster(drover_kv::Error),
+    Cluster(drover_kv::node::Error),
 }
 
 /// What is wrong with a request's authentication. The variants are S3's error codes.
@@ -57,7 +57,7 @@ impl Refusal {
     }
 
     /// Converts `error` to this refusal if it rejects the credentials, and otherwise to a cluster error.
-    pub(super) fn of(self, error: drover_kv::Error) -> SignatureError {
+    pub(super) fn of(self, error: drover_kv::node::Error) -> SignatureError {
         match error.is_unauthenticated() {
             true => SignatureError::Refused(self, error.message),
             false => SignatureError::Cluster(error),
@@ -71,7 +71,7 @@ impl SignatureError {
         let is_sqs = dialect == crate::Dialect::Sqs;
         match self {
             Self::Cluster(error) => error.into(),
-            Self::Refused(Refusal::InvalidAccessKeyId, why) => drover_kv::Error::unauthenticated(why).into(),
+            Self::Refused(Refusal::InvalidAccessKeyId, why) => drover_kv::node::Error::unauthenticated(why).into(),
             Self::Refused(_, why) if is_sqs => crate::Error::new("SignatureDoesNotMatch", why).with_status(403),
             Self::Refused(_, why) => crate::Error::new("InvalidSignatureException", why),
         }

@@ -71,7 +71,7 @@ pub async fn authenticate(
         return Err(Refusal::InvalidToken.because(why));
     }
     if !info.enforces || (info.subject.is_some() && !names_access_key(head)) {
-        let session = slot.authenticate(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
+        let session = slot.log_in(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
         return Ok(Authenticated { session, payload, chunks: None });
     }
     let pending = Pending::start(head, S3, slot, info).await?;

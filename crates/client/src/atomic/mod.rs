@@ -8,8 +8,8 @@ mod operation;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_kv::node::{self, Detail};
 use drover_kv::{Error, Idempotency, Reason, Versioned};
-use drover_wire::atomic::UNSUPPORTED;
 use operation::unexpected;
 pub use operation::{Atomic, AtomicAnswer};
 use tokio::time::Instant;
@@ -99,7 +99,7 @@ impl Client {
             before_write(&id);
             match writer.send_atomic(&key, &op, &idempotency, false).await {
                 Err(error) if error.is_unknown() => {
-                    if Box::pin(id.settle(&rest(), &key, error)).await?.is_some() {
+                    if Box::pin(id.settle(&rest(), &key, error.into())).await?.is_some() {
                         // A retry returns the recorded result.
                         let recorded = rest().send_atomic(&key, &op, &idempotency, true).await;
                         return recorded.map_err(|error| result_lost(&id, &error));
@@ -112,7 +112,7 @@ impl Client {
                     let updated = Box::pin(rest().update_with(key, |current| op.edit(current), before_write)).await?;
                     return op.answer(updated);
                 }
-                result => return result.inspect(|answer| self.inner.observe_timestamp(answer.commit_ts())),
+                result => return Ok(result.inspect(|answer| self.inner.observe_timestamp(answer.commit_ts()))?),
             }
             runs += 1;
             self.pause_after(runs, remaining()).await?;
@@ -132,7 +132,7 @@ impl Client {
     ) -> Result<AtomicAnswer, Error> {
         let key = key.into();
         self.check(|limits| op.check(&key, limits))?;
-        self.send_atomic(&key, &op, idempotency, true).await
+        Ok(self.send_atomic(&key, &op, idempotency, true).await?)
     }
 
     async fn send_atomic(
@@ -141,21 +141,20 @@ impl Client {
         op: &Atomic,
         idempotency: &Idempotency,
         foreign_key: bool,
-    ) -> Result<AtomicAnswer, Error> {
+    ) -> Result<AtomicAnswer, node::Error> {
         let call = op.call(key.clone(), idempotency);
         let pending = PendingCall { call, key: key.clone(), class: Class::NamedWrite, foreign_key, sent: None };
-        AtomicAnswer::decode(self.inner.drive(self.in_keyspace(pending), self.due()).await?)
+        Ok(AtomicAnswer::decode(self.inner.drive(self.in_keyspace(pending), self.due()).await?)?)
     }
 }
 
 /// A node of an earlier release takes the call for a malformed one. If an argument is invalid, the update says so too.
-fn may_be_unsupported(error: &Error) -> bool {
-    error.reason == Reason::InvalidArgument
-        || error.reason == Reason::FailedPrecondition && error.message.starts_with(UNSUPPORTED)
+fn may_be_unsupported(error: &node::Error) -> bool {
+    error.reason == Reason::InvalidArgument || error.is(Detail::AtomicsUnsupported)
 }
 
 /// A definite error would tell the caller that nothing was changed.
-fn result_lost(id: &WriteId, error: &Error) -> Error {
+fn result_lost(id: &WriteId, error: &node::Error) -> Error {
     let message =
         format!("the write ({id}) was applied, but fetching its result failed with {}; read the key", error.name());
     Error::unknown(Reason::TimeoutIndefinite, message)

@@ -113,10 +113,10 @@ impl Client {
                 Err(error) => error,
             };
             history.attempts += 1;
-            majority.observe(&error);
+            majority.observe(&error.clone().into());
             match decide(&self.inner.settings.retry, Class::Read, history, error, remaining(), rand::random()) {
                 Decision::Retry { after } => tokio::time::sleep(after).await,
-                Decision::Fail(error) => return Err(majority.explain(error)),
+                Decision::Fail(error) => return Err(majority.explain(error.into()).into()),
             }
         }
     }

@@ -7,11 +7,9 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping};
-use drover_kv::{
-    Change, Entry, Idempotency, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage, ScanRequest, Versioned,
-    WriteKind,
-};
-use drover_wire::GroupOp;
+use drover_kv::node::{ReadOp, ReadReply, ScanRequest, WriteKind};
+use drover_kv::{Change, Entry, Idempotency, KeyspaceStep, ScanLimits, ScanPage, Versioned};
+use drover_wire::node::GroupOp;
 
 use super::{Location, Target, merge, within_one_route};
 use crate::dispatch::CallError;
@@ -96,7 +94,7 @@ impl Reader<'_> {
         }
         let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
         match kind {
-            WriteKind::CompareAndSet { key, .. }
+            WriteKind::CompareAndSet { key, .. } | WriteKind::Atomic { key, .. }
                 if guards::on(Guard::WriteReadsBothSides)
                     && !self.has_version(&target.mapping.route_key(key)).await? =>
             {
@@ -121,7 +119,15 @@ impl Reader<'_> {
         let interval = within_one_route(self.routes, primary, keys, false);
         let interval = within_one_route(self.routes, fallback, &interval, false);
         let (reverse, keys_only, count_only) = (false, false, false);
-        let request = ScanRequest { interval, read_ts: switch_ts, reverse, keys_only, count_only, limits: BACKFILL };
+        let request = ScanRequest {
+            prefixes_only: false,
+            interval,
+            read_ts: switch_ts,
+            reverse,
+            keys_only,
+            count_only,
+            limits: BACKFILL,
+        };
         let page = self.scan(fallback, &request, ReadOp::Scan).await?;
         if !page.entries.is_empty() {
             let copy = |Entry { key, version }| {

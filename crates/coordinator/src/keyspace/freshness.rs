@@ -9,8 +9,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::{CatalogRefusal, CatalogRow, RouteMap};
 use drover_keys::{CatalogVersion, Interval, KeyspaceId};
-use drover_kv::{Error, Reason};
-use drover_wire::{CatalogPart, Request, catalog_refusal_to_error};
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::node::Request;
+use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use super::location::is_refused;
 use super::{Layout, Scope};
@@ -21,10 +23,10 @@ impl Coordinator {
     ///
     /// # Errors
     /// If the catalog cannot be read, or its routes do not arrive in time; definite.
-    pub async fn current_routes(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
-        let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+    pub async fn confirmed_routes(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+        let version = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) => meta.version,
-            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped)),
+            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped).into()),
         };
         if self.routes().current().version() < version {
             self.routes_after(CatalogVersion(version.0 - 1), deadline).await?;
@@ -35,10 +37,10 @@ impl Coordinator {
     /// Returns a route map that can serve `keyspace`. Asks the catalog only if the cached map cannot.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if there is no such keyspace, or as [`Coordinator::current_routes`].
-    pub async fn routes_with(&self, keyspace: KeyspaceId, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+    /// [`Reason::FailedPrecondition`] if there is no such keyspace, or as [`Coordinator::confirmed_routes`].
+    pub async fn routes_for(&self, keyspace: KeyspaceId, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
         if Layout::new(&self.routes().current(), keyspace).is_err() {
-            Box::pin(self.current_routes(deadline)).await?;
+            Box::pin(self.confirmed_routes(deadline)).await?;
         }
         loop {
             let routes = self.routes().current();
@@ -47,7 +49,7 @@ impl Coordinator {
                 Some(error) if error.reason == Reason::RouteFenced => {
                     self.routes_after(routes.version(), deadline).await?
                 }
-                Some(error) => return Err(error),
+                Some(error) => return Err(error.into()),
             }
         }
     }
@@ -67,7 +69,7 @@ impl Coordinator {
             return Ok(routes);
         }
         *is_confirmed = true;
-        Box::pin(self.current_routes(deadline)).await
+        Box::pin(self.confirmed_routes(deadline)).await
     }
 
     async fn routes_after(&self, version: CatalogVersion, deadline: Instant) -> Result<(), Error> {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_keys::{KeyMapping, KeyspaceId, escape};
-use drover_kv::named_key::take_key;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Detail, Error};
 
 use super::layout::marker_of;
 use crate::txn::PreparedTxn;
@@ -23,10 +23,11 @@ pub(crate) fn to_user_keys<'k>(mapping: &KeyMapping, keys: impl Iterator<Item = 
 
 /// Rewrites the key in an error of a request in `id`.
 pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error) -> Error {
-    let Some((marker, at)) = marker_of(routes).zip(take_key(&mut error).map(|key| key.start)) else { return error };
+    let (Some(marker), Some(Detail::Key(key))) = (marker_of(routes), error.detail()) else { return error };
+    let at = key.start;
     let mut replace = |stored: &[u8], user: &[u8]| {
         let stored = escape(stored);
-        let is_found = error.message[at..].starts_with(&stored);
+        let is_found = error.message.get(at..).is_some_and(|rest| rest.starts_with(&stored));
         if is_found {
             error.message.replace_range(at..at + stored.len(), &escape(user));
         }
@@ -42,7 +43,7 @@ pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error
         }
         _ => replace(&marker.prefix_of(id), &[]) || replace(prefix_of(id), &[]),
     };
-    error
+    error.with_detail(None)
 }
 
 impl PreparedTxn {

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use drover_keys::{Interval, KeyMapping};
-use drover_kv::{Error, Limits, Mutation, ReadSet, Reason, Reservation};
-use drover_wire::CommitRequest;
+use drover_kv::node::{Error, Mutation};
+use drover_kv::{Limits, ReadSet, Reason, Reservation};
+use drover_wire::node::CommitRequest;
 
 use super::{Layout, Location, Span};
 
@@ -49,7 +50,9 @@ impl<'r> StoredCommit<'r> {
             let mut keys = request.mutations.iter().map(|mutation| &mutation.key).chain(&request.reads.keys);
             keys.any(|key| freed.contains(key)) || request.reads.intervals.iter().any(|read| read.overlaps(freed))
         };
-        layout.check_freed(request.start_ts, touches).map_err(|error| Error { reason: Reason::TxnTooOld, ..error })?;
+        layout
+            .check_freed(request.start_ts, touches)
+            .map_err(|error| Error::from(error).with_reason(Reason::TxnTooOld))?;
         if is_unchanged(layout, request) {
             return Ok(Self { request: Cow::Borrowed(request), is_pinned: false });
         }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_keys::{End, Interval, KeyMapping};
-use drover_kv::{Error, Idempotency, Outcome, Reason, TxnRollback, TxnWrite, WriteKind};
+use drover_kv::node::{Error, Outcome, TxnRollback, TxnWrite, WriteKind};
+use drover_kv::{Idempotency, Reason};
 
 use super::{Layout, Location, within_one_route};
 
@@ -32,7 +33,10 @@ impl Target {
             target.earlier.extend(location.pinned_write(idempotency));
         }
         match kind {
-            WriteKind::Put { .. } | WriteKind::Delete { .. } | WriteKind::CompareAndSet { .. } => location.check()?,
+            WriteKind::Put { .. }
+            | WriteKind::Delete { .. }
+            | WriteKind::CompareAndSet { .. }
+            | WriteKind::Atomic { .. } => location.check()?,
             WriteKind::DeleteRange { interval, .. } => {
                 location.check()?;
                 let empty = || Error::definite(Reason::RangeReversed, "the range is empty; nothing was changed");
@@ -44,7 +48,7 @@ impl Target {
                 if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step {
                     // Its outcome may be recorded in a keyspace that was dropped.
                     let kept = layout.check_freed(start_ts, |freed| freed.contains(&target.key));
-                    kept.map_err(|error| Error { reason: Reason::TxnTooOld, ..error })?;
+                    kept.map_err(|error| Error::from(error).with_reason(Reason::TxnTooOld))?;
                 }
                 if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step
                     && let Some(former) = location.pinned_txn(start_ts)
@@ -68,6 +72,7 @@ impl Target {
             WriteKind::Put { key, .. }
             | WriteKind::Delete { key }
             | WriteKind::CompareAndSet { key, .. }
+            | WriteKind::Atomic { key, .. }
             | WriteKind::Settle { key } => key.clone_from(route_key),
             // The resume key is part of the recorded outcome, so a retry under a different map reports exactly the part
             // that was deleted.

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_keys::GroupId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use parking_lot::Mutex;
 
 /// The node's whole backlog may be this many times that of one set of groups.

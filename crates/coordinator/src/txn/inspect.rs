@@ -8,10 +8,11 @@ use bytes::Bytes;
 use drover_fsm::{RecordPosition, RemoteLocks};
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
-use drover_kv::{Attempt, Error, LockInfo, ReadOp, ReadReply, Reason, TxnId, TxnStatus};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{Attempt, LockInfo, Reason, TxnId, TxnStatus};
 use drover_raftgroup::Group;
 use drover_seams::blocking;
-use drover_wire::{GroupOp, GroupReply};
+use drover_wire::node::{GroupOp, GroupReply};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rand::seq::SliceRandom;
 
@@ -47,7 +48,7 @@ pub struct Prepared {
 /// Identifies one attempt of a transaction.
 type TxnName = (TxnId, Attempt);
 
-/// The position at which the next round of [`Coordinator::sweep_locks`] resumes.
+/// The position at which the next round of [`Coordinator::run_lock_sweep`] resumes.
 #[derive(Debug, Default)]
 pub struct LockSweep {
     locks: Bytes,
@@ -104,7 +105,7 @@ impl Coordinator {
         Prepared { transactions: found.into_values().collect(), rest, away: unreachable }
     }
 
-    /// Like [`Coordinator::resolve_held`], for `lock` and nearby locks of the same attempt.
+    /// Like [`Coordinator::resolve_locks`], for `lock` and nearby locks of the same attempt.
     pub(crate) async fn resolve_around(&self, lock: &LockInfo, deadline: Instant) -> Result<Resolution, Error> {
         let mut keys = vec![lock.key.clone()];
         let route_start = self.routes().current().route_of(&lock.key).interval.start().clone();
@@ -118,7 +119,7 @@ impl Coordinator {
                 break;
             }
         }
-        self.resolve_held(Held { lock: lock.clone(), keys }, false, deadline).await
+        self.resolve_locks(Held { lock: lock.clone(), keys }, false, deadline).await
     }
 
     /// Reads locks from `start` to the end of its route. Also returns the key at which to continue.
@@ -136,7 +137,7 @@ impl Coordinator {
             let interval = Interval::new(start.clone(), route.interval.end().clone())
                 .map_err(|error| Error::definite(Reason::Internal, error.to_string()))?;
             let op = GroupOp::Read { op: ReadOp::Locks { interval, limit }, observed_version: Some(version) };
-            match self.dispatcher().call_routed(route.group, op, Repeat::Read, &mut attempts, deadline).await {
+            match self.dispatcher().send_routed(route.group, op, Repeat::Read, &mut attempts, deadline).await {
                 Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
                     let next = match route.interval.end() {
                         End::Key(end) => Some(end.clone()),
@@ -158,14 +159,14 @@ impl Coordinator {
     ///
     /// # Errors
     /// A required group did not respond in time. Locks that were already resolved stay resolved.
-    pub async fn resolve_range(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
+    pub async fn resolve_locks_in(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
         let (mut from, mut left) = (Some(interval.start().clone()), 0);
         while let Some(start) = from {
             let (locks, next) = self.locks(start, LOCKS_PER_READ, deadline).await?;
             let within = Held::by_attempt(locks.into_iter().filter(|lock| interval.contains(&lock.key)));
             let resolved = stream::iter(within).map(|held| async move {
                 let locks = held.keys.len();
-                let resolution = self.resolve_held(held, false, deadline).await?;
+                let resolution = self.resolve_locks(held, false, deadline).await?;
                 Ok::<_, Error>(if let Resolution::Pending(_) = resolution { locks } else { 0 })
             });
             left +=
@@ -181,7 +182,7 @@ impl Coordinator {
     /// [`Reason::FailedPrecondition`] if the transaction holds no lock or has not expired, or the same errors as a
     /// write.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    pub async fn resolve_txn(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
+    pub async fn resolve_by_id(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
         let (mut from, mut last) = (Some(Bytes::new()), None);
         // An unavailable group must not prevent resolving the locks in other groups.
         let mut unreachable: BTreeMap<GroupId, Error> = BTreeMap::new();
@@ -199,7 +200,7 @@ impl Coordinator {
             });
             for held in Held::by_attempt(locks.into_iter().filter(|lock| lock.txn.id == id)) {
                 let lock = held.lock.clone();
-                match self.resolve_held(held, force, deadline).await {
+                match self.resolve_locks(held, force, deadline).await {
                     Ok(Resolution::Resolved(_)) => last = Some(lock),
                     Ok(Resolution::Pending(until)) => {
                         let message = format!(
@@ -238,19 +239,19 @@ impl Coordinator {
     /// # Errors
     /// The oracle's error, or the last resolution error. The next round handles the remaining locks.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    pub async fn sweep_locks(
+    pub async fn run_lock_sweep(
         self: &Arc<Self>,
         group: &Group,
         sweep: &mut LockSweep,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let now = self.fresh_timestamp(deadline).await?;
+        let now = self.next_timestamp(deadline).await?;
         let mut ended = Ok(());
         loop {
             let mut expired = Held::by_attempt(self.expired_locks(group, &mut sweep.locks, now));
             expired.shuffle(&mut rand::rng());
             let mut resolved = stream::iter(expired)
-                .map(|held| self.resolve_held(held, false, deadline.min(Instant::now() + STEP_TIMEOUT)))
+                .map(|held| self.resolve_locks(held, false, deadline.min(Instant::now() + STEP_TIMEOUT)))
                 .buffer_unordered(RESOLVE_CONCURRENCY);
             while let Some(resolved) = resolved.next().await {
                 if let Err(error) = resolved {
@@ -276,7 +277,7 @@ impl Coordinator {
                     RemoteLocks::Spans(_) => deadline,
                     RemoteLocks::Keys(_) => deadline.min(Instant::now() + STEP_TIMEOUT),
                 };
-                self.finish_txn(&committed, until).await
+                self.finish_committed(&committed, until).await
             })
             .buffer_unordered(RESOLVE_CONCURRENCY);
         while let Some(finished) = finished.next().await {

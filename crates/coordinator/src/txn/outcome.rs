@@ -5,10 +5,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{
-    Attempt, Error, Outcome, ReadOp, ReadReply, Reason, RollbackCause, TxnHeartbeat, TxnId, TxnRef, TxnRollback,
-    TxnStatus, TxnWrite,
-};
+use drover_kv::node::{Error, Outcome, ReadOp, ReadReply, TxnRollback, TxnWrite};
+use drover_kv::{Attempt, Reason, RollbackCause, TxnHeartbeat, TxnId, TxnRef, TxnStatus};
 
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
@@ -20,22 +18,14 @@ impl Coordinator {
     ///
     /// # Errors
     /// All errors are definite.
-    pub async fn txn_status(&self, id: TxnId, primary: &Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
-        self.txn_status_in(KeyspaceId::DEFAULT, id, primary, deadline).await
-    }
-
-    /// Like [`Coordinator::txn_status`], in any keyspace.
-    ///
-    /// # Errors
-    /// Also if there is no such keyspace.
-    pub async fn txn_status_in(
+    pub async fn read_txn_status(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
         primary: &Bytes,
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
-        self.routes_with(keyspace, deadline).await?;
+        self.routes_for(keyspace, deadline).await?;
         Ok(self.find_txn(Scope::Keyspace(keyspace), id, primary, deadline).await?.0)
     }
 
@@ -53,21 +43,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same errors as a write. The call is safe to retry.
-    pub async fn abort(
-        &self,
-        id: TxnId,
-        primary: Bytes,
-        start_ts: Timestamp,
-        deadline: Instant,
-    ) -> Result<TxnStatus, Error> {
-        self.abort_in(KeyspaceId::DEFAULT, id, primary, start_ts, deadline).await
-    }
-
-    /// Like [`Coordinator::abort`], in any keyspace.
-    ///
-    /// # Errors
-    /// Also if there is no such keyspace.
-    pub async fn abort_in(
+    pub async fn abort_txn(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
@@ -76,7 +52,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
         self.limits().check_key(&primary)?;
-        self.routes_with(keyspace, deadline).await?;
+        self.routes_for(keyspace, deadline).await?;
         self.admit(Some(start_ts), deadline).await?;
         let txn = TxnRef { id, attempt: Attempt::MAX };
         let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
@@ -87,7 +63,7 @@ impl Coordinator {
         }
         match self.roll_back(keyspace, rollback, deadline).await? {
             Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
-            Outcome::TxnCommitted { .. } => self.txn_status_in(keyspace, id, &primary, deadline).await,
+            Outcome::TxnCommitted { .. } => self.read_txn_status(keyspace, id, &primary, deadline).await,
             other => Err(unexpected_response(&other)),
         }
     }
@@ -96,15 +72,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same errors as a write. The call is safe to retry.
-    pub async fn keep_alive(&self, id: TxnId, primary: Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
-        self.keep_alive_in(KeyspaceId::DEFAULT, id, primary, deadline).await
-    }
-
-    /// Like [`Coordinator::keep_alive`], in any keyspace.
-    ///
-    /// # Errors
-    /// Also if there is no such keyspace.
-    pub async fn keep_alive_in(
+    pub async fn extend_txn(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
@@ -112,7 +80,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
         self.limits().check_key(&primary)?;
-        self.routes_with(keyspace, deadline).await?;
+        self.routes_for(keyspace, deadline).await?;
         let (status, primary) = self.find_txn(Scope::Keyspace(keyspace), id, &primary, deadline).await?;
         let TxnStatus::Prepared { attempt, start_ts, .. } = status else { return Ok(status) };
         let txn = TxnRef { id, attempt };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_keys::{CatalogVersion, GroupId, RouteId};
-use drover_kv::{Mutation, ReadSet};
+use drover_kv::ReadSet;
+use drover_kv::node::Mutation;
 
 /// One group's part of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,9 +5,11 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogRow, RouteMap, Version};
 use drover_keys::{CatalogVersion, GroupId, Interval, KeyspaceId};
-use drover_kv::{Error, ReadSet, Reason, Reservation};
+use drover_kv::node::Error;
+use drover_kv::{ReadSet, Reason, Reservation};
+use drover_wire::node::decode_group_response;
 use drover_wire::proto::v1;
-use drover_wire::{CatalogPart, decode_group_response, encode_reservation};
+use drover_wire::{CatalogPart, encode_reservation};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
@@ -24,15 +26,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// If a bound is too long; definite.
-    pub fn reserve(&self, reservation: Reservation, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
-        self.reserve_in(KeyspaceId::DEFAULT, reservation, deadline)
-    }
-
-    /// Like [`Coordinator::reserve`], in any keyspace.
-    ///
-    /// # Errors
-    /// Also if there is no such keyspace.
-    pub fn reserve_in(
+    pub fn reserve_ranges(
         &self,
         keyspace: KeyspaceId,
         reservation: Reservation,
@@ -40,7 +34,7 @@ impl Coordinator {
     ) -> BoxFuture<'_, Result<bool, Error>> {
         async move {
             reservation.intervals().iter().try_for_each(|interval| self.limits().check_interval(interval))?;
-            let routes = self.routes_with(keyspace, deadline).await?;
+            let routes = self.routes_for(keyspace, deadline).await?;
             let (reservation, is_whole) = Layout::new(&routes, keyspace)?.reservation(&reservation);
             let reserved = self.reserve_all(&routes, &reservation, deadline).await;
             if let Err(error) = &reserved {
@@ -77,7 +71,7 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let dispatcher = self.dispatcher();
         if let Some(local) = dispatcher.directory().running(group).filter(|local| local.is_leader()) {
-            return local.reserve(reservation, Some(version), deadline).await;
+            return local.serve_reservation(reservation, Some(version), deadline).await;
         }
         self.check_peers_reserve(deadline).await?;
         let request = v1::GroupRequest {
@@ -92,7 +86,9 @@ impl Coordinator {
         members.retain(|node| peers.is_connected(*node));
         members.sort_by_key(|node| Some(*node) != leader);
         for node in members {
-            match decode_group_response(peers.group_call(node, request.clone(), deadline.into()).await?) {
+            match decode_group_response(
+                peers.group_call(node, request.clone(), deadline.into()).await.map_err(drover_kv::Error::from)?,
+            ) {
                 Err(error)
                     if matches!(error.reason, Reason::NotLeader | Reason::Unavailable | Reason::ReplicaStopped) => {}
                 response => return response.map(|_| ()),
@@ -105,7 +101,7 @@ impl Coordinator {
         if self.peers_reserve.load(Ordering::Relaxed) {
             return Ok(());
         }
-        match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
             Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(RESERVATIONS_SINCE) => {
                 self.peers_reserve.store(true, Ordering::Relaxed);
                 Ok(())

@@ -6,9 +6,8 @@ use drover_fsm::{RemoteLocks, TxnCrash};
 use drover_guards::{self as guards, Guard, InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{
-    Error, LockInfo, Outcome, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,
-};
+use drover_kv::node::{Error, Outcome, TxnResolve, TxnRollback, TxnWrite};
+use drover_kv::{LockInfo, Reason, RollbackCause, TxnFinish, TxnStatus, Verdict};
 use drover_raftgroup::reached;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -59,7 +58,12 @@ impl Coordinator {
     ///
     /// # Errors
     /// A required group did not respond in time. The call is safe to retry.
-    pub fn resolve_held(&self, held: Held, force: bool, deadline: Instant) -> BoxFuture<'_, Result<Resolution, Error>> {
+    pub fn resolve_locks(
+        &self,
+        held: Held,
+        force: bool,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Resolution, Error>> {
         async move {
             let Held { lock, keys } = &held;
             loop {
@@ -67,7 +71,7 @@ impl Coordinator {
                     LockStep::Resolve(verdict) => verdict,
                     LockStep::RollBackAfter(at) => {
                         // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
-                        let cause = match self.fresh_timestamp(deadline).await? >= at {
+                        let cause = match self.next_timestamp(deadline).await? >= at {
                             true => RollbackCause::Expired { seen: lock.expire_at },
                             false if force => RollbackCause::Asked,
                             false => return Ok(Resolution::Pending(at)),
@@ -106,7 +110,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// A required group did not respond in time. The lock sweep retries later.
-    pub async fn finish_txn(&self, committed: &drover_fsm::UnfinishedTxn, deadline: Instant) -> Result<(), Error> {
+    pub async fn finish_committed(
+        &self,
+        committed: &drover_fsm::UnfinishedTxn,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
         if committed.txn.attempt.number > 1 && is_injected(InjectedBug::EarlierAttempt) {
             let mut earlier = committed.txn;
@@ -164,9 +172,9 @@ impl Coordinator {
     }
 
     async fn txn_step_in(&self, scope: Scope, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
-        let crash = TxnCrash::of(&step);
+        let crash = TxnCrash::of_step(&step);
         reached(crash.point(Moment::Unsent)).await;
-        let kind = drover_kv::WriteKind::Txn(Box::new(step));
+        let kind = drover_kv::node::WriteKind::Txn(Box::new(step));
         let outcome = self.routed_write(None, scope, kind, None, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(outcome)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_fsm::RemoteLocks;
 use drover_keys::Interval;
-use drover_kv::{Error, Mutation, TxnResolve};
+use drover_kv::node::{Error, Mutation, TxnResolve};
 use futures::stream::{self, StreamExt};
 
 use super::inspect::{LOCKS_PER_READ, RESOLVE_CONCURRENCY};

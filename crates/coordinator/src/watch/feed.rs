@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::{Position, Topic};
-use drover_kv::{Error, Reason};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::{Position, SpanPage, SpanRead, Topic};
-use drover_kv::{Error, Reason};
 use drover_raftgroup::WATCH_LEASE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -110,19 +111,19 @@ impl Hub {
         Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads, cut_off })
     }
 
-    /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::check_history`].
+    /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::require_history`].
     ///
     /// # Errors
     /// If `after` has not been issued, or the range cannot be read in this keyspace; definite.
-    pub fn watch(
+    pub fn open_watch(
         self: &Arc<Self>,
         spec: WatchSpec,
         after: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
-            let routes = self.coordinator.routes_with(spec.keyspace, deadline).await?;
-            let mut now = self.coordinator.fresh_timestamp(deadline).await?;
+            let routes = self.coordinator.routes_for(spec.keyspace, deadline).await?;
+            let mut now = self.coordinator.next_timestamp(deadline).await?;
             self.coordinator.admit(after, deadline).await?;
             checked_routes(&self.coordinator, routes, &spec, after.unwrap_or(now), deadline).await?;
             let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
@@ -131,7 +132,7 @@ impl Hub {
                 // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
                 let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
                 tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribed).await.ok().transpose()?;
-                now = self.coordinator.fresh_timestamp(deadline).await?;
+                now = self.coordinator.next_timestamp(deadline).await?;
             }
             Ok(Watcher::new(Arc::clone(self), feed, after.unwrap_or(now), now))
         }
@@ -140,7 +141,7 @@ impl Hub {
 
     /// Waits until the node's watches have been unable to get a timestamp for several seconds. Their clients should
     /// receive the error, because another node may be able to serve them.
-    pub async fn cut_off(&self) -> Error {
+    pub async fn until_cut_off(&self) -> Error {
         self.cut_off.notified().await;
         let message = format!(
             "this node has not reached a leader of group 1 for {CUT_OFF_AFTER:?}; no event was skipped; resume after \
@@ -184,7 +185,7 @@ impl Hub {
                 continue;
             }
             let deadline = shared_deadline.take().unwrap_or_else(|| Instant::now() + CUT_OFF_AFTER);
-            if let Ok(now) = self.coordinator.fresh_timestamp(deadline).await {
+            if let Ok(now) = self.coordinator.next_timestamp(deadline).await {
                 due.iter().for_each(|feed| feed.raise(now));
                 continue;
             }

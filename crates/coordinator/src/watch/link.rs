@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_keys::{GroupId, NodeId};
+use drover_kv::node::{Error, ReadOp, ReadReply};
 use drover_kv::watch::{SpanPage, SpanRead, WatchOp, WatchReply};
-use drover_kv::{Error, ReadOp, ReadReply};
 use drover_raftgroup::{WATCH_LEASE, WATCH_POLL_WAIT};
-use drover_wire::{GroupOp, GroupReply};
+use drover_wire::node::{GroupOp, GroupReply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
@@ -97,7 +97,9 @@ impl Calls {
         // The short attempts of `Repeat::Read` might never suffice for a large event. The round retries anyway.
         let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
         let pages = match self.call(WatchOp::Read { node: self.node, spans }, repeat, READ_TIMEOUT).await {
-            Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Pages(pages)))) if pages.len() == replies.len() => pages,
+            Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Pages(pages)))) if pages.len() == replies.len() => {
+                pages.into_iter().map(|page| page.map_err(Error::from)).collect()
+            }
             Ok(other) => vec![Err(unexpected_response(&other)); replies.len()],
             Err(error) => vec![Err(error.for_read()); replies.len()],
         };
@@ -136,6 +138,6 @@ impl Calls {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a call")]
     async fn call(&self, op: WatchOp, repeat: Repeat, timeout: Duration) -> Result<GroupReply, Error> {
         let op = GroupOp::Read { op: ReadOp::Watch(op), observed_version: None };
-        self.hub.coordinator.dispatcher().call(self.group, op, repeat, Instant::now() + timeout).await
+        self.hub.coordinator.dispatcher().send(self.group, op, repeat, Instant::now() + timeout).await
     }
 }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, KeyMapping};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::{Position, SpanPage};
-use drover_kv::{Error, Reason};
 
 use crate::keyspace::Window;
 

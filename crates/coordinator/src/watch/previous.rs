@@ -4,17 +4,20 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::RouteMap;
 use drover_keys::{KeyspaceId, Marker};
+use drover_kv::Versioned;
+use drover_kv::node::Error;
 use drover_kv::watch::{Event, Position, SpanPage};
-use drover_kv::{Error, Versioned};
-use drover_wire::{ReadOptions, Request};
+use drover_wire::ReadOptions;
+use drover_wire::node::Request;
 use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::hub::Hub;
 use super::link::READ_TIMEOUT;
-use crate::Answer;
 use crate::coordinator::unexpected_response;
 use crate::keyspace::Layout;
+use crate::keyspace::Sender;
+use crate::node::Answer;
 
 /// Lookups that a node runs at once. Their size is unknown, so no reservation covers them.
 pub(super) const CONCURRENT_LOOKUPS: usize = 8;
@@ -89,7 +92,8 @@ async fn look_up(
     // The wait for other watches does not count, or enough of them would make every lookup time out.
     let deadline = Instant::now() + READ_TIMEOUT;
     let options = ReadOptions { read_ts: Some(position.resolved()), timeout_ms: None };
-    match hub.coordinator.handle(Request::Get { key: position.key, options }.in_keyspace(keyspace), deadline).await? {
+    let get = Request::Get { key: position.key, options }.in_keyspace(keyspace);
+    match hub.coordinator.execute(Sender::Native, get, None, deadline, &|_| Ok(())).await? {
         Answer::Get { version, .. } => {
             Ok((index, version.filter(|version| version.expire_at.is_none_or(|at| at > position.ts)), turn))
         }

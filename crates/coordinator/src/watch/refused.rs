@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
 use super::feed::WatchSpec;
 use crate::Coordinator;
@@ -27,7 +28,7 @@ pub(super) async fn checked_routes(
         return Ok(cached);
     }
     // Skipped keys reach no group that could refuse a stale map, and neither does a watch that ends here.
-    let routes = Box::pin(coordinator.current_routes(deadline)).await?;
+    let routes = Box::pin(coordinator.confirmed_routes(deadline)).await?;
     let layout = Layout::new(&routes, spec.keyspace)?;
     layout.check_interval(&spec.interval)?;
     if after < layout.legacy_since(&spec.interval) {

@@ -6,8 +6,9 @@ use std::time::Instant;
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::{Position, SpanPage, SpanRead};
-use drover_kv::{Error, Reason};
 use futures::future::try_join_all;
 
 use super::feed::Feed;

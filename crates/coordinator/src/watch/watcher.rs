@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_kv::watch::{Event, Position};
 use tokio::sync::watch;
 
@@ -11,7 +11,7 @@ use super::feed::{Feed, SharedRound, WatchSpec};
 use super::hub::Hub;
 use super::page::{Page, PageSize};
 
-/// Delivers every version of a range once, in order. It reads only when [`Watcher::advance`] is called.
+/// Delivers every version of a range once, in order. It reads only when [`Watcher::read_more`] is called.
 pub struct Watcher {
     hub: Arc<Hub>,
     feed: Arc<Feed>,
@@ -71,7 +71,7 @@ impl Watcher {
     ///
     /// # Errors
     /// If the watch cannot continue; definite.
-    pub async fn advance(&mut self) -> Result<(), Error> {
+    pub async fn read_more(&mut self) -> Result<(), Error> {
         let before = self.resolved();
         while self.resolved() == before {
             match &mut self.state {
@@ -134,7 +134,7 @@ impl Watcher {
         self.wanted.take_if(|wanted| *wanted < self.cursor.ts);
     }
 
-    /// Gives up all memory but the cursor. The next [`Watcher::advance`] reads the same events again.
+    /// Gives up all memory but the cursor. The next [`Watcher::read_more`] reads the same events again.
     pub fn release(&mut self) {
         if let Some((at, bytes)) = self.events().first().map(|event| (event.position.ts, event.bytes())) {
             self.want(at);

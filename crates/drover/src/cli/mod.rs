@@ -79,6 +79,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use drover_client::{Client, ClientBuilder, ClusterId, DEFAULT_KEYSPACE, Error, Reason};
+use drover_kv::node::Detail;
 pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
@@ -164,7 +165,7 @@ impl Global {
 fn endpoint_error(error: Error) -> anyhow::Error {
     match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
-        Reason::Unavailable if error.message.starts_with("no endpoint responded") => {
+        Reason::Unavailable if drover_kv::node::Error::from(error.clone()).is(Detail::NoEndpointResponded) => {
             Error { message: error.message + ENDPOINTS_ADVICE, ..error }.into()
         }
         _ => error.into(),

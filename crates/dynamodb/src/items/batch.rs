@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drover_adapter::{Command, Txn};
+use drover_adapter::node::{Command, Txn};
 use drover_aws::{Call, Error, Params, Reply, Result};
 use drover_dynamotypes::item_from_json;
 use drover_kv::Reason;
@@ -109,7 +109,7 @@ async fn write_in_chunks(
         let (leases, rows): (Vec<_>, _) = chunk.iter().map(|change| (change.table.clone(), change.row.clone())).unzip();
         match db.run(call, &leases, Vec::new(), rows, Chunk { changes: chunk.to_vec(), meter: meter.clone() }).await {
             Ok(done) => (written, meter) = (written + chunk.len(), done.output),
-            Err(error) => match error.cluster() {
+            Err(error) => match error.cause() {
                 Some(cause) if cause.is_unknown() => return Err(error),
                 Some(cause) if cause.reason == Reason::BatchTooLarge && chunk.len() > 1 => chunk_len = chunk.len() / 2,
                 // An error would tell the client that nothing was written. Return the rest as `UnprocessedItems`
@@ -128,7 +128,7 @@ struct Chunk {
 }
 
 impl Command<Meter> for Chunk {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Meter>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Meter>> {
         Box::pin(async move {
             let mut meter = self.meter.clone();
             for change in &self.changes {

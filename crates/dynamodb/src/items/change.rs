@@ -1,7 +1,8 @@
 //! A conditional change of one item, which single writes, batches and transactions share.
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::Txn;
 use drover_aws::{Call, Error, Params, Result};
 use drover_dynamotypes::{Item, Update, item_size};
 
@@ -127,7 +128,7 @@ impl Change {
         txn: &mut Txn,
         meter: &mut Meter,
         rate: f64,
-    ) -> drover_adapter::Result<Result<Applied, Failure>> {
+    ) -> drover_adapter::node::Result<Result<Applied, Failure>> {
         let savepoint = txn.savepoint();
         let row = txn.get(&self.row).await?;
         let outcome = self.action.parts.with(|parts| self.apply_to(parts, row.as_ref(), txn, meter, rate));
@@ -149,7 +150,7 @@ impl Change {
         txn: &mut Txn,
         meter: &mut Meter,
         rate: f64,
-    ) -> drover_adapter::Result<Result<Applied, Failure>> {
+    ) -> drover_adapter::node::Result<Result<Applied, Failure>> {
         let stored = row.map(item_of).transpose()?;
         let (old, action) = (stored.as_ref(), &self.action);
         if parts.condition.as_ref().is_some_and(|condition| !condition.matches(old.unwrap_or(&Item::new()))) {

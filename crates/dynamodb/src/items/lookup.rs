@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Done, Row, Txn};
+use drover_adapter::node::{Command, Txn};
+use drover_adapter::{Done, Row};
 use drover_aws::{Call, Params, Result};
 use drover_dynamotypes::{Projection, item_size};
 use futures::future::BoxFuture;
@@ -33,7 +34,7 @@ impl Lookup {
     }
 
     /// Returns the projected item as JSON, and the size of the whole item.
-    pub fn render(&self, row: Option<Row>) -> drover_adapter::Result<(Option<Text>, usize)> {
+    pub fn render(&self, row: Option<Row>) -> drover_adapter::node::Result<(Option<Text>, usize)> {
         let Some(item) = row.as_ref().map(item_of).transpose()? else { return Ok((None, 0)) };
         Ok((Some(projected(&item, self.projection.as_deref())), item_size(&item)))
     }
@@ -58,7 +59,7 @@ impl Lookups {
 }
 
 impl Command<Found> for Lookups {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Found>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Found>> {
         Box::pin(async move {
             let (mut items, mut meter, mut item_bytes, mut json_bytes) = (Vec::new(), self.meter.clone(), 0, 0);
             for lookup in &self.lookups {

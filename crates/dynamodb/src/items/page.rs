@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Result, Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::{Command, Result, Txn};
 use drover_aws::Reply;
 use drover_dynamotypes::{Condition, Item, item_size};
 use drover_keys::Interval;

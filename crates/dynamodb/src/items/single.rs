@@ -1,6 +1,6 @@
 //! The operations on one item.
 
-use drover_adapter::{Command, Txn};
+use drover_adapter::node::{Command, Txn};
 use drover_aws::{Call, Error, Params, Reply, Result};
 use futures::future::BoxFuture;
 
@@ -66,7 +66,7 @@ pub(super) struct SingleWrite {
 }
 
 impl Command<Result<Reply>> for SingleWrite {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Reply>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Result<Reply>>> {
         Box::pin(async move {
             let mut meter = self.meter.clone();
             Ok(self.change.apply(txn, &mut meter, 1.0).await?.map_err(Error::from).map(|applied| {

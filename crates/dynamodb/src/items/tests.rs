@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use drover_adapter::{Command, Txn};
+use drover_adapter::node::{Command, Txn};
 use drover_aws::{Dialect, Params, Reply, Result};
 use drover_dynamotypes::item_from_json;
 use drover_hlc::{PhysicalMs, Timestamp};

@@ -4,7 +4,7 @@
 //! is a format byte and the SHA-256 of `TransactItems`, as compact JSON with sorted members.
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use ring::digest::{Context, SHA256};
 use serde_json::Value as Json;
 
@@ -43,7 +43,7 @@ impl Token {
     }
 
     /// Records the token if it is unused.
-    pub async fn claim(&self, txn: &mut Txn) -> drover_adapter::Result<TokenUse> {
+    pub async fn claim(&self, txn: &mut Txn) -> drover_adapter::node::Result<TokenUse> {
         match txn.get(&self.row).await? {
             None => txn.put_for(self.row.clone(), self.value.clone(), LIFETIME_MS).map(|()| TokenUse::Unused),
             Some(row) if row.value == self.value => Ok(TokenUse::SameRequest),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_adapter::{Command, Txn};
+use drover_adapter::node::{Command, Txn};
 use drover_aws::{Call, Error, Params, Reply, Result};
 use drover_dynamotypes::item_size;
 use futures::future::BoxFuture;
@@ -113,7 +113,7 @@ impl Transaction {
     }
 
     /// Evaluates every action, even after a failure, because each gets its own cancellation reason.
-    async fn apply(&self, txn: &mut Txn) -> drover_adapter::Result<Result<Reply>> {
+    async fn apply(&self, txn: &mut Txn) -> drover_adapter::node::Result<Result<Reply>> {
         let (mut meter, mut failures, mut bytes) = (self.meter.clone(), Vec::new(), 0);
         for change in &self.changes {
             let outcome = change.apply(txn, &mut meter, TRANSACTION_RATE).await?;
@@ -140,7 +140,7 @@ impl Transaction {
 }
 
 impl Command<Result<Reply>> for Transaction {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Reply>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Result<Reply>>> {
         Box::pin(async move {
             let savepoint = txn.savepoint();
             let earlier = match &self.token {

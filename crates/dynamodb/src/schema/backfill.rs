@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_adapter::{Command, Job, Result, Txn};
+use drover_adapter::node::{Command, Job, Result, Txn};
 use drover_keys::Interval;
 use futures::future::BoxFuture;
 

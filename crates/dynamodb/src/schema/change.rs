@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Command, Job, Purpose, Txn};
+use drover_adapter::Purpose;
+use drover_adapter::node::{Command, Job, Txn};
 use drover_aws::{Error, Result};
 use drover_front::Session;
 use drover_hlc::Timestamp;
@@ -46,7 +47,7 @@ impl Change {
                     Attempt::Applied(table, effect) => return Ok((*table, effect)),
                     Attempt::Refused(error) => return Err(error),
                     Attempt::Suspended(id) if self.waited.is_some_and(|(waited, _)| waited == id) => {}
-                    Attempt::Suspended(id) => self.waited = Some((id, session.timestamp(None).await?)),
+                    Attempt::Suspended(id) => self.waited = Some((id, session.next_timestamp(None).await?)),
                 }
                 tokio::time::sleep(WAIT).await;
             }
@@ -54,7 +55,7 @@ impl Change {
         })
     }
 
-    async fn attempt(&self, txn: &mut Txn) -> drover_adapter::Result<Attempt> {
+    async fn attempt(&self, txn: &mut Txn) -> drover_adapter::node::Result<Attempt> {
         // Allow this write on a nearly full disk: a definition is small, and deleting a table or an index frees space.
         txn.admit_as(Purpose::Finishes);
         let Some(current) = read_table(txn, &self.name).await? else {
@@ -88,12 +89,12 @@ impl Change {
 }
 
 impl Command<Attempt> for Change {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Attempt>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Attempt>> {
         Box::pin(self.attempt(txn))
     }
 }
 
-async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::Result<Attempt> {
+async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::node::Result<Attempt> {
     let id = table.suspension.unwrap_or_else(rand::random);
     if table.suspension.replace(id).is_none() {
         store(txn, &table).await?;
@@ -102,7 +103,7 @@ async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::Result<Atte
 }
 
 /// Writes a definition, and creates or deletes its task row according to whether work remains.
-async fn store(txn: &mut Txn, table: &Table) -> drover_adapter::Result<()> {
+async fn store(txn: &mut Txn, table: &Table) -> drover_adapter::node::Result<()> {
     txn.put(rows::definition_key(&table.name), table.encode(), None)?;
     match (table.suspension.is_some() || table.needs_backfill(), Task::read(txn, &table.name).await?) {
         (true, None) => Task::write(txn, &table.name, &[]).map(drop),

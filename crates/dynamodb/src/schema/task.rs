@@ -3,7 +3,7 @@
 //! Each write has a new stamp. A node thus notices when another one stops working on the task, or takes it over.
 
 use bytes::Bytes;
-use drover_adapter::{Result, Txn};
+use drover_adapter::node::{Result, Txn};
 
 use crate::{errors, rows};
 

@@ -1,7 +1,8 @@
 //! Schema changes and writes, step by step on one transaction without a node.
 
 use bytes::Bytes;
-use drover_adapter::{Command, Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::{Command, Txn};
 use drover_dynamotypes::{Item, Value};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::Interval;
@@ -21,7 +22,7 @@ use crate::write::item_of;
 
 const START_S: u64 = 1_800_000_000;
 
-fn ready<T>(future: impl Future<Output = drover_adapter::Result<T>>) -> T {
+fn ready<T>(future: impl Future<Output = drover_adapter::node::Result<T>>) -> T {
     future.now_or_never().unwrap().unwrap()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::Job;
+use drover_adapter::node::Job;
 use drover_aws::Result;
 use drover_keys::Interval;
 use drover_kv::Reason;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_adapter::Job;
+use drover_adapter::node::Job;
 use drover_aws::{Call, Echo, Error, Params, Reply, Result};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! `ListTables`. It reads each table's first row, which is its definition, and seeks past the table's other rows.
 
-use drover_adapter::{Job, Txn};
+use drover_adapter::node::{Job, Txn};
 use drover_aws::{Call, Reply, Result};
 use drover_keys::{End, Interval, memcomparable};
 use serde_json::json;
@@ -20,7 +20,7 @@ pub(crate) async fn list_tables(db: &Database, call: &Call) -> Result<Reply> {
     };
     let start = call.params().string("ExclusiveStartTableName")?;
     let start = start.map_or(Ok(""), |name| check_name(name, "exclusiveStartTableName"))?;
-    let (rights, keyspace) = (call.session.caller().listing_permissions().await?, db.store.attachment().id());
+    let (rights, keyspace) = (call.session.caller().refreshed_permissions().await?, db.store.attachment().id());
     let range = after(&rows::definition_key(start));
     let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| {
         let (rights, mut rest, mut names) = (rights.clone(), range.clone(), Vec::new());
@@ -43,7 +43,10 @@ pub(crate) async fn list_tables(db: &Database, call: &Call) -> Result<Reply> {
 }
 
 /// The name of the table whose definition is the first row of `range`, if any, and where to look next.
-async fn first_table(txn: &mut Txn, range: Interval) -> drover_adapter::Result<(Option<String>, Option<Interval>)> {
+async fn first_table(
+    txn: &mut Txn,
+    range: Interval,
+) -> drover_adapter::node::Result<(Option<String>, Option<Interval>)> {
     let savepoint = txn.savepoint();
     let (page, rest) = txn.page(range, false, 1).await?;
     txn.release(savepoint);

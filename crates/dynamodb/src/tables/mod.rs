@@ -44,7 +44,7 @@ async fn writable<'a>(db: &Database, call: &'a Call, parameter: &str) -> Result<
 /// The current definition of the table in `parameter`, which the caller may see.
 async fn visible(db: &Database, call: &Call, parameter: &str) -> Result<Lease> {
     let name = names::table_name(call.params().required_string(parameter)?)?;
-    let rights = call.session.caller().permissions();
+    let rights = call.session.caller().current_permissions();
     let may_write =
         rights.is_ok_and(|rights| rights.keys.of(db.store.attachment().id()).write.covers(&rows::all_of(name)));
     db.authorize(call, name, if may_write { Access::Write } else { Access::Read }).await?;

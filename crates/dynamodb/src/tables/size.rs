@@ -14,8 +14,9 @@ use drover_dynamotypes::{decode_item, item_size};
 use drover_front::Reader;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Entry, Error, ScanLimits};
-use drover_wire::ScanPageRequest;
+use drover_kv::node::Error;
+use drover_kv::{Entry, ScanLimits};
+use drover_wire::node::ScanPageRequest;
 use futures::future::join_all;
 
 use crate::database::Database;
@@ -38,7 +39,7 @@ pub(super) struct Size {
 /// The size of the table, followed by those of its indexes. Empty if the caller may not read the items.
 pub(super) async fn measure(db: &Database, call: &Call, table: &Table, snapshot: Option<Timestamp>) -> Vec<Size> {
     let (keyspace, all) = (db.store.attachment().id(), rows::all_of(&table.name));
-    if !call.session.caller().permissions().is_ok_and(|rights| rights.keys.of(keyspace).read.covers(&all)) {
+    if !call.session.caller().current_permissions().is_ok_and(|rights| rights.keys.of(keyspace).read.covers(&all)) {
         return Vec::new();
     }
     let reader = call.session.reader(keyspace, Some(TIMEOUT)).at(snapshot);

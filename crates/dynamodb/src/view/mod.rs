@@ -4,10 +4,12 @@
 mod revert;
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::{Row, object_scan};
 use drover_dynamotypes::item_from_json;
 use drover_keys::Interval;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_objects::{
     Object, ObjectEntry, PAGE_BYTES, Page, Result, Revert, RevertedObject, Snapshot, View, attribute, bad_cursor,
 };

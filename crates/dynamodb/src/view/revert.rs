@@ -5,8 +5,9 @@
 //! cutoff, and the retry skips it.
 
 use bytes::Bytes;
+use drover_adapter::Row;
+use drover_adapter::node::{Command, Job, Store, Txn};
 use drover_adapter::object_scan::{self, Pairs, Position};
-use drover_adapter::{Command, Job, Row, Store, Txn};
 use drover_objects::{Difference, PAGE_BYTES, Page, Result, Revert, RevertOutcome, RevertedObject};
 use drover_protocols::DYNAMODB;
 use futures::future::BoxFuture;
@@ -25,7 +26,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     // stands in.
     let mut later = if revert.rename.is_some() { revert.old.clone() } else { revert.target.clone() };
     if revert.rename.is_none() && !revert.is_in_place() {
-        later.at = Box::pin(later.session.timestamp(None)).await?;
+        later.at = Box::pin(later.session.next_timestamp(None)).await?;
     }
     let (mut old, mut later) = (past(&revert.old), past(&later));
     let position = Position::find(&mut [&mut old, &mut later], &DYNAMODB.rows(&revert.names), cursor).await?;

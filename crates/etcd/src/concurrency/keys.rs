@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drover_etcdtypes::row::stored_range;
-use drover_front::{WatchRequest, WatchUpdates};
+use drover_front::WatchRequest;
+use drover_front::node::WatchUpdates;
 
 use crate::pb::compare::{CompareTarget, TargetUnion};
 use crate::pb::range_request::{SortOrder, SortTarget};
@@ -64,5 +65,5 @@ pub(super) async fn watch(
     let mut request = WatchRequest::range(keys);
     request.keyspace = call.store.attachment.id();
     request.after = Some(call.store.revisions.timestamp(header.revision));
-    Ok(Box::pin(call.session.watch(request, None)).await?)
+    Ok(Box::pin(call.session.open_watch(request, None)).await?)
 }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::stored_key;
-use drover_front::WatchUpdates;
 use drover_front::budget::Charge;
+use drover_front::node::WatchUpdates;
 use drover_kv::watch::Event;
 use futures::{StreamExt, stream};
 

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use drover_catalog::Version;
 use drover_catalog::keyspace::Revisions;
 use drover_etcdtypes::row::{Envelope, stored_key};
-use drover_front::{Answer, Request};
+use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
-use drover_kv::{Mutation, ReadSet, TxnId};
+use drover_kv::node::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
+use drover_kv::node::{Mutation, Outcome, TxnUpdate, WriteKind};
+use drover_kv::{ReadSet, TxnId};
 use drover_txn::is_conflict;
-use drover_wire::CommitRequest;
-use drover_wire::atomic::{AtomicOp, AtomicOutcome, AtomicReplace, Change, Evaluation, HeaderField, Rule, Scale};
+use drover_wire::node::CommitRequest;
 
 use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::request_op::Request::RequestPut;
@@ -26,17 +27,17 @@ pub(super) const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
 /// Returns `None`, having changed nothing, if the general path must run it: it is not a single put without a lease, its
 /// compare may be false, or the existing row has a lease or an imported revision.
 pub(super) async fn put(call: &Call, request: &pb::TxnRequest, key: &Bytes) -> Result<Option<pb::TxnResponse>> {
-    let Some(op) = operation(request, key, call.store.revisions) else { return Ok(None) };
-    let answer = call.execute(Request::Write { kind: op.pack(), options: Default::default() }).await?;
-    let Answer::Written(outcome) = answer else { return Err(Error::unexpected()) };
-    let AtomicOutcome { commit_ts, evaluation } = AtomicOutcome::unpack(&outcome).ok_or_else(Error::unexpected)?;
-    let previous = match evaluation {
-        Some(Evaluation::Replaced(replaced)) => replaced.into_version(),
-        Some(Evaluation::Mismatch(_)) => return Ok(None),
+    let Some(op) = operation(request, call.store.revisions) else { return Ok(None) };
+    let kind = WriteKind::Atomic { key: key.clone(), op: Box::new(op) };
+    let answer = call.execute(Request::Write { kind, options: Default::default() }).await?;
+    let Answer::Written(Outcome::Atomic { commit_ts, evaluation }) = answer else { return Err(Error::unexpected()) };
+    let (commit_ts, previous) = match (commit_ts, evaluation) {
+        (Some(commit_ts), Evaluation::Replaced(previous)) => (commit_ts, previous),
+        (None, Evaluation::Mismatch) => return Ok(None),
         _ => return Err(Error::unexpected()),
     };
     let prev_kv = previous.map(|old| call.store.key_value(key, old)).transpose().map_err(Error::after_commit)?;
-    Ok(Some(respond(call, Timestamp::from_raw(commit_ts), vec![prev_kv])))
+    Ok(Some(respond(call, commit_ts, vec![prev_kv])))
 }
 
 /// Like [`put`], for several puts without a compare. Also returns `None` if the keys are in different groups.
@@ -46,12 +47,12 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
     let Some(puts) = puts.filter(|puts| request.compare.is_empty() && !puts.is_empty()) else { return Ok(None) };
     let mutation = |put: &pb::PutRequest| {
         let op = AtomicOp { max_value_bytes: limits.value_bytes as u64, ..replace(put, None, call.store.revisions) };
-        Mutation { key: stored_key(&put.key), update: op.into_update() }
+        Mutation { key: stored_key(&put.key), update: TxnUpdate::Atomic(Box::new(op)) }
     };
     let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
     // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
     // general path.
-    if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
+    if limits.check_mutations(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
         return Ok(None);
     }
     let committed = commit(call, call.now().await?.at, mutations, reads).await?;
@@ -86,20 +87,20 @@ fn plain_put(operation: &pb::RequestOp) -> Option<&pb::PutRequest> {
     (put.lease == 0 && !put.ignore_lease && !put.ignore_value).then_some(put)
 }
 
-fn operation(request: &pb::TxnRequest, key: &Bytes, revisions: Revisions) -> Option<AtomicOp> {
+fn operation(request: &pb::TxnRequest, revisions: Revisions) -> Option<AtomicOp> {
     let [only] = &request.success[..] else { return None };
     let version = match &request.compare[..] {
         [] => None,
-        [compare] => Some(required_version(compare, revisions)?.raw()),
+        [compare] => Some(required_version(compare, revisions)?),
         _ => return None,
     };
-    Some(AtomicOp { key: key.clone(), ..replace(plain_put(only)?, version, revisions) })
+    Some(replace(plain_put(only)?, version, revisions))
 }
 
-fn replace(put: &pb::PutRequest, version: Option<u64>, revisions: Revisions) -> AtomicOp {
+fn replace(put: &pb::PutRequest, version: Option<Timestamp>, revisions: Revisions) -> AtomicOp {
     let (header, returns_previous) = (envelope(revisions, put.lease), put.prev_kv);
-    let change = Some(Change::Replace(AtomicReplace { header, version, returns_previous, requires_absence: false }));
-    AtomicOp { value: put.value.clone(), change, ..Default::default() }
+    let replace = Replace { header, version, returns_previous, requires_absence: false };
+    AtomicOp::new(Change::Replace(replace), put.value.clone())
 }
 
 /// For a compare of the form `mod_revision == N`, the commit timestamp that the row must have.
@@ -111,10 +112,9 @@ fn required_version(compare: &pb::Compare, revisions: Revisions) -> Option<Times
 
 /// The rules by which an atomic put computes each metadata field of the new [`Envelope`]. The put fails if the existing
 /// row has a lease other than `lease`.
-pub(super) fn envelope(Revisions { base, origin, step, .. }: Revisions, lease: i64) -> Vec<HeaderField> {
+pub(super) fn envelope(Revisions { base, origin, step, .. }: Revisions, lease: i64) -> Vec<Rule> {
     let format = Rule::Constant(Envelope::FORMAT.into());
-    let create_revision = Rule::Created(Scale { base: base.cast_unsigned(), origin: origin.raw(), step });
-    let (mod_revision, version, lease) =
-        (Rule::Constant(0), Rule::Counter(Default::default()), Rule::Constant(lease.cast_unsigned()));
-    [format, create_revision, mod_revision, version, lease].map(|rule| HeaderField { rule: Some(rule) }).into()
+    let create_revision = Rule::Created { base: base.cast_unsigned(), origin: origin.raw(), step };
+    let (mod_revision, version, lease) = (Rule::Constant(0), Rule::Counter, Rule::Constant(lease.cast_unsigned()));
+    vec![format, create_revision, mod_revision, version, lease]
 }

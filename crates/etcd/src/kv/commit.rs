@@ -129,7 +129,7 @@ impl Loader<'_> {
                     "the request deletes more than {max_rows} keys; nothing was changed; delete smaller ranges, or raise \
                      txn.max_mutations"
                 );
-                return Err(drover_kv::Error::definite(Reason::BatchTooLarge, message).into());
+                return Err(drover_kv::node::Error::definite(Reason::BatchTooLarge, message).into());
             }
             // Allow for two more entries per row: one in the Txn's changes, and one in its mutations.
             self.view.call.hold(page.iter().map(|row| row.memory_bytes() + 2 * size_of_val(row)).sum())?;

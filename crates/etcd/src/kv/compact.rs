@@ -22,6 +22,6 @@ pub(crate) async fn compact(call: &Call, request: pb::CompactionRequest) -> Resu
     let ((), committed) = stored.await?;
     // Keep one revision more: a watch that starts at the mark reads the changes since the preceding revision.
     let needed = call.store.revisions.timestamp(request.revision - 1);
-    call.store.attachment.hold_history(needed).await.map_err(|error| Error::from(error).after_commit())?;
+    call.store.attachment.keep_history(needed).await.map_err(|error| Error::from(error).after_commit())?;
     Ok(pb::CompactionResponse { header: committed.header() })
 }

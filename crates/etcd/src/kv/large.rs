@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use drover_front::Large;
 use drover_hlc::Timestamp;
-use drover_kv::{Mutation, Reservation, TxnId, Update};
+use drover_kv::node::{Mutation, TxnUpdate};
+use drover_kv::{Reservation, TxnId};
 use drover_txn::{TransactionOptions, is_conflict};
-use drover_wire::CommitRequest;
+use drover_wire::node::CommitRequest;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::commit::{ClosedLease, Evaluated, evaluate};
@@ -52,9 +53,9 @@ async fn commit<'a>(
         let (id, run) = (TxnId(rand::random()), call.for_update().with_own_memory(large.memory_bytes()));
         let reservation = Reservation::new(id, access.writes.clone(), Duration::MAX);
         // A reservation only makes conflicts less likely, so its failure can be ignored.
-        let _ = node.reserve(keyspace, reservation.clone(), None).await;
+        let _ = node.reserve_ranges(keyspace, reservation.clone(), None).await;
         let result = large.run(Some(reservation.clone()), Box::pin(attempt(&run, large, id, request, access))).await;
-        let _ = node.reserve(keyspace, reservation.release(), None).await;
+        let _ = node.reserve_ranges(keyspace, reservation.release(), None).await;
         match result {
             Ok(Ok(committed)) => {
                 call.adopt(run);
@@ -83,14 +84,15 @@ async fn attempt<'a>(
             Ok(evaluated) => evaluated,
             Err(closed) => return Ok(Err(closed)),
         };
-    let mutations: Vec<_> = mutations.into_iter().map(|(key, update)| Mutation { key, update }).collect();
+    let mutations: Vec<_> =
+        mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
     check_space(call, &mutations)?;
     let commit = CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, timeout_ms: None };
     Ok(Ok((plan, large.commit(commit, None).await?)))
 }
 
 fn check_space(call: &Call, mutations: &[Mutation]) -> Result<()> {
-    let only_deletes = mutations.iter().all(|mutation| mutation.update == Update::Delete);
+    let only_deletes = mutations.iter().all(|mutation| mutation.update == TxnUpdate::Delete);
     let session = if only_deletes { &call.session.freeing() } else { &call.session };
     // Each row is written three times: to the Raft log, as a lock, and as a version.
     let bytes = mutations.iter().map(|mutation| 3 * (mutation.payload_bytes() + ROW_BYTES) as u64).sum();

@@ -9,8 +9,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use drover_etcdtypes::row::{index_key, lease_key};
 use drover_hlc::Timestamp;
-use drover_kv::{Mutation, ReadSet, Update};
-use drover_wire::atomic::{AtomicOp, AtomicReplace, Change};
+use drover_kv::ReadSet;
+use drover_kv::node::atomic::{AtomicOp, Change, Replace};
+use drover_kv::node::{Mutation, TxnUpdate};
 use parking_lot::Mutex;
 
 use super::atomic;
@@ -72,18 +73,14 @@ pub(super) async fn put(
     let (store, limits) = (&call.store, call.store.attachment.limits());
     let Some(open_at) = store.open_leases.get(put.lease) else { return Ok(None) };
     let (header, requires_absence) = (atomic::envelope(store.revisions, put.lease), !request.compare.is_empty());
-    let op = AtomicOp {
-        value: put.value.clone(),
-        change: Some(Change::Replace(AtomicReplace { header, requires_absence, ..Default::default() })),
-        max_value_bytes: limits.value_bytes as u64,
-        ..Default::default()
-    };
+    let change = Change::Replace(Replace { header, requires_absence, ..Default::default() });
+    let op = AtomicOp { max_value_bytes: limits.value_bytes as u64, ..AtomicOp::new(change, put.value.clone()) };
     let mutations = vec![
-        Mutation { key: key.clone(), update: op.into_update() },
-        Mutation { key: index_key(put.lease, key), update: Update::Put { value: Bytes::new(), ttl_ms: None } },
+        Mutation { key: key.clone(), update: TxnUpdate::Atomic(Box::new(op)) },
+        Mutation { key: index_key(put.lease, key), update: TxnUpdate::Put { value: Bytes::new(), ttl_ms: None } },
     ];
     let reads = ReadSet { keys: vec![lease_key(put.lease)], intervals: Vec::new() };
-    if limits.check_txn(&mutations, &reads).is_err()
+    if limits.check_mutations(&mutations, &reads).is_err()
         || !store.attachment.has_version(atomic::IN_TRANSACTIONS_SINCE).await?
     {
         return Ok(None);

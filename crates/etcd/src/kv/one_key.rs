@@ -1,8 +1,9 @@
 //! Commits a Txn on one key with a compare-and-set, which is one log entry and needs no snapshot.
 
 use bytes::Bytes;
-use drover_front::{Answer, Request};
-use drover_kv::{Expectation, Outcome, Update, WriteKind};
+use drover_front::node::{Answer, Request};
+use drover_kv::node::{Outcome, WriteKind};
+use drover_kv::{Expectation, Update};
 
 use super::path::Path;
 use super::respond::{Applied, Plan};

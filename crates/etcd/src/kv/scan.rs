@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Entry, ScanLimits};
-use drover_wire::ScanPageRequest;
+use drover_wire::node::ScanPageRequest;
 use prost::{Message, length_delimiter_len};
 
 use crate::{Call, Result, View, pb};
@@ -90,7 +90,7 @@ impl Scan {
         let reader = call.reader().at(self.at);
         let (page, lengths) = match self.values {
             Values::Whole => (reader.page(&mut self.request).await?, Vec::new()),
-            Values::Sizes | Values::Omitted => reader.heads(&mut self.request).await?,
+            Values::Sizes | Values::Omitted => reader.prefixes(&mut self.request).await?,
         };
         self.page_end = page.end;
         let rows = &mut self.request.limits.rows;

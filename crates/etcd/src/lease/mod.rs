@@ -45,9 +45,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key};
-use drover_front::{Answer, Request};
+use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
-use drover_kv::{Expectation, Outcome, Update, Versioned, WriteKind};
+use drover_kv::node::{Outcome, WriteKind};
+use drover_kv::{Expectation, Update, Versioned};
 
 use crate::{Call, Error, Result, View};
 

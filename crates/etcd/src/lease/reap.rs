@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{CLOCK_KEY, lease_range, renewal_range};
-use drover_front::{WatchRequest, WatchUpdates};
+use drover_front::WatchRequest;
+use drover_front::node::WatchUpdates;
 use drover_hlc::Timestamp;
 use drover_keys::escape;
 use drover_kv::{Expectation, Versioned};
@@ -147,7 +148,7 @@ async fn load(call: &Call, id: u64, seen: ObservedClock) -> Result<Option<(Reape
     .await?;
     let mut request = WatchRequest::range(keys);
     (request.keyspace, request.after) = (call.store.attachment.id(), Some(view.at));
-    Ok(Some((reaper, call.session.watch(request, call.timeout()).await?)))
+    Ok(Some((reaper, call.session.open_watch(request, call.timeout()).await?)))
 }
 
 fn observe(reaper: &mut Reaper, key: &[u8], row: Option<Versioned>, now_ms: u64) {

@@ -185,7 +185,7 @@ impl RequestHead<'_> {
                 }
                 () = node.leader_lost(), if requires_leader => Error::NO_LEADER,
                 () = expired => Error::new(Code::DeadlineExceeded, "context deadline exceeded"),
-                error = caller.revoked(Operation::AUTHENTICATED) => error.into(),
+                error = caller.until_revoked(Operation::AUTHENTICATED) => error.into(),
             }
         }
         .boxed()

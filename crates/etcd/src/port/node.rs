@@ -169,7 +169,7 @@ impl Node {
         let timeout = || Some(deadline.saturating_duration_since(Instant::now()));
         let reword = |error| if error == Error::TIMED_OUT { Error::NO_LEADER } else { error };
         let store = self.stores.current(timeout()).await.map_err(reword)?;
-        let newest = store.attachment.background().newest_timestamp(timeout()).await;
+        let newest = store.attachment.background().latest_timestamp(timeout()).await;
         let revision = store.revisions.revision(newest.map_err(Error::from).map_err(reword)?);
         store.origin.observe(store.revisions.timestamp(revision));
         self.last_revision.fetch_max(revision, Relaxed);

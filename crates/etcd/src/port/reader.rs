@@ -76,7 +76,7 @@ impl From<ReadError> for Error {
             ReadError::Malformed(cause) => malformed(cause),
             ReadError::Oversized { limit, .. } => {
                 let message = format!("the request exceeds {limit} bytes; nothing was changed; send a smaller one");
-                drover_kv::Error::definite(Reason::BatchTooLarge, message).into()
+                drover_kv::node::Error::definite(Reason::BatchTooLarge, message).into()
             }
             ReadError::Overloaded(error) => error.into(),
             ReadError::Broken(_) => Self::new(Code::Cancelled, "context canceled"),

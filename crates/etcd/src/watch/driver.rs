@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use drover_etcdtypes::row::user_key;
 use drover_front::budget::Charge;
-use drover_front::{WatchCommand, WatchRequest, WatchUpdate, WatchUpdates};
+use drover_front::node::{WatchUpdate, WatchUpdates};
+use drover_front::{WatchCommand, WatchRequest};
 use drover_kv::watch::Event;
 use futures::channel::mpsc;
 use futures::stream::{self, Fuse};
@@ -53,7 +54,7 @@ struct Driver {
 impl Driver {
     fn new(call: Call, requests: Requests<pb::WatchRequest>) -> Result<Self> {
         let (commands, received) = mpsc::unbounded();
-        let updates = call.session.watch_many(received.map(Ok).boxed())?;
+        let updates = call.session.open_watches(received.map(Ok).boxed())?;
         let watches = Watches::new(call.store.header(0).unwrap_or_default());
         let (preparing, charges) = Default::default();
         Ok(Self { call, requests: requests.fuse(), preparing, commands, updates, watches, charges })

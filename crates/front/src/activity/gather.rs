@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_keys::{KeyspaceId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_protocols::Protocol;
 use drover_wire::proto::v1::{
     ClientLoad, ListClientsResponse, ListSlowRequest, ListSlowResponse, SlowCommand, UnansweredNode,
@@ -41,7 +42,7 @@ impl Activity {
         let (node, slow, clients) = (dispatcher.node(), Arc::clone(&self), Arc::clone(&self));
         dispatcher.peers().serve_port(SLOW_PORT, move |_, question| {
             let answer = decode(question).map(|request| slow.slow_commands(node, &request));
-            Box::pin(ready(answer.map(|answer| Some(answer.encode_to_vec().into()))))
+            Box::pin(ready(answer.map(|answer| Some(answer.encode_to_vec().into())).map_err(Into::into)))
         });
         dispatcher.peers().serve_port(CLIENTS_PORT, move |_, _| {
             Box::pin(ready(Ok(Some(clients.loads(node).encode_to_vec().into()))))
@@ -77,7 +78,7 @@ impl Session {
         timeout: Option<Duration>,
     ) -> BoxFuture<'_, Result<ListSlowResponse, Error>> {
         Box::pin(async move {
-            self.caller().require(OBSERVE).await?;
+            self.caller().authorize_operation(OBSERVE).await?;
             validate(&request)?;
             let (ingress, question) = (self.memory().ingress(), request.encode_to_vec().into());
             let (node, answers, unanswered) = ask_all(ingress.front()?, SLOW_PORT, question, timeout).await;
@@ -94,7 +95,7 @@ impl Session {
     /// A denial without role `monitor`. Definite.
     pub fn list_clients(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<ListClientsResponse, Error>> {
         Box::pin(async move {
-            self.caller().require(OBSERVE).await?;
+            self.caller().authorize_operation(OBSERVE).await?;
             let ingress = self.memory().ingress();
             let (node, answers, unanswered) = ask_all(ingress.front()?, CLIENTS_PORT, Bytes::new(), timeout).await;
             let loads = answers.into_iter().chain([ingress.activity.loads(node)]).flat_map(|answer| answer.clients);
@@ -108,7 +109,7 @@ impl Session {
     /// # Errors
     /// If the credentials are no longer valid.
     pub fn local_slow_commands(&self, protocol: &str) -> Result<Vec<SlowCommand>, Error> {
-        let (is_monitor, user) = (self.caller().permissions()?.is_monitor(), self.caller().name());
+        let (is_monitor, user) = (self.caller().current_permissions()?.is_monitor(), self.caller().name());
         self.hide_keys(
             self.slow_log().select(|one| one.protocol == protocol && (is_monitor || user == Some(&one.user))),
         )
@@ -121,7 +122,7 @@ impl Session {
 
     /// Grants are on prefixes, so one that covers the start of a long key covers all of it.
     fn hide_keys(&self, mut commands: Vec<SlowCommand>) -> Result<Vec<SlowCommand>, Error> {
-        let permissions = self.caller().permissions()?;
+        let permissions = self.caller().current_permissions()?;
         let routes = self.memory().ingress().front()?.coordinator().routes().current();
         for command in commands.iter_mut().filter(|command| !command.key.is_empty()) {
             let keyspace = match command.keyspace.as_str() {

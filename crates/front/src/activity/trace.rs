@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 pub use drover_metrics::RequestResult;
 use drover_txn::is_conflict;
 

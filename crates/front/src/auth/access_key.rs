@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use drover_catalog::Version;
 use drover_catalog::access::{TokenHash, TokenId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::{Certificates, ClusterKey};
 use tokio::time::Instant;
 
@@ -93,7 +94,7 @@ impl<'a> Claim<'a> {
     /// Opens a session, unless `verify` finds that the request was not signed with the secret that it gets.
     ///
     /// # Errors
-    /// As [`Connection::authenticate`].
+    /// As [`Connection::log_in`].
     pub async fn prove<T>(self, verify: impl FnOnce(&str) -> Option<T>) -> Result<Option<(Session, T)>, Error> {
         let authority = self.connection.authority();
         let Some(proof) = verify(&self.secret) else {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_coordinator::Coordinator;
 use drover_guards::Guard;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_metrics::{Metrics, gauge_value};
 use drover_tls::Certificates;
 use parking_lot::Mutex;
@@ -80,7 +80,7 @@ impl Authority {
     ///
     /// # Errors
     /// Only if the node enforces: `UNAUTHENTICATED`, or `UNAVAILABLE` without a current policy.
-    pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>) -> Result<Caller, Error> {
+    pub async fn identify(self: &Arc<Self>, credentials: Credentials<'_>) -> Result<Caller, Error> {
         let remote = credentials.remote;
         if !self.enforces {
             return Ok(credentials.claimed().map_or(Caller::anonymous(), |claimed| Caller::new(claimed, None, remote)));
@@ -115,7 +115,7 @@ impl Authority {
             self.note_use(&user);
             return Ok(());
         }
-        self.authenticate(credentials).await?.require(operation).await
+        self.identify(credentials).await?.authorize_operation(operation).await
     }
 
     /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use drover_catalog::access::{ADMIN, Grant, TokenId};
 use drover_hlc::PhysicalMs;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Detail, Error};
 use tokio::time::Instant;
 
 use super::authority::Authority;
@@ -127,7 +128,7 @@ impl Caller {
     ///
     /// # Errors
     /// A denial, or `UNAVAILABLE` without a current policy. Definite.
-    pub async fn require(&self, operation: Operation) -> Result<(), Error> {
+    pub async fn authorize_operation(&self, operation: Operation) -> Result<(), Error> {
         self.authorize_unread(self.confine(Footprint::Operation(operation))?).await
     }
 
@@ -184,7 +185,7 @@ impl Caller {
     }
 
     /// Completes when the caller may no longer run `operation`.
-    pub async fn revoked(&self, operation: Operation) -> Error {
+    pub async fn until_revoked(&self, operation: Operation) -> Error {
         if !self.is_revocable() && self.binding.is_none() {
             return std::future::pending().await;
         }
@@ -197,16 +198,16 @@ impl Caller {
     }
 
     /// The caller's permissions, for filtering a response.
-    pub fn permissions(&self) -> Result<Arc<Permissions>, Error> {
+    pub fn current_permissions(&self) -> Result<Arc<Permissions>, Error> {
         self.check(Footprint::Nothing, Arc::clone)
     }
 
-    /// Like [`Caller::permissions`], but first looks briefly for new grants if a listing would be incomplete.
-    pub async fn listing_permissions(&self) -> Result<Arc<Permissions>, Error> {
+    /// Like [`Caller::current_permissions`], but first looks briefly for new grants if a listing would be incomplete.
+    pub async fn refreshed_permissions(&self) -> Result<Arc<Permissions>, Error> {
         if let Some(authority) = self.governing().filter(|_| !self.sees_all_keys()) {
             authority.refresh(Instant::now() + LISTING_TIMEOUT).await;
         }
-        self.permissions()
+        self.current_permissions()
     }
 
     /// See [`Permissions::sees_all_keys`].
@@ -217,8 +218,10 @@ impl Caller {
     /// Replaces a message that may quote a failure of storage, which can name any row. Other errors of a key-value
     /// request name only keys in its footprint.
     pub(crate) fn redact(&self, error: Error) -> Error {
+        if let Some(&Detail::NoMajority(lost)) = error.detail() {
+            return if self.sees_all_keys() { error } else { lost.explain(error) };
+        }
         let cause = match error.reason {
-            _ if error.message.starts_with(drover_coordinator::NO_MAJORITY) => return error,
             Reason::Unavailable | Reason::NotLeader => "a group or its leader is unavailable",
             Reason::Timeout | Reason::TimeoutIndefinite => "the request did not finish in time",
             Reason::ReplicaStopped => "a replica has stopped",
@@ -233,14 +236,14 @@ impl Caller {
         } else {
             "nothing was changed: retry"
         };
-        Error { message: format!("{cause}; {effect}; the details need role monitor"), ..error }
+        error.reworded(|_| format!("{cause}; {effect}; the details need role monitor"))
     }
 
     /// The caller's name, roles and grants.
     ///
     /// # Errors
     /// If the credentials are no longer valid.
-    pub async fn identity(&self) -> Result<Identity, Error> {
+    pub async fn who_am_i(&self) -> Result<Identity, Error> {
         let user = self.name().unwrap_or_default();
         let mut me = Identity { user: user.to_owned(), ..Default::default() };
         let Some((known, authority)) = self.enforced() else { return Ok(me) };

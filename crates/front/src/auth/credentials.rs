@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use drover_catalog::access::ROOT;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_tls::Subject;
 
 use super::policy::Principal;

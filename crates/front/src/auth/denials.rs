@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 use tokio::time::Instant;

@@ -9,7 +9,8 @@
 //! stored id would apply twice.
 
 use bytes::Bytes;
-use drover_kv::{Error, TxnId};
+use drover_kv::TxnId;
+use drover_kv::node::Error;
 use ring::digest::{Context, SHA256};
 
 use crate::describe::RetryId;
@@ -28,7 +29,7 @@ pub struct Renamed {
 impl Renamed {
     /// Makes an error name the transaction as its client does.
     pub fn restore(self, error: Error) -> Error {
-        Error { message: error.message.replace(&self.stored.to_string(), &self.sent.to_string()), ..error }
+        error.reworded(|message| message.replace(&self.stored.to_string(), &self.sent.to_string()))
     }
 }
 

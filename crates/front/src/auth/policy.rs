@@ -7,7 +7,8 @@ use std::time::Duration;
 use drover_catalog::access::{Access, NODE, ROOT, Token};
 use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::PhysicalMs;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Detail, Error};
 use tokio::time::Instant;
 
 use super::access_key::{CredentialKind, public_id};
@@ -145,9 +146,8 @@ pub(super) fn decide<'a>(
     })
 }
 
-/// The Rust client recognises the word "majority".
 pub(super) fn unproven() -> Error {
     let message = "this node cannot confirm the caller's rights with the catalog, whose majority may be lost; nothing \
                    was changed; retry, use another node, or use root's certificate and run `drover status`";
-    Error::definite(Reason::Unavailable, message)
+    Error::definite(Reason::Unavailable, message).with_detail(Detail::RightsUnconfirmed)
 }

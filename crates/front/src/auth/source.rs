@@ -8,8 +8,11 @@ use drover_catalog::keyspace::{KeyspaceState, Keyspaces, Registry};
 use drover_catalog::{CatalogRow, Version};
 use drover_coordinator::Coordinator;
 use drover_hlc::PhysicalMs;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::CatalogPart;
+
+#[doc(hidden)]
+pub use crate::released::{cluster_version, read};
 
 /// Timeout for reading the revision. It is short, so that the next poll soon finds a new leader.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +29,7 @@ pub(super) struct Reading {
 /// Reads the oracle's time, and the rows unless their revision is `known`.
 pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> Result<Reading, Error> {
     let deadline = Instant::now() + POLL_TIMEOUT;
-    let cluster_time = coordinator.fresh_timestamp(deadline).await?.physical();
+    let cluster_time = coordinator.next_timestamp(deadline).await?.physical();
     // Any change proves the cluster version, which never falls.
     let (first_row, _) = match known {
         Some(1..) => rows(&coordinator, 1, deadline).await?,
@@ -40,16 +43,20 @@ pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> R
 }
 
 /// Reads up to `limit` rows. Below [`ACCESS_SINCE`] there are none, and the leader may not know the request.
-pub async fn read(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<(Access, Keyspaces), Error> {
-    match cluster_version(coordinator, deadline).await? >= Some(ACCESS_SINCE) {
+pub async fn read_access(
+    coordinator: &Coordinator,
+    limit: u32,
+    deadline: Instant,
+) -> Result<(Access, Keyspaces), Error> {
+    match read_version(coordinator, deadline).await? >= Some(ACCESS_SINCE) {
         true => rows(coordinator, limit, deadline).await,
         false => Ok(Default::default()),
     }
 }
 
 /// Reads the cluster version.
-pub async fn cluster_version(coordinator: &Coordinator, deadline: Instant) -> Result<Option<Version>, Error> {
-    Ok(match coordinator.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+pub async fn read_version(coordinator: &Coordinator, deadline: Instant) -> Result<Option<Version>, Error> {
+    Ok(match coordinator.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
         Some(CatalogRow::Meta(meta)) => meta.cluster_version,
         _ => None,
     })
@@ -57,7 +64,7 @@ pub async fn cluster_version(coordinator: &Coordinator, deadline: Instant) -> Re
 
 async fn rows(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<(Access, Keyspaces), Error> {
     let (mut access, mut registry, mut keyspaces) = (Vec::new(), Registry::default(), Vec::new());
-    for row in coordinator.read_catalog(CatalogPart::Access, limit, deadline).await? {
+    for row in coordinator.catalog_rows(CatalogPart::Access, limit, deadline).await? {
         match row {
             CatalogRow::Access(row) => access.push(row),
             CatalogRow::Registry(row) => registry = Arc::unwrap_or_clone(row),

@@ -8,7 +8,8 @@ use drover_catalog::keyspace::{Served, ServedCommand};
 use drover_coordinator::keyspace::Sender;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Limits};
+use drover_kv::Limits;
+use drover_kv::node::Error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -79,7 +80,7 @@ impl Attachment {
     ///
     /// # Errors
     /// If the attachment has ended, or the catalog is unavailable. Retrying is safe.
-    pub fn hold_history(&self, from: Timestamp) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn keep_history(&self, from: Timestamp) -> BoxFuture<'_, Result<(), Error>> {
         async move {
             self.check()?;
             let Shared { front, id, served, .. } = &*self.0;
@@ -118,6 +119,6 @@ impl Attachment {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        self.0.front.coordinator().check_sender(self.sender(), self.0.id)
+        Ok(self.0.front.coordinator().check_sender(self.sender(), self.0.id)?)
     }
 }

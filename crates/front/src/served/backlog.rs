@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use drover_keys::Interval;
-use drover_kv::Error;
+use drover_kv::node::Error;
 
 use super::Attachment;
 use crate::auth::Footprint;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use prost::Message;
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ impl Attachment {
     /// The node that probably leads the group of `key`, if it is another one and this node still serves.
     pub fn remote_leader(&self, key: &Bytes) -> Option<NodeId> {
         let leader = self.front().leader_hint_in(self.id(), key).filter(|leader| *leader != self.node())?;
-        self.front().check_serving().and_then(|()| self.check()).ok().map(|()| leader)
+        (self.front().check_serving().is_ok() && self.check().is_ok()).then_some(leader)
     }
 
     /// Delivers `request` at most once to [`Attachment::accept_forwarded`] on `node`. Returns `None` if it certainly was
@@ -59,7 +59,13 @@ impl Attachment {
             if self.has_version(FORWARDS_SINCE).await != Ok(true) {
                 return Ok(None);
             }
-            self.front().coordinator().dispatcher().peers().ask_port_once(node, &self.port(), question, deadline).await
+            Ok(self
+                .front()
+                .coordinator()
+                .dispatcher()
+                .peers()
+                .ask_port_once(node, &self.port(), question, deadline)
+                .await?)
         })
     }
 
@@ -73,7 +79,7 @@ impl Attachment {
             let admitted = attachment.admit(question).map(|(users, request, charge)| (handler(users, request), charge));
             Box::pin(async move {
                 let Some((response, _charge)) = admitted else { return Ok(None) };
-                response.await.map(Some)
+                Ok(Some(response.await?))
             })
         });
         pending().await

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use drover_catalog::Version;
 use drover_datadir::disk::DiskUse;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Limits, Reservation};
-use drover_wire::CommitRequest;
+use drover_kv::node::Error;
+use drover_kv::{Limits, Reservation};
+use drover_wire::node::CommitRequest;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
@@ -89,7 +90,7 @@ impl Large {
     /// Poll the future to completion.
     ///
     /// # Errors
-    /// As [`Session::commit_by`](crate::Session::commit_by).
+    /// As [`Session::commit`](crate::Session::commit_by).
     pub async fn commit(&self, commit: CommitRequest, not_after: Option<Timestamp>) -> Result<Timestamp, Error> {
         let (front, scope) = (self.attachment.front(), (self.attachment.sender(), self.attachment.id()));
         let (_permit, timer) = (front.admit(DiskUse::Negligible)?, front.metrics().requests.start("Commit"));
@@ -104,6 +105,9 @@ impl Large {
 async fn renew(attachment: Attachment, reservation: Reservation) {
     loop {
         tokio::time::sleep(RENEWAL_PERIOD).await;
-        let _ = attachment.background().reserve(attachment.id(), reservation.clone(), Some(RENEWAL_PERIOD * 2)).await;
+        let _ = attachment
+            .background()
+            .reserve_ranges(attachment.id(), reservation.clone(), Some(RENEWAL_PERIOD * 2))
+            .await;
     }
 }

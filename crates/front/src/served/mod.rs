@@ -27,7 +27,8 @@ pub(crate) use binding::{Binding, INTERNAL_ROWS};
 use drover_catalog::keyspace::{KeyspaceState, ServedCommand};
 use drover_catalog::{RequestId, RouteMap};
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 pub use large::Large;
@@ -63,7 +64,7 @@ enum Found {
 
 impl Ingress {
     /// Lets `protocol` serve the keyspace `name`. If the protocol has revisions, `step` is the timestamp step for a
-    /// cluster that has none yet. Nothing is stored before the first [`ServedKeyspace::attachment`].
+    /// cluster that has none yet. Nothing is stored before the first [`ServedKeyspace::get_or_create`].
     pub fn serve(self: &Arc<Self>, name: &str, protocol: &'static str, step: Option<u64>) -> ServedKeyspace {
         let (latest, creating) = Default::default();
         ServedKeyspace { ingress: Arc::clone(self), name: name.to_owned(), protocol, step, latest, creating }
@@ -76,18 +77,18 @@ impl ServedKeyspace {
     /// # Errors
     /// `FAILED_PRECONDITION` below cluster version 0.4, or if the keyspace is detached or not this protocol's. Other
     /// errors are temporary. All are definite.
-    pub async fn attachment(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
+    pub async fn get_or_create(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
         match self.cached() {
             Some(attachment) => Ok(attachment),
             None => self.attach(timeout).await.map_err(unserved),
         }
     }
 
-    /// Like [`ServedKeyspace::attachment`], but creates nothing. `None` means that the name was free during the call.
+    /// Like [`ServedKeyspace::get_or_create`], but creates nothing. `None` means that the name was free during the call.
     ///
     /// # Errors
-    /// As [`ServedKeyspace::attachment`].
-    pub async fn existing(&self, timeout: Option<Duration>) -> Result<Option<Attachment>, Error> {
+    /// As [`ServedKeyspace::get_or_create`].
+    pub async fn get(&self, timeout: Option<Duration>) -> Result<Option<Attachment>, Error> {
         if let Some(attachment) = self.cached() {
             return Ok(Some(attachment));
         }
@@ -108,9 +109,9 @@ impl ServedKeyspace {
     ///
     /// # Errors
     /// If the catalog is unavailable.
-    pub async fn refresh(&self, timeout: Option<Duration>) -> Result<(), Error> {
+    pub async fn reload(&self, timeout: Option<Duration>) -> Result<(), Error> {
         let front = self.ingress.front()?;
-        front.coordinator().current_routes(front.deadline(0, timeout)).boxed().await.map(drop)
+        front.coordinator().confirmed_routes(front.deadline(0, timeout)).boxed().await.map(drop)
     }
 
     /// Waits until the keyspace is [known](Self::known) to be attached.
@@ -157,7 +158,7 @@ impl ServedKeyspace {
         async move {
             let coordinator = front.coordinator();
             loop {
-                let routes = coordinator.current_routes(deadline).await?;
+                let routes = coordinator.confirmed_routes(deadline).await?;
                 match self.find(front, &routes)? {
                     Found::Attached(attachment) => return Ok(Some(self.keep(attachment))),
                     Found::Free => return Ok(None),
@@ -211,7 +212,7 @@ impl ServedKeyspace {
         let clock = self.step.map(|step| (step, Timestamp::ZERO));
         let command = ServedCommand::Create { name, protocol, clock, importing: false, history_ms: 0 };
         propose(front, self.protocol, command, deadline).await?;
-        front.coordinator().current_routes(deadline).await.map(drop)
+        front.coordinator().confirmed_routes(deadline).await.map(drop)
     }
 
     fn not_ready(&self) -> Error {
@@ -232,6 +233,6 @@ fn unserved(error: Error) -> Error {
 
 async fn propose(front: &Front, protocol: &str, command: ServedCommand, deadline: Instant) -> Result<(), Error> {
     let actor = format!("{protocol} port");
-    let kind = front.coordinator().prepare_served(RequestId::default(), actor.clone(), command, deadline).await?;
-    front.change_catalog(RequestId::default(), actor, kind, deadline).await.map(drop)
+    let kind = front.coordinator().served_command(RequestId::default(), actor.clone(), command, deadline).await?;
+    front.run_catalog(RequestId::default(), actor, kind, deadline).await.map(drop)
 }

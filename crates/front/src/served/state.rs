@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 use parking_lot::Mutex;
 
 use super::{Attachment, ServedKeyspace};
@@ -39,25 +39,25 @@ impl<T: Clone> PerAttachment<T> {
         self.keyspace.known().map(|attachment| self.keep(attachment).1)
     }
 
-    /// The state of [`ServedKeyspace::attachment`], which creates the keyspace if the name is free.
+    /// The state of [`ServedKeyspace::get_or_create`], which creates the keyspace if the name is free.
     ///
     /// # Errors
     /// As that method.
     pub async fn current(&self, timeout: Option<Duration>) -> Result<T, Error> {
         match self.cached() {
             Some(state) => Ok(state),
-            None => Ok(self.keep(self.keyspace.attachment(timeout).await?).1),
+            None => Ok(self.keep(self.keyspace.get_or_create(timeout).await?).1),
         }
     }
 
-    /// The state of [`ServedKeyspace::existing`], which creates nothing.
+    /// The state of [`ServedKeyspace::get`], which creates nothing.
     ///
     /// # Errors
     /// As that method.
     pub async fn existing(&self, timeout: Option<Duration>) -> Result<Option<T>, Error> {
         match self.cached() {
             Some(state) => Ok(Some(state)),
-            None => Ok(self.keyspace.existing(timeout).await?.map(|attachment| self.keep(attachment).1)),
+            None => Ok(self.keyspace.get(timeout).await?.map(|attachment| self.keep(attachment).1)),
         }
     }
 
@@ -76,7 +76,7 @@ impl<T: Clone> PerAttachment<T> {
     pub async fn maintain<F: Future<Output = ()>>(&self, task: impl Fn(T) -> F) {
         let create = async {
             loop {
-                match self.keyspace.attachment(None).await {
+                match self.keyspace.get_or_create(None).await {
                     Ok(attachment) => attachment.ended().await,
                     Err(error) => tracing::debug!(%error, keyspace = self.keyspace.name, "the keyspace is not served"),
                 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_catalog::access::{Access, AccessCommand};
 use drover_catalog::{CatalogCommandKind, RequestId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 
 use super::Session;
@@ -19,9 +19,10 @@ impl Session {
     /// A denial unless the caller has role `admin`, or an unavailable catalog. Definite.
     pub fn access(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Access, Error>> {
         Box::pin(async move {
-            self.caller.require(MANAGE).await?;
+            self.caller.authorize_operation(MANAGE).await?;
             let front = self.front()?;
-            let (mut access, _) = source::read(front.coordinator(), u32::MAX, front.deadline(0, timeout)).await?;
+            let (mut access, _) =
+                source::read_access(front.coordinator(), u32::MAX, front.deadline(0, timeout)).await?;
             access.tokens.clear();
             Ok(access)
         })
@@ -39,10 +40,10 @@ impl Session {
         timeout: Option<Duration>,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.caller.require(MANAGE).await?;
+            self.caller.authorize_operation(MANAGE).await?;
             let (front, actor) = (self.front()?, self.caller.name().unwrap_or("unnamed").to_owned());
             let kind = CatalogCommandKind::Access(command);
-            front.change_catalog(id, actor, kind, front.deadline(0, timeout)).await.map(drop)
+            front.run_catalog(id, actor, kind, front.deadline(0, timeout)).await.map(drop)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Runs whole transactions on a session, with the same runner as the Rust client.
+//! Runs whole transactions on a session, with the same runner as the Rust client. That runner has the released types.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,10 +9,11 @@ use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::{Error, Reason, Reservation, Versioned};
 use drover_txn::{Backend, Commit, Reply, ScanPage};
-use drover_wire::ScanPageRequest;
+use drover_wire::{Released, ScanPageRequest};
 use futures::{FutureExt, TryFutureExt};
 
-use crate::{Answer, Request, Session};
+use crate::Session;
+use crate::node::{Answer, Request};
 
 struct InKeyspace {
     session: Session,
@@ -33,7 +34,7 @@ impl Session {
 
 impl InKeyspace {
     async fn execute(&self, request: Request, timeout: Duration) -> Result<Answer, Error> {
-        self.session.execute(request.in_keyspace(self.keyspace), Some(timeout)).await.map(|reply| reply.answer)
+        Ok(self.session.run(request.in_keyspace(self.keyspace), Some(timeout)).await.map(|reply| reply.answer)?)
     }
 }
 
@@ -48,23 +49,24 @@ impl Backend for InKeyspace {
         read_ts: Option<Timestamp>,
         timeout: Duration,
     ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
-        Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys))
+        Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys).err_into())
     }
 
-    fn read_page(&self, mut scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
+    fn read_page(&self, scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
         Box::pin(async move {
+            let mut scan = scan.into_node();
             let page = self.session.reader(self.keyspace, Some(timeout)).page(&mut scan).await?;
             Ok(ScanPage::new(page.entries, scan.cursor, page.read_ts))
         })
     }
 
     fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
-        Box::pin(self.session.timestamp(Some(timeout)))
+        Box::pin(self.session.next_timestamp(Some(timeout)).err_into())
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
         Box::pin(commit.send_once(move |request| {
-            self.execute(Request::Commit(request), timeout).map(|answer| match answer? {
+            self.execute(Request::Commit(request.into_node()), timeout).map(|answer| match answer? {
                 Answer::Committed(commit_ts) => Ok(commit_ts),
                 _ => Err(unexpected()),
             })
@@ -72,7 +74,7 @@ impl Backend for InKeyspace {
     }
 
     fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()> {
-        Box::pin(self.session.reserve(self.keyspace, reservation, Some(timeout)).map_ok(drop))
+        Box::pin(self.session.reserve_ranges(self.keyspace, reservation, Some(timeout)).map_ok(drop).err_into())
     }
 }
 

@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 use drover_datadir::disk::DiskUse;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Outcome};
-use drover_wire::CommitRequest;
+use drover_kv::node::{Error, Outcome};
+use drover_wire::node::CommitRequest;
 
 use super::Session;
+use crate::Received;
 use crate::auth::Footprint;
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, describe};
+use crate::node::{Answer, Request};
 use crate::trace::{self, Phase};
-use crate::{Answer, Received, Request};
 
 /// The memory that a response takes besides its rows.
 const RESPONSE_BYTES: usize = 256;
@@ -35,38 +36,38 @@ impl Session {
     ///
     /// # Errors
     /// Every error states whether its outcome is definite or unknown.
-    pub async fn execute(&self, request: Request, timeout: Option<Duration>) -> Result<Reply, Error> {
-        self.execute_received(request, timeout, None).await
+    pub async fn run(&self, request: Request, timeout: Option<Duration>) -> Result<Reply, Error> {
+        self.run_received(request, timeout, None).await
     }
 
-    /// Like [`Session::execute`]. The request's bytes are not charged again if they are part of a `received` message.
+    /// Like [`Session::run`]. The request's bytes are not charged again if they are part of a `received` message.
     ///
     /// # Errors
-    /// As [`Session::execute`].
-    pub fn execute_received(
+    /// As [`Session::run`].
+    pub fn run_received(
         &self,
         request: Request,
         timeout: Option<Duration>,
         received: Option<Received>,
     ) -> impl Future<Output = Result<Reply, Error>> {
-        self.execute_by(request, None, timeout, received)
+        self.run_by(request, None, timeout, received)
     }
 
     /// Executes a commit that takes no timestamp above `not_after`, if given. A resent commit needs the same value.
     ///
     /// # Errors
-    /// As [`Session::execute`], and `TXN_CONFLICT` if it is too late. A `not_after` needs cluster version 0.4.
-    pub async fn commit_by(
+    /// As [`Session::run`], and `TXN_CONFLICT` if it is too late. A `not_after` needs cluster version 0.4.
+    pub async fn commit(
         &self,
         keyspace: KeyspaceId,
         commit: CommitRequest,
         not_after: Option<Timestamp>,
         timeout: Option<Duration>,
     ) -> Result<Reply, Error> {
-        self.execute_by(Request::Commit(commit).in_keyspace(keyspace), not_after, timeout, None).await
+        self.run_by(Request::Commit(commit).in_keyspace(keyspace), not_after, timeout, None).await
     }
 
-    async fn execute_by(
+    async fn run_by(
         &self,
         mut request: Request,
         commit_by: Option<Timestamp>,
@@ -137,7 +138,9 @@ impl Session {
     /// Charges a request of many short keys, which takes far more memory than its message.
     fn charge_keys(&self, keys: usize, message: &Received) -> Result<Option<Charge>, Error> {
         let (bytes, pool) = (keys * KEY_BYTES, self.memory.requests());
-        (bytes > SMALL_BYTES).then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse())).transpose()
+        Ok((bytes > SMALL_BYTES)
+            .then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse()))
+            .transpose()?)
     }
 }
 

@@ -28,13 +28,13 @@ use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
 use drover_datadir::disk::DiskUse;
-use drover_kv::Error;
+use drover_kv::node::Error;
 pub use execute::Reply;
 pub use reader::{Page, Reader};
 
 use crate::{Caller, Front, Memory};
 
-/// A caller's access to the data. Only [`Connection::authenticate`](crate::Connection::authenticate) and an
+/// A caller's access to the data. Only [`Connection::log_in`](crate::Connection::authenticate) and an
 /// [`Attachment`](crate::Attachment) create one.
 ///
 /// A protocol cannot make up a caller:

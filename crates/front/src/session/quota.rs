@@ -2,11 +2,12 @@
 
 use drover_catalog::keyspace::Keyspace;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Expectation, Reason, Update, WriteKind};
+use drover_kv::node::{Detail, Error, TxnUpdate, WriteKind};
+use drover_kv::{Expectation, Reason, Update};
 
 use super::Session;
-use crate::Request;
 use crate::describe::Keys;
+use crate::node::Request;
 
 /// The largest value with which a native lock is renewed in spite of a quota.
 const RENEWAL_BYTES: usize = 1 << 10;
@@ -37,7 +38,7 @@ impl Session {
         match keys {
             Keys::Write(key) | Keys::ReadWrite(key) => check_key(key),
             Keys::Commit(mutations, _) => {
-                mutations.iter().filter(|one| one.update != Update::Delete).try_for_each(|one| check_key(&one.key))
+                mutations.iter().filter(|one| one.update != TxnUpdate::Delete).try_for_each(|one| check_key(&one.key))
             }
             _ => Ok(()),
         }
@@ -49,26 +50,25 @@ pub(super) fn is_renewal(request: &Request) -> bool {
     matches!(
         request.inner(),
         Request::Write {
-            kind: kind @ WriteKind::CompareAndSet {
+            kind: WriteKind::CompareAndSet {
                 expect: Expectation::Version(_),
                 update: Update::Put { value, ttl_ms: Some(_) },
                 ..
             },
             ..
-        } if value.len() <= RENEWAL_BYTES && drover_wire::atomic::AtomicOp::unpack(kind).is_none()
+        } if value.len() <= RENEWAL_BYTES
     )
 }
 
 fn check(keyspace: Option<&Keyspace>) -> Result<(), Error> {
     match keyspace {
         Some(Keyspace { name, quota: Some(quota), .. }) if quota.is_exceeded() => {
-            // The clients match "is over its quota", and then try no other node.
             let message = format!(
                 "keyspace {name} is over its quota of {} bytes; nothing was changed; consume or delete data, or raise \
                  it with `drover keyspace quota {name} --bytes SIZE`",
                 quota.bytes
             );
-            Err(Error::definite(Reason::DiskFull, message))
+            Err(Error::definite(Reason::DiskFull, message).with_detail(Detail::OverQuota))
         }
         Some(_) | None => Ok(()),
     }

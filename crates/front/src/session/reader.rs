@@ -7,22 +7,25 @@ use drover_catalog::Version;
 use drover_coordinator::cursor::Cursor;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Entry, Error, Reason, Versioned, heads};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_kv::node::{Error, value_prefix};
+use drover_kv::{Entry, Reason, Versioned};
+use drover_wire::ReadOptions;
+use drover_wire::node::ScanPageRequest;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::{Answer, Request, Session};
+use crate::Session;
+use crate::node::{Answer, Request};
 
 /// The most keys that one request of [`Reader::get_many`] names.
 const BATCH_KEYS: usize = 4096;
 /// The release whose leaders can cut the values of a scan.
-const HEADS_SINCE: Version = Version::new(0, 5);
+const PREFIXES_SINCE: Version = Version::new(0, 5);
 
 /// One item for each key, and the snapshot.
 type Versions = (Vec<Option<Versioned>>, Timestamp);
 
-/// Reads with a session's rights. Errors are those of [`Session::execute`], and always definite. A response is charged
+/// Reads with a session's rights. Errors are those of [`Session::run`], and always definite. A response is charged
 /// only until it is returned, so the caller must charge the rows that it keeps across an `await`.
 #[derive(Clone, Copy)]
 #[must_use]
@@ -89,7 +92,16 @@ impl<'a> Reader<'a> {
     /// An ascending scan with the default limits, for [`Reader::page`].
     pub fn scan(self, interval: Interval) -> ScanPageRequest {
         let (reverse, keys_only, count_only, limits, cursor) = Default::default();
-        ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options: self.options() }
+        ScanPageRequest {
+            prefixes_only: false,
+            interval,
+            reverse,
+            keys_only,
+            count_only,
+            limits,
+            cursor,
+            options: self.options(),
+        }
     }
 
     /// Reads the next page of a scan, and moves its cursor, which is `None` after the last page.
@@ -104,13 +116,12 @@ impl<'a> Reader<'a> {
 
     /// Like [`Reader::page`], but may cut each value to no fewer than 64 bytes. Also returns the values' full lengths.
     /// The byte limit applies to the values as they are returned, and `keys_only` has no effect.
-    pub async fn heads(&self, scan: &mut ScanPageRequest) -> Result<(Page, Vec<usize>), Error> {
-        let is_cut = self.session.front()?.has_version(HEADS_SINCE).await.map_err(Error::for_read)?;
-        let limits = heads::mark(scan.limits, is_cut);
-        let mut request = ScanPageRequest { keys_only: false, limits, ..scan.clone() };
+    pub async fn prefixes(&self, scan: &mut ScanPageRequest) -> Result<(Page, Vec<usize>), Error> {
+        let is_cut = self.session.front()?.has_version(PREFIXES_SINCE).await.map_err(Error::for_read)?;
+        let mut request = ScanPageRequest { keys_only: false, prefixes_only: is_cut, ..scan.clone() };
         let mut page = self.page(&mut request).await?;
         let values = page.entries.iter_mut().map(|entry| &mut entry.version.value);
-        let lengths = values.map(|value| if is_cut { heads::take_length(value) } else { Some(value.len()) });
+        let lengths = values.map(|value| if is_cut { value_prefix::take_length(value) } else { Some(value.len()) });
         let lengths = lengths.collect::<Option<_>>().ok_or_else(unexpected)?;
         scan.cursor = request.cursor;
         Ok((page, lengths))
@@ -138,11 +149,11 @@ impl<'a> Reader<'a> {
                 let message = "the reads did not finish in time; nothing was changed; request less at a time";
                 return Err(Error::definite(Reason::Timeout, message));
             }
-            Ok(self.session.execute(request.in_keyspace(self.keyspace), timeout).await?.answer)
+            Ok(self.session.run(request.in_keyspace(self.keyspace), timeout).await?.answer)
         })
     }
 }
 
 fn unexpected() -> Error {
-    super::backend::unexpected().for_read()
+    super::backend::unexpected().for_read().into()
 }

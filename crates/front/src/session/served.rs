@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_coordinator::keyspace::Sender;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 
 use super::Session;
 use crate::Caller;
@@ -13,7 +13,7 @@ use crate::describe::Keys;
 
 impl Session {
     /// A session in which a write grant also allows reading, because a protocol reads a row to update it. Call
-    /// [`Session::check`] before showing such a row to the client. A session that is not bound gains nothing.
+    /// [`Session::authorize_ranges`] before showing such a row to the client. A session that is not bound gains nothing.
     #[must_use]
     pub fn for_update(&self) -> Session {
         Session { disk_use: self.disk_use, ..Session::new(self.caller_with(true), self.memory.clone()) }
@@ -24,7 +24,7 @@ impl Session {
     ///
     /// # Errors
     /// A denial, `UNAVAILABLE` without a current policy, or the end of the attachment. Definite.
-    pub async fn check(
+    pub async fn authorize_ranges(
         &self,
         keyspace: KeyspaceId,
         reads: &[Interval],

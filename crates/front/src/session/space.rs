@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_keys::{GroupId, KeyspaceId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
 use super::Session;
 use crate::Front;

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Reason, Reservation, TxnId, TxnStatus};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Reservation, TxnId, TxnStatus};
 
 use super::Session;
 use crate::Front;
@@ -19,21 +20,21 @@ impl Session {
     ///
     /// # Errors
     /// If the credentials are no longer valid, or the oracle is unavailable.
-    pub async fn timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
+    pub async fn next_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
         let _span = trace::span(Phase::Reads);
-        self.redact(front.coordinator().fresh_timestamp(deadline).await)
+        self.redact(front.coordinator().next_timestamp(deadline).await)
     }
 
     /// Returns the newest issued timestamp, which readers share. It is at or above every acknowledged write, and below
-    /// every later one. Unlike [`Session::timestamp`], it does not count against the oracle's rate limit.
+    /// every later one. Unlike [`Session::next_timestamp`], it does not count against the oracle's rate limit.
     ///
     /// # Errors
-    /// As [`Session::timestamp`].
-    pub async fn newest_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
+    /// As [`Session::next_timestamp`].
+    pub async fn latest_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
         let _span = trace::span(Phase::Reads);
-        self.redact(front.coordinator().newest_timestamp(deadline).await)
+        self.redact(front.coordinator().latest_timestamp(deadline).await)
     }
 
     /// Rolls back one of the caller's transactions unless it has committed, and returns its final status. `primary` is
@@ -41,7 +42,7 @@ impl Session {
     ///
     /// # Errors
     /// If the caller may not write `primary`, or as any write.
-    pub async fn abort(
+    pub async fn abort_txn(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
@@ -52,14 +53,14 @@ impl Session {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
         let _span = trace::span(Phase::Commit);
-        self.redact(front.coordinator().abort_in(keyspace, self.stored(id), primary, start_ts, deadline).await)
+        self.redact(front.coordinator().abort_txn(keyspace, self.stored(id), primary, start_ts, deadline).await)
     }
 
     /// Extends the locks of one of the caller's transactions.
     ///
     /// # Errors
-    /// As [`Session::abort`].
-    pub async fn heartbeat(
+    /// As [`Session::abort_txn`].
+    pub async fn extend_txn(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
@@ -69,14 +70,14 @@ impl Session {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
         let _span = trace::span(Phase::Commit);
-        self.redact(front.coordinator().keep_alive_in(keyspace, self.stored(id), primary, deadline).await)
+        self.redact(front.coordinator().extend_txn(keyspace, self.stored(id), primary, deadline).await)
     }
 
     /// Returns the status of one of the caller's transactions.
     ///
     /// # Errors
     /// If the caller may not write `primary`, or as any read.
-    pub async fn txn_status(
+    pub async fn read_txn_status(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
@@ -89,7 +90,7 @@ impl Session {
             return Err(Error::definite(Reason::KeyEmpty, message));
         }
         let _span = trace::span(Phase::Reads);
-        self.redact(front.coordinator().txn_status_in(keyspace, self.stored(id), &primary, deadline).await)
+        self.redact(front.coordinator().read_txn_status(keyspace, self.stored(id), &primary, deadline).await)
     }
 
     /// Holds off the writers of those ranges that the caller may write, and returns whether all were reserved. It
@@ -97,7 +98,7 @@ impl Session {
     ///
     /// # Errors
     /// If the caller may write none of the ranges, or the node does not admit the request.
-    pub async fn reserve(
+    pub async fn reserve_ranges(
         &self,
         keyspace: KeyspaceId,
         wanted: Reservation,
@@ -109,13 +110,13 @@ impl Session {
         let _permit = front.permit()?;
         self.caller.authorize(Footprint::Reservation(keyspace, wanted.intervals()), deadline).await?;
         // A reader must not be able to hold off writers.
-        let (permissions, mut ranges) = (self.caller.permissions()?, wanted.intervals().to_vec());
+        let (permissions, mut ranges) = (self.caller.current_permissions()?, wanted.intervals().to_vec());
         let is_internal = |range: &_| self.caller.binding().is_some() && INTERNAL_ROWS.covers(range);
         ranges.retain(|range| is_internal(range) || permissions.keys.of(keyspace).write.covers(range));
         let is_whole = ranges.len() == wanted.intervals().len();
         let allowed = Reservation::new(self.stored(wanted.id()), ranges, wanted.lease());
         let _span = trace::span(Phase::Queue);
-        Ok(self.redact(front.coordinator().reserve_in(keyspace, allowed, deadline).await)? && is_whole)
+        Ok(self.redact(front.coordinator().reserve_ranges(keyspace, allowed, deadline).await)? && is_whole)
     }
 
     async fn authorize(&self, footprint: Footprint<'_>, timeout: Option<Duration>) -> Result<(&Front, Instant), Error> {

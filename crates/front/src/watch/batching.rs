@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use drover_coordinator::watch::Watcher;
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::Event;
-use drover_kv::{Error, Reason};
 
 /// An update holds this much, or one larger event or transaction.
 const UPDATE_BYTES: usize = 30 << 10;
@@ -99,7 +100,7 @@ impl Batching {
             if watcher.resolved() >= ts {
                 return Ok(events);
             }
-            let Ok(advanced) = tokio::time::timeout(PAGE_TIMEOUT, watcher.advance()).await else { break };
+            let Ok(advanced) = tokio::time::timeout(PAGE_TIMEOUT, watcher.read_more()).await else { break };
             advanced?;
         }
         if bytes > MAX_TRANSACTION_BYTES {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drover_coordinator::watch::Watcher;
 use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_kv::watch::Event;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -107,7 +107,7 @@ impl<'a> Delivery<'a> {
                 .watches
                 .front
                 .coordinator()
-                .fresh_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into())
+                .next_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into())
                 .await
             {
                 Ok(now) => {
@@ -120,7 +120,7 @@ impl<'a> Delivery<'a> {
         tokio::select! {
             biased;
             () = sleep_until(self.release_at), if !self.watcher.events().is_empty() => self.watcher.release(),
-            advanced = self.watcher.advance(), if self.control.credit() > 0 => {
+            advanced = self.watcher.read_more(), if self.control.credit() > 0 => {
                 advanced?;
                 self.release_at = Instant::now() + HOLD;
             }
@@ -142,7 +142,7 @@ impl<'a> Delivery<'a> {
                 self.watcher.release();
                 let ticket = reserving.await;
                 if reserved > 0 {
-                    timeout(HOLD, self.watcher.advance()).await.unwrap_or(Ok(()))?;
+                    timeout(HOLD, self.watcher.read_more()).await.unwrap_or(Ok(()))?;
                     self.release_at = Instant::now() + HOLD;
                 }
                 ticket

@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use drover_coordinator::Replica;
 use drover_coordinator::watch::{Hub, WatchSpec, Watcher};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::stream::BoxStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -72,7 +73,7 @@ impl Session {
     ///
     /// # Errors
     /// If the request is invalid or denied, its history is collected, or the node does not admit it.
-    pub async fn watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
+    pub async fn open_watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
         let (create, slot) = stream.watches.admit(request, &stream.caller).map_err(|error| stream.report(error))?;
         let batching = Batching::new(create.whole_transactions);
@@ -90,7 +91,10 @@ impl Session {
     ///
     /// # Errors
     /// If the node is still starting.
-    pub fn watch_many(&self, commands: BoxStream<'static, Result<WatchCommand, Error>>) -> Result<WatchUpdates, Error> {
+    pub fn open_watches(
+        &self,
+        commands: BoxStream<'static, Result<WatchCommand, Error>>,
+    ) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
         tokio::spawn(async move { stream.supervise(multiplexer::run(&stream, commands)).await });
         Ok(updates)
@@ -148,8 +152,8 @@ impl Stream {
         let Watches { front, hub, .. } = &*self.watches;
         let deadline = front.deadline(0, timeout).min(front.deadline(0, None));
         self.caller.authorize(footprint(&spec), deadline).await?;
-        front.coordinator().check_history(deadline).await?;
-        hub.watch(spec, after, deadline).await
+        front.coordinator().require_history(deadline).await?;
+        hub.open_watch(spec, after, deadline).await
     }
 
     /// Runs the stream's watches until they end, or until the stream has to end.
@@ -168,8 +172,8 @@ impl Stream {
                 );
                 Error::definite(Reason::Overloaded, message)
             }
-            error = self.watches.hub.cut_off() => error,
-            error = self.caller.revoked(Operation::AUTHENTICATED) => error,
+            error = self.watches.hub.until_cut_off() => error,
+            error = self.caller.until_revoked(Operation::AUTHENTICATED) => error,
             end = watches => return self.outbox.finish(end.map_err(|error| self.report(error))),
         };
         self.outbox.abort(self.report(error));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::{WATCH_CREDIT_BYTES, WireError};
 use futures::StreamExt;
 use futures::stream::BoxStream;

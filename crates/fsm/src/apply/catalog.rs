@@ -11,29 +11,25 @@ use drover_rafttypes::ControlReply;
 use super::Prepared;
 use crate::codec::catalog::node::{encode_key, encode_row};
 use crate::ownership::OwnershipChange;
+use crate::reply::Reply;
 
 impl Prepared<'_> {
     /// Applies the catalog command logged at `term` and `index` and writes the changed rows. Only the default group accepts
     /// catalog commands.
-    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &Command) -> ControlReply {
+    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &Command) -> Reply {
         if self.applied.group != GroupId::DEFAULT {
             let why = format!("group {} has no catalog; nothing was changed", self.applied.group);
-            return ControlReply::Refused(why);
+            return Reply::Control(ControlReply::Refused(why));
         }
         if matches!(command.kind.base(), Some(CatalogCommandKind::Planned(planned)) if planned.term != term)
             && guards::on(Guard::PlanIsCurrent)
         {
             let stale = CatalogRefusal::StalePlan { changed: "the leader".to_owned() };
-            return ControlReply::Catalog(Box::new(Err(stale)));
+            return Reply::Catalog(Box::new(Err(stale.into())));
         }
         let (reply, changes) = match Arc::make_mut(&mut self.catalog).run(command) {
             Ok(applied) => applied,
-            Err(refusal) => {
-                return match refusal.base() {
-                    Some(refusal) => ControlReply::Catalog(Box::new(Err(refusal.clone()))),
-                    None => ControlReply::Refused(refusal.to_string()),
-                };
-            }
+            Err(refusal) => return Reply::Catalog(Box::new(Err(refusal))),
         };
         for change in changes {
             match change {
@@ -44,6 +40,6 @@ impl Prepared<'_> {
             }
         }
         self.changes.extend(command.kind.base().and_then(|kind| OwnershipChange::scanned(index, kind, &self.catalog)));
-        ControlReply::Catalog(Box::new(Ok(reply)))
+        Reply::Catalog(Box::new(Ok(reply)))
     }
 }

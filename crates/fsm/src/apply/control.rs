@@ -10,9 +10,10 @@ use drover_rafttypes::ControlReply;
 
 use super::Prepared;
 use crate::ApplyError;
-use crate::codec::command::{Command, Grant, RecordName, TxnRecordName};
-use crate::codec::record::OutcomeRecord;
-use crate::codec::txn::{Lock, TxnMarker, TxnRecord};
+use crate::codec::entry::{Command, Grant, RecordName, TxnRecordName};
+use crate::codec::lock::Lock;
+use crate::codec::outcome::OutcomeRecord;
+use crate::codec::txn::{TxnMarker, TxnRecord};
 use crate::join::join_intervals;
 use crate::ownership::OwnershipChange;
 use crate::state::{GroupState, OracleCeiling, OwnedInterval};

@@ -30,14 +30,15 @@ use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
 use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, StoreError, TableId};
-use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
+use drover_rafttypes::{ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 
 use crate::ApplyError;
 use crate::codec::applied::Applied;
-use crate::codec::command::Command;
+use crate::codec::entry::Command;
 use crate::codec::state;
 use crate::moving::{MoveStep, TableChunk};
 use crate::ownership::OwnershipChange;
+use crate::reply::Reply;
 use crate::state::GroupState;
 
 /// A log entry, decoded for apply.
@@ -103,7 +104,7 @@ pub struct Prepared<'a> {
     /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
     /// One reply per entry, in log order.
-    pub replies: Vec<ApplyReply>,
+    pub replies: Vec<Reply>,
     /// The ownership changes made by the entries, in log order.
     pub changes: Vec<OwnershipChange>,
 }
@@ -139,7 +140,7 @@ pub struct Committed {
     /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
     /// One reply per entry, in log order.
-    pub replies: Vec<ApplyReply>,
+    pub replies: Vec<Reply>,
 }
 
 /// Applies `entries`, which follow `applied` in the log, to `state` and the data in `store`. Each operation sees the
@@ -199,13 +200,13 @@ pub(crate) fn apply_keeping<'a>(
 }
 
 impl Prepared<'_> {
-    fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<ApplyReply, ApplyError> {
+    fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<Reply, ApplyError> {
         let entry_term = *entry.log_id.leader_id;
         match &entry.body {
-            Body::Blank => Ok(ApplyReply::None),
+            Body::Blank => Ok(Reply::None),
             Body::Membership(membership) => {
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone()).into();
-                Ok(ApplyReply::None)
+                Ok(Reply::None)
             }
             Body::Command { admitted_term, command }
                 if *admitted_term != entry_term && guards::on(Guard::AdmittedTerm) =>
@@ -213,15 +214,13 @@ impl Prepared<'_> {
                 Ok(wrong_term(*admitted_term, entry_term, command))
             }
             Body::Command { command: Command::Write(writes), .. } => {
-                writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(ApplyReply::Writes)
+                writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(Reply::Writes)
             }
-            Body::Command { command: Command::Catalog(command), .. } => Ok(ApplyReply::Control(self.catalog_command(
-                entry_term,
-                entry.log_id.index,
-                &(**command).clone().into(),
-            ))),
+            Body::Command { command: Command::Catalog(command), .. } => {
+                Ok(self.catalog_command(entry_term, entry.log_id.index, command))
+            }
             Body::Command { command: Command::Move(command), .. } => {
-                self.move_step(entry.log_id.index, command).map(ApplyReply::Control)
+                self.move_step(entry.log_id.index, command).map(Reply::Control)
             }
             Body::Command { command, .. } => {
                 if let Some(wanted) = kept {
@@ -232,20 +231,20 @@ impl Prepared<'_> {
                     let granted = grants.iter().map(|grant| OwnershipChange::granted(entry.log_id.index, grant));
                     self.changes.extend(granted);
                 }
-                Ok(ApplyReply::Control(reply))
+                Ok(Reply::Control(reply))
             }
         }
     }
 }
 
 /// Refuses a command that was admitted in a different term, because the leader's in-memory checks no longer hold.
-fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> ApplyReply {
+fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> Reply {
     use drover_kv::Refusal::TermMismatch;
     match command {
         Command::Write(writes) => {
-            ApplyReply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
+            Reply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
         }
-        _ => ApplyReply::Control(ControlReply::Refused(format!(
+        _ => Reply::Control(ControlReply::Refused(format!(
             "the command was admitted in term {admitted_term} and appended in term {entry_term}; nothing was changed"
         ))),
     }

@@ -8,7 +8,7 @@ use drover_rafttypes::ControlReply;
 
 use super::Prepared;
 use crate::ApplyError;
-use crate::codec::command::MoveCommand;
+use crate::codec::entry::MoveCommand;
 use crate::moving::{MoveStep, MovedRows, Stop, apply_step, note_tracked, tracked_ranges};
 use crate::ownership::OwnershipChange;
 

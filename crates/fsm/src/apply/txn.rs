@@ -11,17 +11,15 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, LogicalKey, ShardId};
-use drover_kv::{
-    Mutation, Outcome, ReadSet, Refusal, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
-    TxnPrepare, TxnResolve, TxnRollback, TxnWrite, Update, Verdict,
-};
+use drover_kv::node::{Mutation, Outcome, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
+use drover_kv::{ReadSet, Refusal, RollbackCause, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, Verdict};
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
-use drover_wire::atomic::AtomicOp;
 
 use super::write::{StateDelta, Stop, stored};
 use crate::ApplyError;
-use crate::codec::command::TimedWrite;
-use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
+use crate::codec::entry::TimedWrite;
+use crate::codec::lock::Lock;
+use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
 use crate::gate::txn::{LockStatus, Requester};
@@ -160,7 +158,7 @@ impl Work<'_, '_> {
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;
             // Lower attempts are superseded, because the record this step writes prevents them from committing.
-            match gate::lock(&mutation.key, lock.as_ref(), requester)? {
+            match gate::check_lock(&mutation.key, lock.as_ref(), requester)? {
                 LockStatus::Free => {}
                 LockStatus::Own | LockStatus::Superseded => superseded.push((owned.shard, mutation.key.clone())),
             }
@@ -186,9 +184,9 @@ impl Work<'_, '_> {
 
     /// The version that a mutation writes, if it is an atomic operation.
     fn derive(&self, owned: &OwnedInterval, Mutation { key, update }: &Mutation) -> Result<Option<Stored>, Stop> {
-        let Some(op) = AtomicOp::from_update(update) else { return Ok(None) };
+        let TxnUpdate::Atomic(op) = update else { return Ok(None) };
         let current = conditions::live(self.newest(owned, key)?, self.now);
-        match crate::atomic::evaluate(&op, current.as_ref()) {
+        match crate::atomic::evaluate(op, current.as_ref()) {
             Ok((value, _)) => Ok(Some(Stored::Put { value, expire_at: None })),
             Err(_) => Err(Refusal::Conflict { key: key.clone(), changed_at: self.now }.into()),
         }
@@ -207,7 +205,7 @@ impl Work<'_, '_> {
             return Ok(());
         }
         for (key, owned) in reads.keys.iter().zip(&footprint.read_keys) {
-            gate::lock(key, self.lock(owned.shard, key)?.as_ref(), requester)?;
+            gate::check_lock(key, self.lock(owned.shard, key)?.as_ref(), requester)?;
             let newest = self.newest(owned, key)?;
             if let Some(changed_at) = gate::changed(newest.as_ref(), start_ts, self.now) {
                 return Err(Refusal::Conflict { key: key.clone(), changed_at }.into());
@@ -234,7 +232,7 @@ impl Work<'_, '_> {
             self.batch.scan_locks(shard, part, &mut |key, lock| {
                 result = Lock::decode(lock)
                     .map_err(Stop::from)
-                    .and_then(|lock| Ok(gate::lock(&key, Some(&lock), requester).map(|_| ())?));
+                    .and_then(|lock| Ok(gate::check_lock(&key, Some(&lock), requester).map(|_| ())?));
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
             result?;
@@ -259,10 +257,14 @@ impl Work<'_, '_> {
         let mut changes_at: Option<Timestamp> = None;
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;
-            let status = gate::lock(&mutation.key, lock.as_ref(), requester)?;
+            let status = gate::check_lock(&mutation.key, lock.as_ref(), requester)?;
             let newest = self.newest(owned, &mutation.key)?;
             if let Some((changed_at, _)) = newest.as_ref().filter(|(at, _)| at > start_ts) {
                 return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: *changed_at }.into());
+            }
+            // A lock cannot hold an atomic operation, and no coordinator prepares one.
+            if let TxnUpdate::Atomic(_) = mutation.update {
+                return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: self.now }.into());
             }
             let expiry = newest.and_then(|(_, version)| gate::expiry_after(&version, *start_ts));
             changes_at = changes_at.into_iter().chain(expiry).min();
@@ -299,7 +301,7 @@ impl Work<'_, '_> {
         let mut own = Vec::with_capacity(keys.len());
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             match self.lock(owned.shard, key)? {
-                Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), copied(&lock.update))),
+                Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), copied(lock.update))),
                 // The coordinator rolled the lock back, or a higher attempt replaced it.
                 Some(_) | None => return Err(Refusal::TxnAborted { through: txn.attempt }.into()),
             }
@@ -322,7 +324,7 @@ impl Work<'_, '_> {
         let mut fingerprint = None;
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
-            let Some(lock) = lock.filter(|lock| gate::holds(lock, *txn)) else { continue };
+            let Some(lock) = lock.filter(|lock| gate::is_holder(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
             match verdict {
                 Verdict::Committed { commit_ts } => self.commit_lock(owned, key.clone(), &lock.update, *commit_ts)?,
@@ -394,7 +396,7 @@ impl Work<'_, '_> {
         &mut self,
         owned: &OwnedInterval,
         key: Bytes,
-        update: &Update,
+        update: &TxnUpdate,
         commit_ts: Timestamp,
     ) -> Result<(), Stop> {
         floor::check_finishing(self.state, std::slice::from_ref(owned), commit_ts)?;
@@ -445,11 +447,11 @@ impl Work<'_, '_> {
 }
 
 /// Copies a lock's update. A slice would keep the whole lock in memory, including its copy of the primary key.
-fn copied(update: &Update) -> Update {
-    match update {
-        Update::Put { value, ttl_ms } => Update::Put { value: Bytes::copy_from_slice(value), ttl_ms: *ttl_ms },
-        Update::Delete => Update::Delete,
+fn copied(mut update: TxnUpdate) -> TxnUpdate {
+    if let TxnUpdate::Put { value, .. } | TxnUpdate::PutUntil { value, .. } = &mut update {
+        *value = Bytes::copy_from_slice(value);
     }
+    update
 }
 
 /// Returns the timestamp `ttl_ms` milliseconds after `now`.

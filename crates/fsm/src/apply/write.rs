@@ -6,19 +6,18 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, LogicalKey, ShardId};
-use drover_kv::{
-    Expectation, Idempotency, LockInfo, OpResult, Outcome, Refusal, Update, Versioned, WriteKind, WriteOp,
-};
+use drover_kv::node::atomic::{AtomicOp, Change, Evaluation};
+use drover_kv::node::{OpResult, Outcome, TxnUpdate, WriteKind, WriteOp};
+use drover_kv::{Expectation, Idempotency, LockInfo, Refusal, Versioned};
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
-use drover_wire::atomic::{AtomicOp, AtomicOutcome, Change, Evaluation};
 
 use super::{Prepared, txn};
-use crate::codec::command::TimedWrite;
-use crate::codec::record::OutcomeRecord;
-use crate::codec::txn::Lock;
+use crate::codec::entry::TimedWrite;
+use crate::codec::lock::Lock;
+use crate::codec::outcome::OutcomeRecord;
 use crate::fingerprint::fingerprint;
 use crate::gate::fence::{self, Class};
-use crate::gate::idempotency::{Attempt, Verdict};
+use crate::gate::idempotency::Attempt;
 use crate::gate::{composed, conditions, floor, idempotency, owner};
 use crate::state::{GroupState, OwnedInterval};
 use crate::{ApplyError, atomic};
@@ -108,10 +107,10 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
     let (outcome, delta) = match kind {
         WriteKind::Put { key, value, ttl_ms } => point.put(batch, key, put(value, *ttl_ms, commit_ts))?,
         WriteKind::Delete { key } => point.put(batch, key, Stored::Tombstone)?,
-        WriteKind::CompareAndSet { key, expect, update } => match AtomicOp::unpack(kind) {
-            Some(op) => point.atomic(batch, &op)?,
-            None => point.compare_and_set(batch, key, expect, &stored(update, commit_ts))?,
-        },
+        WriteKind::CompareAndSet { key, expect, update } => {
+            point.compare_and_set(batch, key, expect, &stored(&update.clone().into(), commit_ts))?
+        }
+        WriteKind::Atomic { key, op } => point.atomic(batch, key, op)?,
         WriteKind::DeleteRange { resume, .. } => delete_range(batch, state, owned, &footprint, commit_ts, resume)?,
         WriteKind::Settle { .. } => (Outcome::Settled, StateDelta::default()),
         WriteKind::Txn(_) => unreachable!("transaction steps are dispatched earlier"),
@@ -130,17 +129,15 @@ fn expiry(commit_ts: Timestamp, ttl_ms: u64) -> Timestamp {
 }
 
 /// Returns the version to store for an update committed at `commit_ts`.
-pub(super) fn stored(update: &Update, commit_ts: Timestamp) -> Stored {
-    if let Some((value, expire_at)) = update.as_until() {
-        // A stored value always expires after its commit.
-        return match expire_at > commit_ts {
-            true => Stored::Put { value: value.clone(), expire_at: Some(expire_at) },
-            false => Stored::Tombstone,
-        };
-    }
+pub(super) fn stored(update: &TxnUpdate, commit_ts: Timestamp) -> Stored {
     match update {
-        Update::Put { value, ttl_ms } => put(value, *ttl_ms, commit_ts),
-        Update::Delete => Stored::Tombstone,
+        TxnUpdate::Put { value, ttl_ms } => put(value, *ttl_ms, commit_ts),
+        // A stored value always expires after its commit.
+        TxnUpdate::PutUntil { value, expire_at } if *expire_at > commit_ts => {
+            Stored::Put { value: value.clone(), expire_at: Some(*expire_at) }
+        }
+        TxnUpdate::PutUntil { .. } | TxnUpdate::Delete => Stored::Tombstone,
+        TxnUpdate::Atomic(_) => unreachable!("a commit evaluates its atomic operations, and a prepare refuses them"),
     }
 }
 
@@ -191,29 +188,26 @@ impl Point<'_> {
     }
 
     /// Writes the version that `op` derives from the live value.
-    fn atomic(&self, batch: &mut Batch<'_>, op: &AtomicOp) -> Result<(Outcome, StateDelta), Stop> {
-        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(op.key.clone()));
+    fn atomic(&self, batch: &mut Batch<'_>, key: &Bytes, op: &AtomicOp) -> Result<(Outcome, StateDelta), Stop> {
+        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
         let current = self.current(batch, shard, &logical)?;
         let (value, evaluation) = match atomic::evaluate(op, current.as_ref()) {
             Ok(written) => written,
             // The operation comes again under the same idempotency key, so this is not recorded.
             Err(needs @ Evaluation::NeedsBytes(_)) => {
-                return Err(Stop::Reply(Ok(AtomicOutcome::unwritten(needs).pack())));
+                return Err(Stop::Reply(Ok(Outcome::Atomic { commit_ts: None, evaluation: needs })));
             }
             Err(failure) => {
                 let read = guards::on(Guard::FailedCompareIsRead);
-                return Ok((AtomicOutcome::unwritten(failure).pack(), self.delta(false, read)));
+                return Ok((Outcome::Atomic { commit_ts: None, evaluation: failure }, self.delta(false, read)));
             }
         };
         let version = match (current, &op.change) {
-            (None, _) | (_, Some(Change::Replace(_))) => {
-                put(&value, (op.ttl_ms > 0).then_some(op.ttl_ms), self.commit_ts)
-            }
+            (None, _) | (_, Change::Replace(_)) => put(&value, op.ttl_ms, self.commit_ts),
             (Some(Versioned { expire_at, .. }), _) => Stored::Put { value, expire_at },
         };
         batch.put_version(shard, &logical, self.commit_ts, &version)?;
-        let outcome = AtomicOutcome { commit_ts: self.commit_ts.raw(), evaluation: Some(evaluation) };
-        Ok((outcome.pack(), self.delta(true, true)))
+        Ok((Outcome::Atomic { commit_ts: Some(self.commit_ts), evaluation }, self.delta(true, true)))
     }
 
     /// Runs the floor and lock gates, and returns the live value.
@@ -305,9 +299,9 @@ impl<'a> Recorder<'a> {
             WriteKind::Settle { .. } => Attempt::Settle,
             _ => Attempt::Write { fingerprint: self.fingerprint, commit_ts },
         };
-        match idempotency::check(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
-            Verdict::Proceed => Ok(()),
-            Verdict::Answer(result) => Err(Stop::Reply(result.map(|outcome| atomic::replay(outcome, self.kind)))),
+        match idempotency::known_result(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
+            None => Ok(()),
+            Some(result) => Err(Stop::Reply(result.map(|outcome| atomic::replay(outcome, self.kind)))),
         }
     }
 

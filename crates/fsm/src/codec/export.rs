@@ -16,7 +16,7 @@ use super::moving::{
     decode_checksum, decode_chunk, decode_import, decode_kind, decode_source, encode_checksum, encode_chunk,
     encode_import, encode_kind, encode_source,
 };
-use crate::codec::command::MoveCommand;
+use crate::codec::entry::MoveCommand;
 use crate::moving::{ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep, SourceFacts};
 
 /// Encodes an export request.

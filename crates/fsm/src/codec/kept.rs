@@ -6,7 +6,8 @@ use drover_rafttypes::CommandBytes;
 use drover_wire::proto::storage::v1 as pb;
 use prost::Message;
 
-use crate::{ApplyError, Body, Command, DecodedEntry};
+use crate::ApplyError;
+use crate::node::{Body, Command, DecodedEntry};
 
 impl Command {
     /// Like [`Command::encode`], for an entry that first replaces the group's kept history, if `kept` is set. That

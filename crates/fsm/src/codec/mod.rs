@@ -11,11 +11,15 @@
 
 pub mod applied;
 pub mod catalog;
-pub mod command;
+pub(crate) mod entry;
 pub mod export;
 pub(crate) mod kept;
+pub(crate) mod lock;
 pub mod moving;
-pub mod record;
+pub(crate) mod outcome;
 pub mod state;
 pub mod table;
 pub mod txn;
+
+#[doc(hidden)]
+pub use crate::released::{command, record};

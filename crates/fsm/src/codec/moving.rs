@@ -13,7 +13,7 @@ use pb::import_chunk::Rows;
 use pb::move_command::Step;
 use prost::Message;
 
-use super::command::MoveCommand;
+use super::entry::MoveCommand;
 use crate::moving::{
     Activation, Chunk, ChunkRows, Fence, ImportJob, ImportPhase, MoveStep, Moves, Released, SourceJob, Stream,
 };
@@ -330,7 +330,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::codec::command::Command;
+    use crate::codec::entry::Command;
     use crate::state::tests::{interval, ts};
 
     fn rows() -> Vec<RawRow> {

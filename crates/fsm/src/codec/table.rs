@@ -74,8 +74,9 @@ mod tests {
     use drover_rafttypes::decode_log_id;
 
     use super::*;
+    use crate::MoveCommand;
     use crate::moving::MoveStep;
-    use crate::{Command, MoveCommand};
+    use crate::node::Command;
 
     #[test]
     fn golden_bytes_of_an_entry_that_names_a_table() {

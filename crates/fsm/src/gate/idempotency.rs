@@ -3,18 +3,10 @@
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_kv::{Idempotency, OpResult, Outcome, Refusal};
+use drover_kv::node::{OpResult, Outcome};
+use drover_kv::{Idempotency, Refusal};
 
-use crate::codec::record::OutcomeRecord;
-
-/// The gate's decision for an operation with an idempotency key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
-    /// No outcome is recorded. Run the remaining gates, apply the operation and record its outcome.
-    Proceed,
-    /// Return this result without applying the operation.
-    Answer(OpResult),
-}
+use crate::codec::outcome::OutcomeRecord;
 
 /// The kind of operation that carries an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,44 +17,47 @@ pub enum Attempt {
     Settle,
 }
 
-/// Checks an operation against `recorded`, the record stored under its idempotency key.
+/// Checks an operation against `recorded`, the record stored under its idempotency key. Returns the result to
+/// reply with, or `None` if the operation may proceed to the remaining gates.
 ///
 /// A record outlives its `not_after` until an entry removes it, so the gate returns a recorded outcome regardless of
 /// the horizon. If there is no record and `not_after` is at or below the horizon, the outcome can no longer be
 /// determined.
-pub fn check(
+pub(crate) fn known_result(
     attempt: Attempt,
     idempotency: &Idempotency,
     recorded: Option<&OutcomeRecord>,
     record_horizon: Timestamp,
-) -> Verdict {
-    let expired = Verdict::Answer(Err(Refusal::IdempotencyExpired { not_after: idempotency.not_after }));
+) -> Option<OpResult> {
+    let expired = Some(Err(Refusal::IdempotencyExpired { not_after: idempotency.not_after }));
     match (attempt, recorded) {
-        (Attempt::Settle, Some(record)) => Verdict::Answer(Ok(record.outcome.clone())),
+        (Attempt::Settle, Some(record)) => Some(Ok(record.outcome.clone())),
         (Attempt::Write { .. }, Some(OutcomeRecord { outcome: Outcome::Settled, .. })) => {
-            Verdict::Answer(Err(Refusal::IdempotencySettled))
+            Some(Err(Refusal::IdempotencySettled))
         }
         (Attempt::Write { fingerprint, .. }, Some(record)) if record.fingerprint != fingerprint => {
-            Verdict::Answer(Err(Refusal::IdempotencyReused))
+            Some(Err(Refusal::IdempotencyReused))
         }
-        (Attempt::Write { .. }, Some(record)) => Verdict::Answer(Ok(record.outcome.clone())),
+        (Attempt::Write { .. }, Some(record)) => Some(Ok(record.outcome.clone())),
         (_, None) if idempotency.not_after <= record_horizon && guards::on(Guard::ForgottenRecords) => expired,
         (Attempt::Write { commit_ts, .. }, None)
             if commit_ts > idempotency.not_after && guards::on(Guard::NotAfter) =>
         {
             expired
         }
-        (Attempt::Write { .. } | Attempt::Settle, None) => Verdict::Proceed,
+        (Attempt::Write { .. } | Attempt::Settle, None) => None,
     }
 }
 
-// Name in release 0.2.
 #[doc(hidden)]
-pub use check as judge;
+pub use crate::released::stored::{Verdict, check, check as judge};
 
 #[cfg(test)]
 mod tests {
+    use drover_kv::Outcome;
+
     use super::*;
+    use crate::codec::record::OutcomeRecord;
     use crate::state::tests::ts;
 
     fn write(fingerprint: u64, commit_ts: u64) -> Attempt {

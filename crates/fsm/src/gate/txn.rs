@@ -5,7 +5,8 @@ use drover_hlc::Timestamp;
 use drover_kv::{Attempt, Refusal, RollbackCause, TxnRef};
 use drover_mvcc::Stored;
 
-use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
+use crate::codec::lock::Lock;
+use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::state::OwnedInterval;
 
 /// Checks a step of `attempt` against the transaction record. Returns the commit timestamp if the transaction has
@@ -109,7 +110,7 @@ pub struct Requester {
 /// [`Refusal::Locked`] if the holder is another transaction, or a lower attempt that may still commit;
 /// [`Refusal::TxnAborted`] if it is a higher attempt; [`Refusal::TxnReused`] if it has the same id but different
 /// mutations.
-pub fn lock(key: &bytes::Bytes, lock: Option<&Lock>, requester: Requester) -> Result<LockStatus, Refusal> {
+pub fn check_lock(key: &bytes::Bytes, lock: Option<&Lock>, requester: Requester) -> Result<LockStatus, Refusal> {
     let Requester { txn, fingerprint, supersedes } = requester;
     let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });
     match lock {
@@ -125,7 +126,7 @@ pub fn lock(key: &bytes::Bytes, lock: Option<&Lock>, requester: Requester) -> Re
 }
 
 /// Whether the attempt `txn` holds `lock`. Resolving an attempt affects only its own locks.
-pub fn holds(lock: &Lock, txn: TxnRef) -> bool {
+pub fn is_holder(lock: &Lock, txn: TxnRef) -> bool {
     lock.txn == txn || (lock.txn.id == txn.id && !guards::on(Guard::TxnAttempts))
 }
 
@@ -165,27 +166,21 @@ pub fn should_write_marker(marker: &TxnMarker, existing: Option<&TxnMarker>) -> 
     !stays && guards::on(if committed { Guard::TxnSuccessMarker } else { Guard::TxnRollbackMarker })
 }
 
-// Name in release 0.2.
 #[doc(hidden)]
-pub use check_snapshot_age as young_enough;
+pub use crate::released::stored::{holds, lock};
 
-// Name in release 0.2.
+// Names in release 0.2.
 #[doc(hidden)]
-pub use LockStatus as Standing;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use Requester as Who;
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use should_write_marker as is_left;
+pub use {
+    LockStatus as Standing, Requester as Who, check_snapshot_age as young_enough, should_write_marker as is_left,
+};
 
 #[cfg(test)]
 mod tests {
     use drover_kv::{TxnId, Update};
 
     use super::*;
+    use crate::codec::txn::Lock;
     use crate::state::tests::{owned, ts};
 
     fn attempt(number: u32) -> Attempt {

@@ -9,7 +9,7 @@ use super::{
     Activation, Chunk, ChunkRefusal, Fence, ImportJob, ImportPhase, MoveRefusal, MoveStep, Released, SourceJob,
     TableChunk,
 };
-use crate::codec::command::MoveCommand;
+use crate::codec::entry::MoveCommand;
 use crate::state::{GroupState, OwnedInterval};
 
 /// The storage operations that move steps need.

@@ -5,17 +5,18 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
-use drover_kv::{Change, ChangesCursor, ChangesQuery, Idempotency, Limits, ScanPage, ScanRequest, Summary, Versioned};
+use drover_kv::node::ScanRequest;
+use drover_kv::{Change, ChangesCursor, ChangesQuery, Idempotency, Limits, ScanPage, Summary, Versioned};
 use drover_mvcc::{RecordKind, Stored};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Admitted, SCAN_BUDGET_ROWS, admit};
-use crate::codec::record::OutcomeRecord;
+use crate::codec::outcome::OutcomeRecord;
 use crate::error::ReadError;
 use crate::handle::FsmHandle;
 
 impl FsmHandle {
-    /// Serves [`drover_kv::ReadOp::PrimaryGet`].
+    /// Serves [`drover_kv::node::ReadOp::PrimaryGet`].
     ///
     /// # Errors
     /// See [`FsmHandle::batch_get`].
@@ -31,11 +32,15 @@ impl FsmHandle {
         Ok(versions)
     }
 
-    /// Serves [`drover_kv::ReadOp::PrimaryScan`].
+    /// Serves [`drover_kv::node::ReadOp::PrimaryScan`].
     ///
     /// # Errors
     /// See [`FsmHandle::get`].
-    pub fn primary_scan(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
+    pub fn primary_scan_page(
+        &self,
+        request: &ScanRequest,
+        observed: Option<CatalogVersion>,
+    ) -> Result<ScanPage, ReadError> {
         let page = self.scan_with(&self.view(), request, observed, live_or_dead)?;
         self.recheck_map(&request.interval, observed).map(|()| page)
     }
@@ -45,7 +50,7 @@ impl FsmHandle {
         admit(&self.state(), interval, observed, None).map(drop)
     }
 
-    /// Serves [`drover_kv::ReadOp::HasOutcome`].
+    /// Serves [`drover_kv::node::ReadOp::HasOutcome`].
     ///
     /// # Errors
     /// See [`FsmHandle::get`], except that locks cause no error.

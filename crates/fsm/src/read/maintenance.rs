@@ -6,15 +6,17 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, Interval, LogicalKey};
-use drover_kv::{Mutation, TxnCommit, TxnId, TxnRef, WriteKind};
+use drover_kv::node::{Mutation, TxnCommit, WriteKind};
+use drover_kv::{TxnId, TxnRef};
 use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 
 use super::page::value_bytes;
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::ApplyError;
-use crate::codec::command::{RecordName, TxnRecordName};
-use crate::codec::record::OutcomeRecord;
-use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
+use crate::codec::entry::{RecordName, TxnRecordName};
+use crate::codec::lock::Lock;
+use crate::codec::outcome::OutcomeRecord;
+use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::error::ReadError;
 use crate::gate::conditions::{self, live};
 use crate::gate::fence::{self, Class};
@@ -123,7 +125,7 @@ impl FsmHandle {
     ///
     /// # Errors
     /// A refusal from the owner gate or the fence gate.
-    pub fn unfenced(&self, kind: &WriteKind) -> Result<(), ReadError> {
+    pub fn check_unfenced(&self, kind: &WriteKind) -> Result<(), ReadError> {
         let state = self.state();
         if state.moves.sources.is_empty() {
             return Ok(());
@@ -172,7 +174,7 @@ impl FsmHandle {
     ///
     /// # Errors
     /// See [`FsmHandle::get`].
-    pub fn commit_unlocked(&self, commit: &TxnCommit, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
+    pub fn check_commit_unlocked(&self, commit: &TxnCommit, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
         if self.state().locks == 0 {
             return Ok(());
         }

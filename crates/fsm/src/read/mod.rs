@@ -41,7 +41,7 @@ use drover_kv::{Error, Reason, Versioned};
 use drover_mvcc::Stored;
 
 use crate::cell::View;
-use crate::codec::txn::Lock;
+use crate::codec::lock::Lock;
 use crate::error::ReadError;
 use crate::gate::{composed, conditions, owner};
 use crate::handle::FsmHandle;
@@ -204,15 +204,17 @@ fn not_too_old(at: Timestamp, oldest: Timestamp) -> Result<(), ReadError> {
 #[cfg(test)]
 mod tests {
     use drover_keys::{GroupId, JobEpoch, JobId, RouteId, ShardId};
-    use drover_kv::{Limits, Refusal, ScanLimits, ScanRequest, WriteKind, WriteOp};
+    use drover_kv::node::{ScanRequest, WriteKind, WriteOp};
+    use drover_kv::{Limits, Refusal, ScanLimits};
     use drover_rafttypes::{Entry, Payload, decode_log_id};
     use drover_wire::proto::storage::v1 as pb;
     use openraft::storage::RaftStateMachine;
 
     use super::*;
     use crate::moving::MoveStep;
+    use crate::node::{Command, TimedWrite};
     use crate::state::tests::{interval, owned, state, ts};
-    use crate::{Command, FsmStateMachine, Grant, MoveCommand, TimedWrite};
+    use crate::{FsmStateMachine, Grant, MoveCommand};
 
     #[test]
     fn a_snapshot_at_the_oldest_kept_timestamp_is_served_and_one_below_is_refused() {

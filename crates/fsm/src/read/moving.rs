@@ -15,8 +15,8 @@ use drover_mvcc::{
     ChecksumScan, CopyMarks, ExportBudget, ExportChunk, MetaKey, RowChecksum, RowKind, StoreSnapshot, TrackedChunk,
 };
 
+use crate::codec::lock::Lock;
 use crate::codec::state;
-use crate::codec::txn::Lock;
 use crate::error::ReadError;
 use crate::group_dir::StoreHome;
 use crate::handle::FsmHandle;

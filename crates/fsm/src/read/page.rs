@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest, heads};
+use drover_kv::node::{ScanRequest, value_prefix};
+use drover_kv::{Entry, ScanCursor, ScanPage};
 use drover_mvcc::{HeadKey, Stored, VersionHead};
 
 use super::Visibility;
@@ -60,7 +61,7 @@ impl<'a> PageBuilder<'a> {
         let Some(mut version) = (self.visibility)(version, self.request.read_ts) else {
             return ControlFlow::Continue(());
         };
-        let (limits, _) = heads::unmark(self.request.limits);
+        let limits = self.request.limits;
         if limits.rows > 0 && self.page.count >= limits.rows {
             return self.stop_before(key);
         }
@@ -90,7 +91,7 @@ impl<'a> PageBuilder<'a> {
     ) -> ControlFlow<()> {
         let is_omitted = self.request.keys_only || self.request.count_only;
         let value = |head: &VersionHead| {
-            if is_omitted { Bytes::new() } else { heads::encode(head.first(), head.value_bytes()) }
+            if is_omitted { Bytes::new() } else { value_prefix::encode(head.first(), head.value_bytes()) }
         };
         self.visit_lazily(
             key.stored_bytes(),

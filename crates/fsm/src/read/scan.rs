@@ -2,7 +2,8 @@
 
 use drover_guards::Place;
 use drover_keys::CatalogVersion;
-use drover_kv::{ScanPage, ScanRequest, heads};
+use drover_kv::ScanPage;
+use drover_kv::node::ScanRequest;
 use drover_mvcc::HeadKey;
 
 use super::page::PageBuilder;
@@ -18,7 +19,7 @@ impl FsmHandle {
     ///
     /// # Errors
     /// See [`FsmHandle::get`].
-    pub fn scan(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
+    pub fn scan_page(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
         self.scan_in(&self.view(), request, observed)
     }
 
@@ -48,7 +49,7 @@ impl FsmHandle {
         let mut page = PageBuilder::new(request);
         page.visibility = visibility;
         for (owned, part) in parts {
-            if request.keys_only || request.count_only || heads::unmark(request.limits).1 {
+            if request.keys_only || request.count_only || request.prefixes_only {
                 let mut visit = |key: HeadKey<'_>, version, read_bytes| page.visit_head(key, version, read_bytes);
                 view.snapshot.scan_heads(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
             } else {

@@ -9,7 +9,8 @@ use drover_mvcc::RecordKind;
 
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::cell::View;
-use crate::codec::txn::{Lock, TxnRecord, TxnState};
+use crate::codec::lock::Lock;
+use crate::codec::txn::{TxnRecord, TxnState};
 use crate::error::ReadError;
 use crate::gate::{conditions, txn as gate};
 use crate::handle::FsmHandle;

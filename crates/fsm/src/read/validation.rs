@@ -10,7 +10,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
-use drover_kv::{Error, Reason, TxnCommit};
+use drover_kv::node::TxnCommit;
+use drover_kv::{Error, Reason};
 use drover_mvcc::{RecordKind, Stored};
 
 use super::Admitted;
@@ -99,7 +100,7 @@ impl FsmHandle {
     ///
     /// # Errors
     /// See [`FsmHandle::get`]; [`Reason::BatchTooLarge`].
-    pub fn bounded_reads(
+    pub fn check_reads_bounded(
         &self,
         commit: &TxnCommit,
         limits: ValidationLimits,

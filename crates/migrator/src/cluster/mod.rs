@@ -21,11 +21,12 @@ use drover_fsm::{
 use drover_guards::Moment;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, JobEpoch, JobId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_raftgroup::reached;
 use drover_transport::{NodeService, PeerPool};
+use drover_wire::node::{GroupOp, GroupReply};
 use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
-use drover_wire::{GroupOp, GroupReply};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
@@ -84,7 +85,7 @@ impl Cluster {
     /// Reads a group's current replicated state for `job`.
     pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         match self.call(group, GroupOp::ObserveMove { job }, Repeat::Read, deadline).await? {
-            GroupReply::MoveFacts(facts) => decode_move_facts(facts),
+            GroupReply::MoveFacts(facts) => Ok(decode_move_facts(facts)?),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -144,7 +145,8 @@ impl Cluster {
         let kind = CatalogCommandKind::JobEvent { job, epoch: Some(epoch), event };
         let request = RequestId(rand::random());
         let actor = format!("node {}", self.parts.node);
-        let recorded: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.catalog(request, actor, kind, deadline));
+        let recorded: BoxFuture<'_, _> =
+            Box::pin(self.parts.coordinator.change_catalog(request, actor, kind, deadline));
         recorded.await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(())
@@ -152,12 +154,12 @@ impl Cluster {
 
     /// Fetches a timestamp above all previously issued ones.
     pub(crate) async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        self.parts.coordinator.fresh_timestamp(deadline).await
+        self.parts.coordinator.next_timestamp(deadline).await
     }
 
     /// Resolves the locks in a range whose transactions have ended or expired, and returns the number left.
     pub(crate) async fn resolve_locks(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
-        let resolved: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.resolve_range(interval, deadline));
+        let resolved: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.resolve_locks_in(interval, deadline));
         resolved.await
     }
 
@@ -173,7 +175,7 @@ impl Cluster {
         for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
             let tried: BoxFuture<'_, _> =
-                Box::pin(self.parts.coordinator.dispatcher().call_one(node, group, op, deadline));
+                Box::pin(self.parts.coordinator.dispatcher().send_to(node, group, op, deadline));
             match tried.await {
                 Ok(GroupReply::RangeSum(checksum)) => return Ok(checksum),
                 Ok(other) => return Err(unexpected_response(&other)),
@@ -242,7 +244,7 @@ impl Cluster {
             Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
         })??;
         let chunks = stream::iter([Ok(first)]).chain(chunks);
-        Ok(chunks.and_then(|exported| std::future::ready(decode_exported(exported))).boxed())
+        Ok(chunks.and_then(|exported| std::future::ready(decode_exported(exported))).err_into().boxed())
     }
 
     /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
@@ -280,7 +282,7 @@ impl Cluster {
                         self.parts.coordinator.dispatcher().answered_as_leader(group, node);
                     }
                     reached(crash.point(Moment::Answered)).await;
-                    return decode_import_response(import);
+                    return Ok(decode_import_response(import)?);
                 }
                 Err(error) if error.is_transient() && !error.is_unknown() && Instant::now() < deadline => {
                     hint = error.leader_hint.filter(|leader| *leader != node && tried < 2 * replicas.len());
@@ -299,11 +301,11 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<ImportRangeVersionsResponse, Error> {
         if node != self.parts.node {
-            return self.parts.peers.import_range_versions(node, request, deadline.into()).await;
+            return Ok(self.parts.peers.import_range_versions(node, request, deadline.into()).await?);
         }
         let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
-        self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await
+        Ok(self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await?)
     }
 
     /// The node to send to in order to reach `node`. Without a direct connection, rotates through the connected
@@ -339,7 +341,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<GroupReply, Error> {
         // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
-        let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().call(group, op, repeat, deadline));
+        let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().send(group, op, repeat, deadline));
         called.await
     }
 

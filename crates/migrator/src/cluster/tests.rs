@@ -11,8 +11,8 @@ use drover_keys::{CatalogVersion, ClusterId, ReplicaId, RouteId, ShardId, StoreI
 use drover_mvcc::{ExportBudget, RowChecksum};
 use drover_raftgroup::TimestampSource;
 use drover_transport::{InternalServer, LeaseTerms, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder};
+use drover_wire::node::{decode_group_request, encode_group_response};
 use drover_wire::proto::v1;
-use drover_wire::{decode_group_request, encode_group_response};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio_stream::wrappers::TcpListenerStream;

@@ -9,7 +9,8 @@ use drover_catalog::job::{JobAdjustment, JobEvent, JobPhase, JobStep, SplitJob};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Chunk, ChunkRows, MoveStep};
 use drover_keys::JobId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use tokio::sync::watch;
 
 use super::state::DriverState;

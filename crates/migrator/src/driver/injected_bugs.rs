@@ -9,7 +9,7 @@ use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep};
 use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::JobEpoch;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::RowChecksum;
 
 use super::{Driver, STEP_TIMEOUT, missing_state};

@@ -8,7 +8,7 @@ use drover_catalog::job::{Handover, HandoverTerms, JobEvent, JobStep, SplitJob, 
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, MoveStep, SourceFacts};
 use drover_keys::GroupId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::RowKind;
 use futures::future::BoxFuture;
 use tokio::sync::watch;

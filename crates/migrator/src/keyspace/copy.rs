@@ -6,7 +6,8 @@ use drover_catalog::keyspace::{CopyCursor, KeyspaceEvent};
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyMapping};
-use drover_kv::{ChangesCursor, ChangesQuery, Error, Reason, Summary};
+use drover_kv::node::Error;
+use drover_kv::{ChangesCursor, ChangesQuery, Reason, Summary};
 use drover_raftgroup::reached;
 
 use super::pacing;

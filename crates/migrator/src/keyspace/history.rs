@@ -2,7 +2,7 @@
 //! garbage collection floor lies below what they can read.
 
 use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_kv::node::Error;
 
 use super::steps::Steps;
 

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::Catalog;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, MAX_ERROR_BYTES};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_raftgroup::Group;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

@@ -8,10 +8,9 @@ use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::{Repeat, is_misrouted};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval};
-use drover_kv::{
-    Change, ChangesCursor, ChangesPage, ChangesQuery, Error, KeyspaceStep, LockInfo, ReadOp, ReadReply, Reason, Summary,
-};
-use drover_wire::{GroupCall, GroupOp, GroupReply, decode_group_response, encode_group_request};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{Change, ChangesCursor, ChangesPage, ChangesQuery, KeyspaceStep, LockInfo, Reason, Summary};
+use drover_wire::node::{GroupCall, GroupOp, GroupReply, decode_group_response, encode_group_request};
 use futures::FutureExt;
 
 use super::Driver;
@@ -48,7 +47,12 @@ impl Driver<'_> {
     pub(super) async fn command(&self, command: KeyspaceCommand) -> Result<(), Error> {
         let (parts, kind) = (&self.cluster.parts, CatalogCommandKind::Keyspace(command));
         let actor = format!("node {}", parts.node);
-        parts.coordinator.catalog(RequestId::default(), actor, kind, Instant::now() + TIMEOUT).boxed().await.map(drop)
+        parts
+            .coordinator
+            .change_catalog(RequestId::default(), actor, kind, Instant::now() + TIMEOUT)
+            .boxed()
+            .await
+            .map(drop)
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, Error> {
@@ -91,7 +95,7 @@ impl Requests<'_> {
                     tokio::time::sleep(POLL).await
                 }
                 Err(error) => {
-                    return Err(Error { message: format!("group {}: {}", route.group, error.message), ..error });
+                    return Err(error.reworded(|message| format!("group {}: {}", route.group, message)));
                 }
             }
         }

@@ -9,7 +9,8 @@ use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEv
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, Marker};
-use drover_kv::{ChangesQuery, Error, KeyspaceStep, Reason};
+use drover_kv::node::Error;
+use drover_kv::{ChangesQuery, KeyspaceStep, Reason};
 use drover_raftgroup::reached;
 
 use super::Driver;
@@ -139,7 +140,7 @@ impl<'a> Steps<'a> {
         self.refuse_old_maps().await?;
         self.requests.drain(side, Timestamp::MAX).await?;
         self.requests.log(side, KeyspaceStep::Purge).await.map_err(|error| match error.reason {
-            Reason::RouteFenced => Error { message: "a move delays the removal of the old rows".to_owned(), ..error },
+            Reason::RouteFenced => error.reworded(|_| "a move delays the removal of the old rows".to_owned()),
             _ => error,
         })?;
         reached(Place::KeyspacePurged).await;

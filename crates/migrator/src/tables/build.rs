@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_fsm::moving::{Chunk, ChunkRows, Exported, MoveStep, Stream, TableChunk};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_mvcc::{CopyMark, RawRow, RowKind, TableBuilder, TableId};
 use drover_seams::blocking;
 use futures::stream::BoxStream;

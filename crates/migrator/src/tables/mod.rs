@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{ExportRequest, ImportJob};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::{CopyMarks, ExportBudget, RowKind};
 use futures::future::try_join;
 use futures::{FutureExt, StreamExt};

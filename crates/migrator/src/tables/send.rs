@@ -5,7 +5,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_fsm::codec::table::encode_id;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_mvcc::TableId;
 use drover_transport::RateLimit;
 use drover_wire::proto::v1::WriteTableRequest;
@@ -57,7 +58,7 @@ impl Round<'_> {
             let deadline = (began + CHUNK_TIMEOUT * streams as u32).into();
             let response = match node == parts.node {
                 true => tokio::time::timeout_at(deadline, parts.here.write_table(request)).await.unwrap_or_else(|_| {
-                    Err(Error::definite(Reason::Timeout, "writing a table file timed out; no row was changed"))
+                    Err(Error::definite(Reason::Timeout, "writing a table file timed out; no row was changed").into())
                 }),
                 false => parts.peers.write_table(node, request, deadline).await,
             };

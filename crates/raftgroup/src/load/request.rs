@@ -1,9 +1,8 @@
 //! The load and the keys of each kind of request.
 
 use bytes::Bytes;
-use drover_kv::{
-    Change, ChangesPage, ChangesQuery, Entry, Mutation, ReadSet, ScanPage, ScanRequest, TxnWrite, Versioned, WriteKind,
-};
+use drover_kv::node::{Mutation, ScanRequest, TxnWrite, WriteKind};
+use drover_kv::{Change, ChangesPage, ChangesQuery, Entry, ReadSet, ScanPage, Versioned};
 
 /// The payload that counts as much as a request.
 const UNIT_BYTES: usize = 4 << 10;

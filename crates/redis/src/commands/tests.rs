@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

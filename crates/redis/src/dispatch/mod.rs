@@ -22,7 +22,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 pub(crate) use call::call;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
@@ -94,7 +94,7 @@ async fn admit(client: &Client, command: &[Bytes]) -> Result<&'static Spec> {
         // These commands skip the check, which can fail transiently. If one of them failed, the pipelined commands
         // after it would run outside their transaction, or in the wrong database.
         if !matches!(spec.name, "multi" | "watch" | "discard" | "select") {
-            caller.require(Operation::AUTHENTICATED).await?;
+            caller.authorize_operation(Operation::AUTHENTICATED).await?;
         }
     }
     if is_subscriber(client) && !spec.has(Flag::Subscriber) {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use drover_kv::Reason;
 use futures::future::BoxFuture;
 
@@ -123,7 +123,7 @@ async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result
             let written = tokio::select! {
                 biased;
                 written = store.put(client.session()?, meta_key(name), encode_string(value), None) => written,
-                () = abandonment.happened() => Err(drover_kv::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
+                () = abandonment.happened() => Err(drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
             };
             match written {
                 // Fall back to a transaction, where `space` may admit the write as that of a queue's consumer.

@@ -24,7 +24,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn};
+use drover_adapter::Purpose;
+use drover_adapter::node::Txn;
 use parking_lot::Mutex;
 
 use super::taken::TakenJobs;

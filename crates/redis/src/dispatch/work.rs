@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Forwardable, Job, Store, Txn};
+use drover_adapter::Forwardable;
+use drover_adapter::node::{Command, Job, Store, Txn};
 use drover_front::Session;
 use drover_kv::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
@@ -60,9 +61,9 @@ impl Abandonment {
         self.left.cancelled().await;
     }
 
-    fn error() -> drover_kv::Error {
+    fn error() -> drover_kv::node::Error {
         let message = "the connection ended while the command waited; nothing was changed; send it again";
-        drover_kv::Error::definite(Reason::Unavailable, message)
+        drover_kv::node::Error::definite(Reason::Unavailable, message)
     }
 }
 
@@ -74,7 +75,7 @@ struct InContext<W> {
 }
 
 impl<W: Work> Command<Reply> for InContext<W> {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Reply>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Reply>> {
         let Self { work, context, admission, abandonment } = self;
         Box::pin(async move {
             // A large command runs even if it is abandoned. Otherwise it would never finish for a client that times out
@@ -130,7 +131,7 @@ pub(crate) async fn run(client: &Client, store: Option<Arc<Store>>, work: impl W
     let store = match store {
         Some(store) => store,
         None => {
-            let mut txn = Txn::empty(session.timestamp(None).await?);
+            let mut txn = Txn::empty(session.next_timestamp(None).await?);
             match work.run(&mut Db::new(&mut txn, &client.context())).await {
                 // The node's limits may be higher than those of an empty transaction.
                 Err(Error::Cluster(error)) if matches!(error.reason, KeyTooLarge | ValueTooLarge | BatchTooLarge) => {}

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Command, ForwardedCommand, Store, Txn};
+use drover_adapter::ForwardedCommand;
+use drover_adapter::node::{Command, Store, Txn};
 use drover_front::Session;
 use drover_kv::Reason;
 use futures::future::BoxFuture;
@@ -89,12 +90,12 @@ struct Forwarded {
 }
 
 impl Command<Option<Bytes>> for Forwarded {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Bytes>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Bytes>>> {
         Box::pin(async move {
             let mut db = Db::new(txn, &self.context);
             let (result, changes) = (self.task.run(&mut db).await, dispatch::take_changes(&self.context));
             let Some(reply) = result.or_else(|error| error.into_reply().map(Some))? else { return Ok(None) };
-            let too_deep = || drover_kv::Error::definite(Reason::ValueTooLarge, "the reply cannot be forwarded");
+            let too_deep = || drover_kv::node::Error::definite(Reason::ValueTooLarge, "the reply cannot be forwarded");
             let reply = Value::of(reply, 0).ok_or_else(too_deep)?;
             let (blocked_on, timeout) = db.blocked.map(|blocked| (blocked.names, blocked.timeout)).unwrap_or_default();
             let timeout_us = timeout.map(|timeout| timeout.as_micros().try_into().unwrap_or(u64::MAX));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Store, Txn};
+use drover_adapter::node::{Store, Txn};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
@@ -95,13 +95,13 @@ async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
     let session = client.session()?.clone();
     client.multi.hold(session.memory(), &meta_rows)?;
     // A write with a lower timestamp may still be in flight, but the client's next read waits for it.
-    let since = session.timestamp(None).await?;
+    let since = session.next_timestamp(None).await?;
     let store = client.node.databases.existing(client.db).await?;
     if let Some(store) = &store {
         for name in names {
             let meta_row = [Interval::point(meta_key(name))];
             session
-                .check(store.attachment().id(), &meta_row, &[], None)
+                .authorize_ranges(store.attachment().id(), &meta_row, &[], None)
                 .await
                 .map_err(denied("read", "the key", name))?;
         }

@@ -86,8 +86,8 @@ impl InputBudget {
     }
 
     /// Counts a command that found no memory, and returns its error.
-    pub fn refuse(&self) -> drover_kv::Error {
-        self.memory.backlog().refuse()
+    pub fn refuse(&self) -> drover_kv::node::Error {
+        self.memory.backlog().refuse().into()
     }
 
     fn force(&mut self, bytes: usize) {

@@ -134,7 +134,7 @@ impl Server {
         self: Arc<Self>,
         from: NodeId,
         question: Bytes,
-    ) -> BoxFuture<'static, Result<Option<Bytes>, drover_kv::Error>> {
+    ) -> BoxFuture<'static, Result<Option<Bytes>, drover_kv::node::Error>> {
         Box::pin(async move {
             let Some(node) = self.node.get() else { return Ok(None) };
             self.listener.stopping().run_until_cancelled(peers::answer(node, from, question)).await.transpose()

@@ -112,7 +112,7 @@ fn is_visible((topic, keyspace): &Key, rights: &Permissions) -> bool {
 /// Visits the counts of each node. A unit test has no node, and so no subscribers.
 async fn inspect(db: &Db<'_>, mut visit: impl FnMut(&Counts, &Permissions)) -> Result<()> {
     let (Some(node), Some(session)) = (&db.context.node, &db.context.session) else { return Ok(()) };
-    let rights = session.caller().permissions()?;
+    let rights = session.caller().current_permissions()?;
     mirrors::for_each(node, |counts| visit(counts, &rights)).await;
     Ok(())
 }

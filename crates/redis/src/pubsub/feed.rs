@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Result, Store};
-use drover_front::{WatchCommand, WatchRequest, WatchUpdates};
+use drover_adapter::node::{Result, Store};
+use drover_front::node::WatchUpdates;
+use drover_front::{WatchCommand, WatchRequest};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_kv::watch::{Event, Position};
-use drover_kv::{Error, Reason};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{Notify, watch};
 
@@ -100,6 +102,6 @@ impl Feed {
             wanted.notified().await;
             Some((WatchCommand::Progress(0), wanted))
         });
-        self.store.attachment().background().watch_many(stream::iter(start).chain(progress).map(Ok).boxed())
+        self.store.attachment().background().open_watches(stream::iter(start).chain(progress).map(Ok).boxed())
     }
 }

@@ -4,7 +4,7 @@
 //! bytes, the channel and the payload. The length's top bit marks a shard channel, from cluster version 0.5 on.
 
 use bytes::{Buf, Bytes};
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 
 use super::topic::Mode;
 use crate::Result;

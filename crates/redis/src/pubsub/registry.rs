@@ -33,7 +33,7 @@ pub(super) struct Subscriber {
 impl Subscriber {
     /// Whether it may read `rows` of `keyspace`. Disconnects it if it has lost the right to its subscription.
     fn authorize(&self, topic: &Topic, keyspace: KeyspaceId, rows: &Interval) -> bool {
-        match self.caller.permissions() {
+        match self.caller.current_permissions() {
             Ok(rights) if rights.keys.of(self.keyspace).read.covers(rows) || topic.is_public() => {
                 rights.keys.of(keyspace).read.covers(rows)
             }

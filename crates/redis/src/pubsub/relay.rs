@@ -111,7 +111,7 @@ impl Relay {
     /// Takes a timestamp, and then starts the missing feeds.
     async fn discover(&mut self, node: &Arc<Node>) -> Result<Checkpoint> {
         let first = node.databases.existing(0).await?.expect("database 0 is never missing");
-        let at = first.attachment().background().timestamp(None).await?;
+        let at = first.attachment().background().next_timestamp(None).await?;
         node.databases.refresh().await?;
         while self.tasks.try_join_next().is_some() {}
         self.feeds.retain(|feed| !feed.has_failed());

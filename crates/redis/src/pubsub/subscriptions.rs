@@ -163,7 +163,7 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
         if topic.is_public() {
             continue;
         }
-        session.check(keyspace, &[topic.rows()], &[], None).await.map_err(denied(
+        session.authorize_ranges(keyspace, &[topic.rows()], &[], None).await.map_err(denied(
             "read",
             "the channel",
             &topic.name,

@@ -118,7 +118,7 @@ impl Db<'_> {
         &mut self,
         range: Interval,
         rows: usize,
-    ) -> drover_adapter::Result<(Vec<Bytes>, Option<Interval>)> {
+    ) -> drover_adapter::node::Result<(Vec<Bytes>, Option<Interval>)> {
         let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
         let next = rest.as_ref().map(Interval::start).and_then(next_meta_key);
         let metas =

@@ -137,7 +137,7 @@ impl Db<'_> {
 
 #[cfg(test)]
 mod tests {
-    use drover_adapter::Txn;
+    use drover_adapter::node::Txn;
 
     use super::*;
     use crate::Context;

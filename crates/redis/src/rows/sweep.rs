@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Job, Layout, Result, Store, Txn};
+use drover_adapter::Layout;
+use drover_adapter::node::{Job, Result, Store, Txn};
 use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
 use futures::future::BoxFuture;

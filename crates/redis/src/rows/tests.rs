@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub(crate) use cache::Scripts;
-use drover_adapter::{Job, Store};
+use drover_adapter::node::{Job, Store};
 use drover_front::{Operation, Privilege};
 use drover_keys::Interval;
 use drover_lua::{Writes, sha1_hex};
@@ -88,7 +88,7 @@ fn is_flush_mode(mut args: Args<'_>) -> bool {
 }
 
 async fn authorize(client: &Client, command: &'static str) -> Result<()> {
-    Ok(client.session()?.caller().require(Operation::new(command, &[Privilege::Script])).await?)
+    Ok(client.session()?.caller().authorize_operation(Operation::new(command, &[Privilege::Script])).await?)
 }
 
 async fn validate(source: Bytes) -> Result<()> {

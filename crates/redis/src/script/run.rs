@@ -156,7 +156,7 @@ pub(super) fn aborted(abort: Abort) -> Error {
 
 /// The adapter runs a job with this error again, in the large transaction.
 fn outgrown() -> Error {
-    drover_kv::Error::definite(Reason::BatchTooLarge, "the script needs a large transaction; nothing was changed")
+    drover_kv::node::Error::definite(Reason::BatchTooLarge, "the script needs a large transaction; nothing was changed")
         .into()
 }
 
@@ -165,5 +165,5 @@ fn outgrown() -> Error {
 fn timed_out((limit, is_large): (Duration, bool)) -> Error {
     let reason = if is_large { Reason::FailedPrecondition } else { Reason::Timeout };
     let message = format!("the script did not finish in {limit:?}; nothing was changed; retry, or do less in one call");
-    drover_kv::Error::definite(reason, message).into()
+    drover_kv::node::Error::definite(reason, message).into()
 }

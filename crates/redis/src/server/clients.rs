@@ -133,7 +133,7 @@ async fn list(client: &Client, mut args: Args<'_>) -> Result<Reply> {
     } else {
         args.end()?;
     }
-    let sees_all = caller.permissions()?.is_monitor();
+    let sees_all = caller.current_permissions()?.is_monitor();
     let shown = find(&client.node, &ids).await?.into_iter().filter(|(_, listed)| {
         has_type.is_none_or(|has_type| has_type(listed)) && (sees_all || listed.user.as_deref() == caller.name())
     });

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use drover_keys::{Interval, KeyspaceId, memcomparable};
 use futures::future::join_all;
 use tokio::sync::watch;
@@ -53,7 +53,7 @@ impl KeyCounts {
 
 /// The lines of the section `Keyspace`. A database shows to the role `monitor`, and to users who may read all of it.
 pub(super) async fn section(client: &Client, is_named: bool) -> Result<String> {
-    let (node, rights) = (&client.node, client.session()?.caller().permissions()?);
+    let (node, rights) = (&client.node, client.session()?.caller().current_permissions()?);
     let mut lines = Vec::new();
     for (index, store) in node.databases.known() {
         if rights.is_monitor() || rights.keys.of(store.attachment().id()).read.covers(&rows::with_prefix(b"")) {

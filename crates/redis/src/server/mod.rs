@@ -53,7 +53,7 @@ pub(crate) async fn wait(client: &mut Client, mut args: Args<'_>) -> Result<Repl
 }
 
 pub(crate) async fn require(client: &Client, operation: Operation) -> Result<()> {
-    Ok(client.session()?.caller().require(operation).await?)
+    Ok(client.session()?.caller().authorize_operation(operation).await?)
 }
 
 pub(crate) fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {

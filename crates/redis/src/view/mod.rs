@@ -4,7 +4,7 @@ mod read;
 mod revert;
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 use drover_objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View};
@@ -51,10 +51,10 @@ impl View for Keys {
     }
 }
 
-fn native(error: Error) -> drover_kv::Error {
+fn native(error: Error) -> drover_kv::node::Error {
     match error {
         Error::Cluster(error) => error,
-        Error::Redis(line) => drover_kv::Error::definite(Reason::FailedPrecondition, line),
+        Error::Redis(line) => drover_kv::node::Error::definite(Reason::FailedPrecondition, line),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Job, Store, Txn};
+use drover_adapter::node::{Job, Store, Txn};
 use drover_keys::{End, Interval};
 use drover_objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
 use drover_protocols::REDIS;
@@ -88,7 +88,7 @@ fn rows_of(names: &Interval) -> Interval {
 impl Step {
     async fn new(revert: &Revert) -> Result<Self> {
         let target = &revert.target;
-        let now = target.attachment.background().timestamp(None).await?;
+        let now = target.attachment.background().next_timestamp(None).await?;
         Ok(Self {
             revert: Arc::new(revert.clone()),
             store: Store::new(target.attachment.clone()),

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_adapter::Store;
+use drover_adapter::node::Store;
 use drover_config::node::Config;
 use drover_front::{Attachment, PerAttachment};
 use drover_metrics::{MethodMetrics, Metrics, OpenCall};

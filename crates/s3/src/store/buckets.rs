@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn, Version, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::{Purpose, Version, object_scan};
 use drover_front::trace::{self, Phase};
 use drover_front::{Permissions, Session};
 use drover_guards::{self as guards, Guard};
@@ -72,7 +73,7 @@ impl Storage {
         self.check(user, &[], &[keys::objects(name)]).await?;
         let rows = vec![keys::bucket(name)];
         let bucket = self.run(user, rows.clone(), name.to_owned(), |txn, name| Box::pin(suspend(txn, name))).await?;
-        let since_ms = Box::pin(user.timestamp(None)).await?.physical().unix_ms();
+        let since_ms = Box::pin(user.next_timestamp(None)).await?.physical().unix_ms();
         let (deletion, mut wait_ms) = (Deletion { name: name.to_owned(), bucket, since_ms }, LEASE_MS);
         while wait_ms > 0 {
             let waiting = trace::span(Phase::Blocked);
@@ -92,8 +93,8 @@ impl Storage {
     pub async fn check_visible(&self, user: &Session, name: &str) -> Result<()> {
         keys::check_bucket(name)?;
         let caller = user.caller();
-        if !self.is_visible(&*caller.permissions()?, name)
-            && !self.is_visible(&*caller.listing_permissions().await?, name)
+        if !self.is_visible(&*caller.current_permissions()?, name)
+            && !self.is_visible(&*caller.refreshed_permissions().await?, name)
         {
             self.check(user, &[keys::objects(name)], &[]).await?;
         }
@@ -108,7 +109,7 @@ impl Storage {
         after: &str,
         limit: usize,
     ) -> Result<Vec<(String, Bucket)>> {
-        let (rights, session, mut found) = (user.caller().listing_permissions().await?, self.bind(user), Vec::new());
+        let (rights, session, mut found) = (user.caller().refreshed_permissions().await?, self.bind(user), Vec::new());
         let range =
             object_scan::starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
         let Some(mut scan) = range.map(|range| self.reader(&session).scan(range)) else { return Ok(found) };
@@ -163,7 +164,7 @@ pub(crate) async fn create(txn: &mut Txn, name: &str) -> Result<()> {
         let message = format!(
             "S3 needs cluster version {SINCE}; nothing was changed; upgrade all nodes, and run `drover compat unfreeze`"
         );
-        return Err(drover_kv::Error::definite(Reason::FailedPrecondition, message).into());
+        return Err(drover_kv::node::Error::definite(Reason::FailedPrecondition, message).into());
     }
     if txn.get(&keys::bucket(name)).await?.is_some() {
         return Err(Error::BucketExists);

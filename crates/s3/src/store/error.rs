@@ -7,7 +7,7 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Error {
     /// Includes missing grants, quotas and a lack of memory.
-    Cluster(drover_kv::Error),
+    Cluster(drover_kv::node::Error),
     InvalidBucketName,
     /// The key is empty, or longer than 1,024 bytes.
     InvalidKey,
@@ -37,6 +37,12 @@ pub(crate) enum Error {
 
 impl From<drover_kv::Error> for Error {
     fn from(error: drover_kv::Error) -> Self {
+        drover_kv::node::Error::from(error).into()
+    }
+}
+
+impl From<drover_kv::node::Error> for Error {
+    fn from(error: drover_kv::node::Error) -> Self {
         Self::Cluster(error)
     }
 }

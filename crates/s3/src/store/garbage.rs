@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::{Purpose, object_scan};
 use drover_guards::{self as guards, Guard};
 use drover_keys::{End, Interval};
 use futures::StreamExt;

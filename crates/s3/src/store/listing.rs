@@ -165,7 +165,7 @@ impl Storage {
                 let (reader, end, before) = (self.reader(&session).at(at), end_of(&range), walk.count());
                 let mut scan = reader.scan(range);
                 scan.limits = ScanLimits { rows: rows as u64, bytes: PAGE_BYTES };
-                let page = if T::HEADS { reader.heads(&mut scan).await?.0 } else { reader.page(&mut scan).await? };
+                let page = if T::HEADS { reader.prefixes(&mut scan).await?.0 } else { reader.page(&mut scan).await? };
                 let kept = page.entries.iter().map(|entry| walk.visit(&entry.key, &entry.version.value));
                 charges.push(user.memory().receive(kept.sum::<Result<_>>()?)?);
                 (at, walk.start) = (Some(page.read_ts), page.end.unwrap_or(end).max(walk.start));
@@ -180,9 +180,9 @@ impl Storage {
 
     /// The parts of `names` that the user may read. Fails if there is none.
     async fn readable(&self, user: &Session, names: Interval) -> Result<Vec<Interval>> {
-        let (keyspace, mut rights) = (self.store.attachment().id(), user.caller().permissions()?);
+        let (keyspace, mut rights) = (self.store.attachment().id(), user.caller().current_permissions()?);
         if !rights.keys.of(keyspace).read.covers(&names) {
-            rights = user.caller().listing_permissions().await?;
+            rights = user.caller().refreshed_permissions().await?;
         }
         let mut parts: Vec<_> = rights.keys.of(keyspace).read.clip(&names).collect();
         if parts.is_empty() {

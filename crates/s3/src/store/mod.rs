@@ -40,7 +40,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Job, Store, Txn};
+use drover_adapter::node::{Command, Job, Store, Txn};
 use drover_front::{Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
@@ -97,7 +97,7 @@ impl Storage {
     }
 
     async fn check(&self, user: &Session, reads: &[Interval], writes: &[Interval]) -> Result<()> {
-        Ok(user.check(self.store.attachment().id(), reads, writes, None).await?)
+        Ok(user.authorize_ranges(self.store.attachment().id(), reads, writes, None).await?)
     }
 }
 
@@ -116,7 +116,7 @@ struct Call<A, T>(A, Function<A, T>);
 impl<A: Send + Sync + 'static, T: 'static> Command<Result<T>> for Call<A, T> {
     /// A cluster error fails the job at once. Any other depends on the rows that were read, so it becomes the job's
     /// output, which is returned only after the commit.
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<T>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Result<T>>> {
         Box::pin(async move {
             let savepoint = txn.savepoint();
             let result = self.1(txn, &self.0).await;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use drover_adapter::{Purpose, Txn};
+use drover_adapter::Purpose;
+use drover_adapter::node::Txn;
 use drover_front::Session;
 use drover_guards::{self as guards, Guard};
 

@@ -76,7 +76,7 @@ impl ObjectReader {
         let permit = downloads.acquire_many_owned(window_bytes as u32);
         let Ok(Ok(permit)) = timeout(source.storage.store.attachment().default_timeout(), permit).await else {
             let message = "this node serves too many downloads; nothing was changed; try again";
-            return Err(drover_kv::Error::definite(Reason::Overloaded, message).into());
+            return Err(drover_kv::node::Error::definite(Reason::Overloaded, message).into());
         };
         let charge = (Arc::new(permit), memory.receive(window_bytes + self.object.blobs.len() * BLOB_BYTES)?);
         // Each read is a task, or it would time out while a slow client keeps the stream from being polled.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use bytes::{Buf, BufMut, Bytes};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use prost::Message;
 
 use super::keys::AREA_BYTES;

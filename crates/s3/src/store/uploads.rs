@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use drover_adapter::{Purpose, Txn, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::{Purpose, object_scan};
 use drover_front::Session;
 use drover_guards::{self as guards, Guard};
 use ring::digest;
@@ -59,12 +60,12 @@ impl Storage {
         after: u32,
         limit: usize,
     ) -> Result<(Upload, Vec<Part>, bool)> {
-        if !user.caller().permissions()?.keys.of(self.store.attachment().id()).write.contains(&path.row()) {
+        if !user.caller().current_permissions()?.keys.of(self.store.attachment().id()).write.contains(&path.row()) {
             self.check(user, &[path.range()], &[]).await?;
         }
         self.lease(user, path.bucket()).await?;
         let keys = UploadKeys::new(&path.row(), id)?;
-        let at = Box::pin(user.timestamp(None)).await?;
+        let at = Box::pin(user.next_timestamp(None)).await?;
         let mut txn = Txn::past(self.store.attachment(), user, at);
         let upload = open(&mut txn, &keys).await?;
         let mut parts = read_parts(&mut txn, &keys, after, limit.saturating_add(1)).await?;

@@ -6,7 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_front::Session;
 use drover_front::budget::Charge;
 use drover_guards::{self as guards, Guard};
@@ -242,5 +242,5 @@ impl Body {
 
 fn wrong_size() -> Error {
     let message = "the body does not have its announced length; nothing was changed; send it again";
-    drover_kv::Error::definite(Reason::InvalidArgument, message).into()
+    drover_kv::node::Error::definite(Reason::InvalidArgument, message).into()
 }

@@ -4,7 +4,7 @@
 mod revert;
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_keys::Interval;
 use drover_kv::Reason;
 use drover_objects::{Content, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View, attribute, bad_cursor};
@@ -78,7 +78,7 @@ fn call<'a, T>(future: impl Future<Output = Result<T>> + Send + 'a) -> Call<'a, 
             Error::Cluster(error) => error,
             other => {
                 let message = format!("the object's rows are incomplete ({other:?}); delete it, or restore a backup");
-                drover_kv::Error::definite(Reason::Internal, message)
+                drover_kv::node::Error::definite(Reason::Internal, message)
             }
         })
     })
@@ -98,7 +98,7 @@ fn valid_path(name: &[u8]) -> Result<Path> {
     Path::of_row(name).ok_or_else(|| {
         let name = String::from_utf8_lossy(name);
         let message = format!("{name:.100} cannot name an object; write BUCKET/KEY, with a key of up to 1,024 bytes");
-        drover_kv::Error::definite(Reason::InvalidArgument, message).into()
+        drover_kv::node::Error::definite(Reason::InvalidArgument, message).into()
     })
 }
 

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Store, Txn, object_scan};
+use drover_adapter::node::{Store, Txn};
+use drover_adapter::object_scan;
 use drover_objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
 use drover_protocols::S3;
 use futures::future::try_join_all;
@@ -40,7 +41,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
     let mut later = revert.target.clone();
     if !revert.is_in_place() {
-        later.at = Box::pin(later.session.timestamp(None)).await?;
+        later.at = Box::pin(later.session.next_timestamp(None)).await?;
     }
     let (mut pairs, mut next) = (BTreeMap::<Bytes, [Option<Object>; 2]>::new(), None);
     for (side, snapshot) in [&revert.old, &later].into_iter().enumerate().take(1 + usize::from(revert.rename.is_none()))

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use drover_front::{Connection, Operation, Session};
-use drover_kv::Error;
-use drover_wire::error_to_status;
+use drover_kv::node::Error;
+use drover_wire::node::error_to_status;
 use drover_wire::proto::DESCRIPTORS;
 use futures::{FutureExt, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -90,7 +90,7 @@ pub async fn admit(connection: &Connection, head: &Parts) -> Result<Admitted, St
     if let Some(method) = method.filter(|method| info.enforces && method.rule == Rule::Public) {
         return Ok(Admitted { session: None, method });
     }
-    let session = connection.authenticate_for(credentials(info, &head.headers), method.map(Method::operation)).await;
+    let session = connection.log_in_for(credentials(info, &head.headers), method.map(Method::operation)).await;
     let session = session.map_err(|error| error_to_status(&error))?;
     // A newer client takes this code to mean an older node.
     let method = method.ok_or_else(|| match head.uri.path().starts_with("/etcdserverpb.") {
@@ -113,7 +113,7 @@ impl Admitted {
         let Some(session) = self.session.filter(|session| is_open && session.caller().is_revocable()) else {
             return body;
         };
-        let revoked = async move { session.caller().revoked(self.method.operation()).await }.boxed();
+        let revoked = async move { session.caller().until_revoked(self.method.operation()).await }.boxed();
         Body::new(StreamBody::new(stream::unfold(Some((body, revoked)), |open| async move {
             let (mut body, mut revoked) = open?;
             tokio::select! {

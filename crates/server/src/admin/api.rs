@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use drover_config::node::Config;
 use drover_front::Ingress;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_socket::HttpSettings;
 use drover_transport::PeerPool;
 use tokio_util::sync::CancellationToken;

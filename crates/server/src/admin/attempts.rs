@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use drover_catalog::{CatalogCommandKind, RequestId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::proto::v1::{AuditEvent, ListAuditEventsRequest};
 use parking_lot::Mutex;
 
@@ -83,7 +83,7 @@ impl Attempts {
             }
             let Some((id, text)) = in_flight.clone() else { break };
             let front = &services.nodes.view().front;
-            front.change_catalog(id, text, CatalogCommandKind::ReadCompat, Instant::now() + TIMEOUT).await?;
+            front.run_catalog(id, text, CatalogCommandKind::ReadCompat, Instant::now() + TIMEOUT).await?;
             *in_flight = None;
         }
         Ok(())

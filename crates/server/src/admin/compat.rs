@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::{Extension, Json};
 use drover_catalog::{Catalog, CatalogCommandKind, CatalogRow, CompatNode, CompatState};
 use drover_keys::GroupId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_report::json::version;
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
@@ -140,7 +140,7 @@ impl LastKnown {
 
     /// Reads rows, because `ReadCompat` would leave an audit event.
     async fn poll(&self, view: &NodeView) -> Result<(), Error> {
-        let read = |part| view.front.coordinator().read_catalog(part, u32::MAX, Instant::now() + POLL_INTERVAL);
+        let read = |part| view.front.coordinator().catalog_rows(part, u32::MAX, Instant::now() + POLL_INTERVAL);
         let rows = read(CatalogPart::Nodes).await?;
         let Some(CatalogRow::Meta(meta)) = read(CatalogPart::Meta).await?.into_iter().next() else { return Ok(()) };
         let node = |row| {

@@ -3,7 +3,8 @@
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -107,6 +108,12 @@ fn status_of(error: &Error) -> StatusCode {
     }
 }
 
+impl From<drover_kv::Error> for ApiError {
+    fn from(error: drover_kv::Error) -> Self {
+        Error::from(error).into()
+    }
+}
+
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let (status, reason) = (status_of(&error), error.name());
@@ -157,7 +164,7 @@ mod tests {
     fn a_definite_error_has_the_same_class_and_message_as_over_grpc() {
         for reason in Reason::ALL {
             let error = Error::definite(*reason, "€".repeat(MESSAGE_BYTES));
-            let (grpc, http) = (drover_wire::error_to_status(&error), ApiError::from(error));
+            let (grpc, http) = (drover_wire::node::error_to_status(&error), ApiError::from(error));
             let status = match format!("{:?}", grpc.code()).as_str() {
                 "InvalidArgument" | "OutOfRange" => 400,
                 "NotFound" => 404,

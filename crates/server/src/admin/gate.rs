@@ -12,7 +12,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use drover_front::trace::{Command, NATIVE, RequestResult};
 use drover_front::{Connection, Operation, Session};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
 use super::Api;
 use super::attempts::Attempt;
@@ -93,7 +94,7 @@ async fn admit(
 ) -> Result<Option<Call>, ApiError> {
     match rule {
         Rule::Probe => {}
-        Rule::Metrics => connection.admit_scrape(credentials(info, headers), operation_of(GET_STATUS)?).await?,
+        Rule::Metrics => connection.authorize_scrape(credentials(info, headers), operation_of(GET_STATUS)?).await?,
         Rule::Static => {
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             // Other sites may link to the console.
@@ -104,12 +105,12 @@ async fn admit(
         Rule::Rpc(method) | Rule::Audited(method, _) => {
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
-            let session = connection.authenticate(credentials(info, headers)).await?;
+            let session = connection.log_in(credentials(info, headers)).await?;
             let actor = actor_of(&session);
             if let Some(attempt) = attempt {
                 attempt.actor = Some(actor.clone());
             }
-            session.caller().require(operation_of(method)?).await?;
+            session.caller().authorize_operation(operation_of(method)?).await?;
             let may_reach_keys = api.origins.check_may_reach_keys(info, headers).is_ok();
             return Ok(Some(Call::new(api.services()?, session, actor, headers, may_reach_keys)));
         }
@@ -117,8 +118,7 @@ async fn admit(
             api.origins.check_may_reach_keys(info, headers).map_err(forbidden)?;
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
-            let session =
-                connection.authenticate_for(credentials(info, headers), Some(Operation::AUTHENTICATED)).await?;
+            let session = connection.log_in_for(credentials(info, headers), Some(Operation::AUTHENTICATED)).await?;
             let actor = actor_of(&session);
             return Ok(Some(Call::new(api.services()?, session, actor, headers, true)));
         }

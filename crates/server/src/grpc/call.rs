@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_socket::{Outbound, grpc};
+use drover_wire::node::{error_to_status, status_to_error};
 use drover_wire::proto::v1::{GetRequest, PutRequest};
-use drover_wire::{error_to_status, status_to_error};
 use hyper::body::Incoming;
 use hyper::header::USER_AGENT;
 use hyper::{Request, Response};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drover_seams::net;
 use drover_socket::{Duplex, Flow, Outbound, Service, Version, serve_http, sniff_http2};
 use drover_tls::Protocol;
-use drover_wire::error_to_status;
+use drover_wire::node::error_to_status;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;

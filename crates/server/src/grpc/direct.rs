@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::{Answer, Request, Session};
-use drover_kv::Error;
+use drover_front::Session;
+use drover_front::node::{Answer, Request};
+use drover_kv::node::Error;
 use drover_socket::Outbound;
-use drover_wire::{WireError, error_to_status};
+use drover_wire::WireError;
+use drover_wire::node::error_to_status;
 use futures::TryStreamExt;
 use hyper::Response;
 use prost::Message;
@@ -37,7 +39,7 @@ impl DirectCall<'_> {
     {
         let (message, received) = self.messages.into_unary::<M>().await?;
         let request = Request::try_from(message).map_err(|error| error_to_status(&error.into()))?;
-        let result = self.session.execute_received(request, self.timeout, Some(received)).await;
+        let result = self.session.run_received(request, self.timeout, Some(received)).await;
         result
             .and_then(|reply| Ok(outbound::unary(self.connection, &encode(reply.answer)?, reply.charge)))
             .map_err(|error| error_to_status(&error))

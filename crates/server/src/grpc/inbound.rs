@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_front::Received;
 use drover_socket::grpc::HEADER_BYTES;
 use drover_socket::{Inbound, ReadError};
-use drover_wire::error_to_status;
+use drover_wire::node::error_to_status;
 use drover_wire::proto::v1::SessionRequest;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
@@ -97,7 +97,7 @@ fn refusal(error: ReadError) -> Status {
         ReadError::Oversized { bytes, limit } => {
             unread::oversized(format!("it has {bytes} bytes, the limit is {limit} bytes"))
         }
-        ReadError::Overloaded(error) => error_to_status(&error),
+        ReadError::Overloaded(error) => error_to_status(&error.into()),
         ReadError::Broken(error) => Status::from_error(error.into()),
     }
 }

@@ -26,10 +26,10 @@ pub fn source(coordinator: Arc<Coordinator>, options: &GroupOptions) -> FloorSou
         let coordinator = Arc::clone(&coordinator);
         async move {
             // `wanted` was chosen before this read, so the first floor will not be below it.
-            if coordinator.history_refusal(deadline).await?.is_some() {
+            if coordinator.history_version_refusal(deadline).await?.is_some() {
                 return Ok(wanted);
             }
-            let (floor, oldest) = coordinator.holds(1, deadline).await?;
+            let (floor, oldest) = coordinator.read_holds(1, deadline).await?;
             match should_advance(floor, oldest.first().map(|hold| hold.at), wanted, slack) {
                 true => advance(&coordinator, wanted, deadline).await,
                 false => Ok(floor),
@@ -61,7 +61,7 @@ pub async fn initialize(group: Arc<Group>, coordinator: Arc<Coordinator>) {
 
 async fn advance(coordinator: &Coordinator, to: Timestamp, deadline: Instant) -> Result<Timestamp, Error> {
     let kind = CatalogCommandKind::Hold(HoldCommand::AdvanceFloor { to });
-    match coordinator.catalog(RequestId::default(), "drover-gc".to_owned(), kind, deadline).await? {
+    match coordinator.change_catalog(RequestId::default(), "drover-gc".to_owned(), kind, deadline).await? {
         CatalogReply::GcFloor(floor) => Ok(floor),
         other => Err(Error::unknown(Reason::Internal, format!("unexpected reply from the catalog: {other:?}"))),
     }

@@ -59,7 +59,7 @@ pub async fn learn(
 
 /// Records the store ids of all registered nodes. An unregistered node is trusted on first contact.
 async fn introduce(coordinator: &Coordinator, peers: &PeerPool) -> Result<(), LearnError> {
-    let rows = coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, Instant::now() + ATTEMPT_TIMEOUT).await?;
+    let rows = coordinator.catalog_rows(CatalogPart::Nodes, u32::MAX, Instant::now() + ATTEMPT_TIMEOUT).await?;
     let directory = |row| match row {
         CatalogRow::Node(node) => Some((node.id, node.presence?.store)),
         _ => None,

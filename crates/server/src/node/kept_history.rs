@@ -56,10 +56,10 @@ impl Source {
     async fn wanted(self: Arc<Self>, deadline: Instant) -> Result<KeptHistory, Error> {
         let coordinator =
             self.coordinator.upgrade().ok_or_else(|| Error::definite(Reason::ShuttingDown, "this node is stopping"))?;
-        if coordinator.history_refusal(deadline).await?.is_some() {
+        if coordinator.history_version_refusal(deadline).await?.is_some() {
             return Ok(KeptHistory::default());
         }
-        let (registry, mut records) = coordinator.keyspace_records(deadline).await?;
+        let (registry, mut records) = coordinator.read_keyspaces(deadline).await?;
         records.retain(|record| record.keyspace.served.as_ref().is_some_and(|served| served.has_own_history));
         if records.is_empty() || self.lacks_space(&coordinator) {
             return Ok(KeptHistory::default());

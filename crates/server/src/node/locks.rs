@@ -25,7 +25,7 @@ pub async fn sweep_loop(coordinator: Arc<Coordinator>, lock_ttl: Duration, stop:
             let (coordinator, mut sweep) = (Arc::clone(&coordinator), sweeps.remove(&id).unwrap_or_default());
             async move {
                 let deadline = Instant::now() + SWEEP_TIMEOUT;
-                if let Err(error) = coordinator.sweep_locks(&group, &mut sweep, deadline).await {
+                if let Err(error) = coordinator.run_lock_sweep(&group, &mut sweep, deadline).await {
                     tracing::debug!(group = %id, %error, "lock sweep failed; will retry");
                 }
                 (id, sweep)

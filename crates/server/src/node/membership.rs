@@ -38,7 +38,7 @@ impl ReplicaPlan for CatalogPlan {
 
     fn wanted(&self, deadline: Instant) -> BoxFuture<'_, Result<Option<GroupDescriptor>, Error>> {
         async move {
-            let rows = self.coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await?;
+            let rows = self.coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await?;
             Ok(rows.into_iter().find_map(|row| match row {
                 CatalogRow::Group(found) if found.id == self.group => Some(found),
                 _ => None,
@@ -49,6 +49,7 @@ impl ReplicaPlan for CatalogPlan {
 
     fn tell(&self, kind: CatalogCommandKind, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         let id = RequestId(rand::rng().random());
-        async move { self.coordinator.catalog(id, self.actor.clone(), kind, deadline).await.map(drop) }.boxed()
+        async move { Ok(self.coordinator.change_catalog(id, self.actor.clone(), kind, deadline).await.map(drop)?) }
+            .boxed()
     }
 }

@@ -14,14 +14,14 @@ use drover_fsm::codec::table;
 use drover_fsm::{decode_export, decode_import_request, encode_exported, encode_import_response};
 use drover_hlc::{Issued, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
-use drover_kv::{Error, KeyspaceStep, ReadReply, Reason, WriteKind};
+use drover_kv::node::{ReadReply, WriteKind};
+use drover_kv::{Error, KeyspaceStep, Reason};
 use drover_mvcc::TableId;
 use drover_oracle::{Oracle, OracleNetwork};
 use drover_transport::{Held, NodeService, PeerPool, RaftEndpoint, Sent};
+use drover_wire::node::{GroupOp, GroupReply, decode_group_request, encode_group_response};
 use drover_wire::proto::{storage, v1};
-use drover_wire::{
-    GroupOp, GroupReply, decode_group_request, decode_reservation, encode_group_response, encode_route_delta,
-};
+use drover_wire::{decode_reservation, encode_route_delta};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
@@ -114,8 +114,8 @@ impl PeerService {
         result.unwrap_or_else(|error| {
             encode_group_response(Err(match error.sent {
                 // Retryable whatever the cause: another node may reach the leader.
-                Sent::NotSent => Error::definite(Reason::Unavailable, format!("{error}; nothing happened")),
-                Sent::Unknown => error.into(),
+                Sent::NotSent => Error::definite(Reason::Unavailable, format!("{error}; nothing happened")).into(),
+                Sent::Unknown => Error::from(error).into(),
             }))
         })
     }
@@ -181,7 +181,7 @@ impl NodeService for PeerService {
             let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
             let reserved = async {
                 let group = self.directory.serving(GroupId(request.group_id))?;
-                group.reserve(decode_reservation(reservation)?, Some(observed), deadline).await
+                group.serve_reservation(decode_reservation(reservation)?, Some(observed), deadline).await
             };
             return encode_group_response(Box::pin(reserved).await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
         }
@@ -194,11 +194,15 @@ impl NodeService for PeerService {
         let result = match call {
             Ok(call) if self.is_too_full_for(&call.op) => {
                 // A follower names the leader, which may have space.
-                self.directory.serving(call.group).and_then(|group| group.leadership()).and(Err(disk_full()))
+                self.directory
+                    .serving(call.group)
+                    .and_then(|group| group.leadership())
+                    .and(Err(disk_full()))
+                    .map_err(drover_kv::node::Error::from)
             }
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
-                self.directory.serve(call, deadline).await
+                self.directory.execute(call, deadline).await
             }
             Err(error) => Err(error.into()),
         };
@@ -214,7 +218,7 @@ impl NodeService for PeerService {
     async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
         match forwarded::serve(self, &self.budget, request).await {
             Ok((response, charge)) => (response, Some(Box::new(charge) as Held)),
-            Err(error) => (encode_group_response(Err(error)), None),
+            Err(error) => (encode_group_response(Err(error.into())), None),
         }
     }
 
@@ -311,7 +315,7 @@ fn disk_use(op: &GroupOp) -> DiskUse {
         | GroupOp::Digest { .. }
         | GroupOp::Describe { .. }
         | GroupOp::ReadCatalog { .. }
-        | GroupOp::JudgeCatalog { .. }
+        | GroupOp::DryRunCatalog { .. }
         | GroupOp::JobProgress { .. } => DiskUse::Negligible,
     }
 }

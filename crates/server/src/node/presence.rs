@@ -205,7 +205,7 @@ pub async fn announce(
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let result = tokio::select! {
             () = stop.cancelled() => return None,
-            result = coordinator.catalog(id, actor.clone(), kind, deadline) => result,
+            result = coordinator.change_catalog(id, actor.clone(), kind, deadline) => result,
         };
         let had_ports = with_ports;
         if let Ok(CatalogReply::Registered { cluster_version, .. } | CatalogReply::Heard { cluster_version, .. }) =
@@ -213,7 +213,7 @@ pub async fn announce(
         {
             with_ports = !me.ports.is_empty() && *cluster_version >= Some(PORTS_SINCE);
         }
-        let result = result.map(drop);
+        let result = result.map(drop).map_err(Error::from);
         let result = match next_action(registered, result.as_ref().err()) {
             Next::Retry if !registered => tokio::select! {
                 () = stop.cancelled() => return None,

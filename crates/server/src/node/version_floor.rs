@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::Version;
 use drover_coordinator::Coordinator;
-use drover_front::source::cluster_version;
+use drover_front::source::read_version;
 use drover_fsm::FsmHandle;
 use drover_keys::GroupId;
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ impl VersionFloor {
     pub async fn follow(self, coordinator: Arc<Coordinator>, on_read: impl Fn(Version)) {
         let own = *self.0.lock();
         loop {
-            if let Ok(version) = cluster_version(&coordinator, Instant::now() + READ_TIMEOUT).await {
+            if let Ok(version) = read_version(&coordinator, Instant::now() + READ_TIMEOUT).await {
                 *self.0.lock() = version.unwrap_or_default().min(own);
                 on_read(version.unwrap_or_default());
                 if version >= Some(own) {

@@ -6,11 +6,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
-use drover_front::auth::access_key::CredentialKind;
+use drover_front::access_key::{self, CredentialKind};
 use drover_front::token::{self, Bearer};
-use drover_front::{Authority, Caller, Front, Identity, access_key, source};
+use drover_front::{Authority, Caller, Front, Identity, source};
 use drover_hlc::PhysicalMs;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1::{self, auth_server::Auth};
 use drover_wire::{WireError, decode_role_change, decode_user_change, encode_grant};
 use tonic::Request;
@@ -41,14 +42,14 @@ impl AuthService {
     ) -> Result<v1::AccessChanged, Error> {
         require_version(&self.0, command.required_version(), deadline).await?;
         let actor = actor(caller.name().unwrap_or_default().to_owned());
-        match self.0.change_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
+        match self.0.run_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
             CatalogReply::Done { changed } => Ok(v1::AccessChanged { changed }),
             other => Err(unexpected_reply(&other)),
         }
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
-        let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let (access, _) = source::read_access(self.0.coordinator(), u32::MAX, deadline).await?;
         Ok(users_and_roles(access))
     }
 
@@ -69,7 +70,7 @@ impl AuthService {
         Bearer { id, user, hash, .. }: Bearer,
     ) -> Result<v1::TokenInfo, Error> {
         let deadline = deadline(request.timeout_ms);
-        let created = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
+        let created = self.0.coordinator().next_timestamp(deadline).await?.physical();
         let token =
             Token { id, user, hash, created, expires: expiry(created, ttl(request.ttl_ms, request.never_expires)?) };
         let info = token_info(&token);
@@ -90,8 +91,8 @@ impl AuthService {
     }
 
     async fn unexpired(&self, deadline: Instant) -> Result<Access, Error> {
-        let now = self.0.coordinator().fresh_timestamp(deadline).await?.physical();
-        let (mut access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let now = self.0.coordinator().next_timestamp(deadline).await?.physical();
+        let (mut access, _) = source::read_access(self.0.coordinator(), u32::MAX, deadline).await?;
         access.tokens.retain(|_, token| token.expires > now);
         Ok(access)
     }
@@ -126,7 +127,7 @@ fn token_id(id: &str) -> Result<TokenId, Error> {
 fn naming(id: &str, error: Error) -> Error {
     let Some(digits) = id.strip_prefix(access_key::PREFIX) else { return error };
     let message = error.message.replace(&format!("token {digits}"), &format!("access key {id}"));
-    Error { message: message.replace("drover token", "drover access-key"), ..error }
+    error.reworded(|_| message.replace("drover token", "drover access-key"))
 }
 
 fn ttl(ttl_ms: u64, never_expires: bool) -> Result<Option<u64>, WireError> {
@@ -167,7 +168,7 @@ pub(crate) fn encode_identity(me: Identity) -> v1::WhoAmIResponse {
 #[tonic::async_trait]
 impl Auth for AuthService {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
-        respond(Sessions::FromPort.caller(&request)?.identity().await.map(encode_identity))
+        respond(Sessions::FromPort.caller(&request)?.who_am_i().await.map(encode_identity))
     }
 
     async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {

@@ -4,9 +4,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_front::budget::Charge;
-use drover_front::{Answer, Caller, Received, Session};
-use drover_kv::Error;
-use drover_wire::{WireError, error_to_status};
+use drover_front::node::Answer;
+use drover_front::{Caller, Received, Session};
+use drover_kv::node::Error;
+use drover_wire::WireError;
+use drover_wire::node::error_to_status;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
@@ -55,7 +57,7 @@ impl Sessions {
         encode: fn(Answer) -> Result<R, Error>,
     ) -> Result<Response<R>, Status>
     where
-        drover_front::Request: TryFrom<M, Error = WireError>,
+        drover_front::node::Request: TryFrom<M, Error = WireError>,
     {
         let session = self.of(&request)?;
         let (metadata, mut extensions, message) = request.into_parts();
@@ -66,12 +68,12 @@ impl Sessions {
 
 async fn execute(
     session: Session,
-    request: Result<drover_front::Request, WireError>,
+    request: Result<drover_front::node::Request, WireError>,
     timeout: Option<Duration>,
     call: Option<Arc<Call>>,
 ) -> Result<Answer, Error> {
     let received = call.as_ref().and_then(|call| call.received.get().cloned());
-    let reply = session.execute_received(request?, timeout, received).await?;
+    let reply = session.run_received(request?, timeout, received).await?;
     if let Some(call) = call {
         *call.response.lock() = reply.charge;
     }

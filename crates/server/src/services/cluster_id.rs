@@ -1,8 +1,9 @@
 //! Refuses requests that are meant for another cluster.
 
 use drover_keys::ClusterId;
-use drover_kv::{Error, Reason};
-use drover_wire::error_to_status;
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::node::error_to_status;
 use tonic::Status;
 
 /// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::{CatalogRefusal, CatalogReply, RequestId, Version};
 use drover_front::{Front, source};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::catalog_refusal_to_error;
 
 /// Timeout for calls that specify none.
@@ -32,9 +33,9 @@ pub(super) fn actor(named: String) -> String {
 
 /// Checks the cluster version first, because a leader that runs an older release must not be sent what it cannot decode.
 pub(super) async fn require_version(front: &Front, required: Version, deadline: Instant) -> Result<(), Error> {
-    match source::cluster_version(front.coordinator(), deadline).await? {
+    match source::read_version(front.coordinator(), deadline).await? {
         have if have >= Some(required) => Ok(()),
-        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have })),
+        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have }).into()),
     }
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
 use drover_front::Front;
 use drover_keys::NodeId;
-use drover_kv::{Certainty, Error, Reason};
+use drover_kv::node::Error;
+use drover_kv::{Certainty, Reason};
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::compat_response::Outcome;
@@ -37,11 +38,11 @@ impl CompatService {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
         let coordinator = self.front.coordinator();
-        let (outcome, state) = match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
+        let (outcome, state) = match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Compat { outcome, state } => (outcome, state),
             other => return Err(unexpected_reply(&other)),
         };
-        build_response(outcome, &state, coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await)
+        build_response(outcome, &state, coordinator.catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await)
     }
 }
 
@@ -51,7 +52,7 @@ fn error_after_apply(error: Error) -> Error {
     let reason = if error.reason == Reason::Timeout { Reason::TimeoutIndefinite } else { error.reason };
     let message =
         format!("the command was applied, but reading the node capabilities failed ({}); retry", error.message);
-    Error { reason, certainty: Certainty::Unknown, message, ..error }
+    error.with_reason(reason).with_certainty(Certainty::Unknown).reworded(|_| message)
 }
 
 /// Builds the response from the command's result and the node rows read after it.

@@ -7,9 +7,10 @@ use drover_catalog::job::{JobEvent, JobOptions};
 use drover_catalog::{CatalogCommand, CatalogCommandKind, HoldCommand, PlacementCommand, RequestId};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
-use drover_kv::Error;
+use drover_kv::node::Error;
+use drover_wire::node::Request;
 use drover_wire::proto::v1;
-use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
+use drover_wire::{WireError, decode_key_range, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 

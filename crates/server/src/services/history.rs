@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, Hold, HoldCommand, RequestId};
-use drover_coordinator::Answer;
+use drover_coordinator::node::Answer;
 use drover_front::Front;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::encode_changes_page;
 use drover_wire::proto::v1::{self, history_server::History};
 use tonic::Request;
@@ -22,7 +23,7 @@ pub(crate) struct HistoryService(pub(crate) Arc<Front>);
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
-        let command = set_command(&request, self.0.coordinator().fresh_timestamp(deadline).await?)?;
+        let command = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
         match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
             other => Err(unexpected_reply(&other)),
@@ -30,7 +31,7 @@ impl HistoryService {
     }
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
-        let command = renew_command(request, self.0.coordinator().fresh_timestamp(deadline).await?)?;
+        let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
         match self.propose(RequestId::default(), String::new(), command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
             CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
@@ -51,8 +52,8 @@ impl HistoryService {
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
-        let now = self.0.coordinator().fresh_timestamp(deadline).await?;
-        let (floor, mut holds) = self.0.coordinator().holds(u32::MAX, deadline).await?;
+        let now = self.0.coordinator().next_timestamp(deadline).await?;
+        let (floor, mut holds) = self.0.coordinator().read_holds(u32::MAX, deadline).await?;
         holds.sort_by(|a, b| a.name.cmp(&b.name));
         // The catalog's clock advances only with its commands.
         let holds = holds.iter().filter(|hold| hold.is_live(now.physical())).map(|hold| encode(hold)).collect();
@@ -66,8 +67,8 @@ impl HistoryService {
         command: HoldCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        self.0.coordinator().check_history(deadline).await?;
-        self.0.change_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await
+        self.0.coordinator().require_history(deadline).await?;
+        self.0.run_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use drover_coordinator::Answer;
+use drover_coordinator::node::Answer;
 use drover_front::Front;
-use drover_kv::{Error, Outcome, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Error, Outcome};
 use drover_wire::proto::v1::{self, kv_server::Kv};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -46,21 +47,21 @@ pub(super) fn batch_get(answer: Answer) -> Result<v1::BatchGetResponse, Error> {
 
 pub(crate) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
     match answer {
-        Answer::Written(outcome) => drover_wire::put_response(&outcome),
+        Answer::Written(outcome) => drover_wire::node::put_response(&outcome),
         other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn delete(answer: Answer) -> Result<v1::DeleteResponse, Error> {
     match answer {
-        Answer::Written(outcome) => drover_wire::delete_response(&outcome),
+        Answer::Written(outcome) => drover_wire::node::delete_response(&outcome),
         other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn compare_and_set(answer: Answer) -> Result<v1::CompareAndSetResponse, Error> {
     match answer {
-        Answer::Written(outcome) => drover_wire::compare_and_set_response(outcome),
+        Answer::Written(outcome) => drover_wire::node::compare_and_set_response(outcome),
         other => Err(unexpected_reply(&other)),
     }
 }
@@ -99,7 +100,7 @@ pub(super) fn latest_commit_ts(answer: Answer) -> Result<v1::LatestCommitTsRespo
 
 pub(super) fn settle(answer: Answer) -> Result<v1::SettleResponse, Error> {
     match answer {
-        Answer::Settled(outcome) => drover_wire::settle_response(&outcome),
+        Answer::Settled(outcome) => drover_wire::node::settle_response(&outcome),
         other => Err(unexpected_reply(&other)),
     }
 }

@@ -7,7 +7,8 @@ use drover_catalog::{
 };
 use drover_front::Front;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
 
@@ -15,7 +16,7 @@ use super::command::{actor, deadline, request_id, require_version, unexpected_re
 
 pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
-    let command = record_command(request, front.coordinator().fresh_timestamp(deadline).await?)?;
+    let command = record_command(request, front.coordinator().next_timestamp(deadline).await?)?;
     propose(front, RequestId::default(), String::new(), command, deadline).await
 }
 
@@ -39,12 +40,12 @@ pub(super) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastB
     let deadline = deadline(timeout_ms);
     require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
     let mut backups = Vec::new();
-    for row in front.coordinator().read_catalog(CatalogPart::LastBackups, u32::MAX, deadline).await? {
+    for row in front.coordinator().catalog_rows(CatalogPart::LastBackups, u32::MAX, deadline).await? {
         if let CatalogRow::LastBackup(LastBackup { repository, id, at, period_ms, .. }) = row {
             backups.push(v1::LastBackup { repository, id, at: at.raw(), period_ms });
         }
     }
-    Ok(v1::ListLastBackupsResponse { backups, now: front.coordinator().fresh_timestamp(deadline).await?.raw() })
+    Ok(v1::ListLastBackupsResponse { backups, now: front.coordinator().next_timestamp(deadline).await?.raw() })
 }
 
 async fn propose(
@@ -55,7 +56,7 @@ async fn propose(
     deadline: Instant,
 ) -> Result<v1::BackupsChanged, Error> {
     require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
-    match front.change_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await? {
+    match front.run_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await? {
         CatalogReply::Done { changed } => Ok(v1::BackupsChanged { changed }),
         other => Err(unexpected_reply(&other)),
     }

@@ -12,7 +12,8 @@ use drover_catalog::{
 use drover_coordinator::JoinOutcome;
 use drover_front::Front;
 use drover_keys::{CatalogVersion, GroupId, RouteId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1::{self, advance_merge_response::State, merge_server::Merge};
 use drover_wire::{catalog_refusal_to_error, encode_job};
 use rand::RngExt;
@@ -82,14 +83,14 @@ impl MergeService {
                     CatalogCommandKind::MergeRoutes { expected_version: version, left: left.id, right: right.id };
                 let coordinator = self.front.coordinator();
                 // A request that the catalog refuses must not change the group.
-                coordinator.dry_run_catalog(new_id(), actor(request.actor.clone()), kind.clone(), deadline).await?;
-                if let JoinOutcome::Waiting(why) = coordinator.join_intervals(left, right, deadline).await? {
+                coordinator.dry_run(new_id(), actor(request.actor.clone()), kind.clone(), deadline).await?;
+                if let JoinOutcome::Waiting(why) = coordinator.join_routes(left, right, deadline).await? {
                     return Ok(response(version, State::Waiting(why)));
                 }
                 kind
             }
         };
-        match self.front.change_catalog(new_id(), actor(request.actor.clone()), kind, deadline).await? {
+        match self.front.run_catalog(new_id(), actor(request.actor.clone()), kind, deadline).await? {
             CatalogReply::Job(job) => Ok(response(version, State::Moving(encode_job(&job)))),
             CatalogReply::Merged { version, route } => {
                 Ok(response(version, State::Merged(route_message(&self.front, &route))))
@@ -101,7 +102,7 @@ impl MergeService {
     /// Returns a map that includes every earlier change. A stale one could lack a boundary that exists.
     async fn current_map(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
         let coordinator = self.front.coordinator();
-        let version = coordinator.check_can_merge(deadline).await?;
+        let version = coordinator.require_merges(deadline).await?;
         if !coordinator.routes().newer_than(CatalogVersion(version.0.saturating_sub(1)), deadline).await {
             let message = "this node has not received the current routes; nothing was changed, use another node";
             return Err(Error::definite(Reason::Unavailable, message));
@@ -117,7 +118,7 @@ impl MergeService {
         options: JobOptions,
         deadline: Instant,
     ) -> Result<Step, Error> {
-        let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
+        let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
         if let Some(job) = job_to_follow(map, [left, right], &rows).map_err(refused)? {
             return Ok(Step::Follow(Box::new(job.clone())));
         }
@@ -229,7 +230,7 @@ fn new_id() -> RequestId {
 }
 
 fn refused(refusal: CatalogRefusal) -> Error {
-    catalog_refusal_to_error(&refusal)
+    catalog_refusal_to_error(&refusal).into()
 }
 
 /// Repeats `attempt` for as long as the routes change during it. The attempt's deadline ends the loop.

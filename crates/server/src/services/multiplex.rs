@@ -11,13 +11,13 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_coordinator::Answer;
+use drover_coordinator::node::Answer;
 use drover_front::budget::Charge;
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_front::{Front, Operation, Received, Session};
-use drover_kv::Error;
+use drover_kv::node::Error;
+use drover_wire::node::{Request, error_to_status, error_to_status_bytes};
 use drover_wire::proto::v1::{self, session_answer, session_call::Call};
-use drover_wire::{Request, error_to_status, error_to_status_bytes};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
@@ -47,7 +47,7 @@ pub fn serve(front: Arc<Front>, session: Session, mut incoming: Requests) -> Res
     let (outbox, messages) = Outbox::new(front.max_requests() + EXTRA_CALLS);
     let (status_sender, final_status) = oneshot::channel();
     tokio::spawn(async move {
-        let mut revoked = pin!(session.caller().revoked(Operation::AUTHENTICATED));
+        let mut revoked = pin!(session.caller().until_revoked(Operation::AUTHENTICATED));
         let mut drained = pin!(session.drained());
         loop {
             let message = tokio::select! {
@@ -165,7 +165,7 @@ async fn execute(
     let mut command = Command::start(session.memory(), NATIVE, "");
     let work = pin!(async {
         trace::identify(&session);
-        session.execute_received(request?, left, memory).await
+        session.run_received(request?, left, memory).await
     });
     let result = command.run(work).await;
     command.finish(result.as_ref().map_or_else(trace::native_result, |_| RequestResult::Ok));

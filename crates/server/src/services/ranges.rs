@@ -7,9 +7,11 @@ use drover_catalog::{Route, RouteMap};
 use drover_coordinator::Repeat;
 use drover_front::Front;
 use drover_keys::{CatalogVersion, GroupId, Interval};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::node::{GroupOp, GroupReply};
 use drover_wire::proto::v1;
-use drover_wire::{GroupOp, GroupReply, RangeFacts, encode_route};
+use drover_wire::{RangeFacts, encode_route};
 
 /// Timeout for a group to describe its ranges. A listing may incur it on every page.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,7 +48,7 @@ pub(super) async fn describe(
 ) -> Result<Vec<RangeFacts>, Error> {
     let count = intervals.len();
     let dispatcher = front.coordinator().dispatcher();
-    match dispatcher.call(group, GroupOp::Describe { intervals }, Repeat::Read, deadline).await? {
+    match dispatcher.send(group, GroupOp::Describe { intervals }, Repeat::Read, deadline).await? {
         GroupReply::Described(facts) if facts.len() == count => Ok(facts),
         other => Err(Error::definite(Reason::Internal, format!("unexpected response from the group: {other:?}"))),
     }

@@ -17,7 +17,7 @@ impl Reservations for ReservationService {
         let (session, timeout) = (Sessions::FromPort.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::ReserveRequest { keyspace_id, reservation, .. } = request.into_inner();
         let wanted = decode_reservation(reservation.unwrap_or_default());
-        let granted = async { session.reserve(KeyspaceId(keyspace_id), wanted?, timeout).await };
+        let granted = async { session.reserve_ranges(KeyspaceId(keyspace_id), wanted?, timeout).await };
         respond(granted.await.map(|granted| v1::ReserveResponse { granted }))
     }
 }

@@ -7,7 +7,8 @@ use drover_coordinator::txn::{Prepared, PreparedTxn};
 use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Attempt, Error, Reason, TxnId, TxnStatus};
+use drover_kv::node::Error;
+use drover_kv::{Attempt, Reason, TxnId, TxnStatus};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_server::Txn;
 use drover_wire::proto::v1::txn_state::Kind;
@@ -74,7 +75,8 @@ async fn respond_with_state(
 #[tonic::async_trait]
 impl Txn for TxnService {
     async fn begin(&self, request: Request<v1::TxnBeginRequest>) -> Result<Response<v1::TxnBeginResponse>, Status> {
-        let begun = self.sessions.of(&request)?.timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
+        let begun =
+            self.sessions.of(&request)?.next_timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
         respond(
             begun.map(|at| v1::TxnBeginResponse { txn_id: encode_txn_id(TxnId(rand::random())), start_ts: at.raw() }),
         )
@@ -88,21 +90,21 @@ impl Txn for TxnService {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
         let (keyspace, start_ts) = (KeyspaceId(keyspace_id), Timestamp::from_raw(start_ts));
-        respond_with_state(async { session.abort(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
+        respond_with_state(async { session.abort_txn(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
-        respond_with_state(async { session.heartbeat(keyspace, id(&txn_id)?, primary, timeout).await }).await
+        respond_with_state(async { session.extend_txn(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
-        respond_with_state(async { session.txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await
+        respond_with_state(async { session.read_txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn list_prepared(
@@ -126,7 +128,7 @@ impl Txn for TxnService {
         let v1::TxnResolveRequest { txn_id, force, .. } = request.into_inner();
         let resolved = async {
             self.front.check_serving()?;
-            self.front.coordinator().resolve_txn(id(&txn_id)?, force, deadline).await
+            self.front.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await
         };
         respond_with_state(resolved).await
     }

@@ -3,8 +3,9 @@
 
 use std::fmt::Display;
 
-use drover_kv::{Error, Reason};
-use drover_wire::error_to_status;
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::node::error_to_status;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Code, Status};
@@ -55,7 +56,7 @@ pub use crate::released::unread::*;
 
 #[cfg(test)]
 mod tests {
-    use drover_wire::status_to_error;
+    use drover_wire::node::status_to_error;
 
     use super::*;
 

@@ -1,11 +1,13 @@
 //! The retained versions of a row: its changes since the oldest readable snapshot, and its value in that snapshot.
 
 use bytes::Bytes;
-use drover_front::{Answer, Request, Session};
+use drover_front::Session;
+use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Change, ChangesQuery, Error, Reason};
-use drover_wire::ScanPageRequest;
+use drover_kv::node::Error;
+use drover_kv::{Change, ChangesQuery, Reason};
+use drover_wire::node::ScanPageRequest;
 
 const PAGE_BYTES: u64 = 1 << 20;
 
@@ -46,7 +48,7 @@ impl Row<'_> {
         let (mut changes, mut has_more, mut _held) = (Vec::new(), oldest < through, None);
         while has_more && changes.is_empty() {
             let request = Request::Changes { query: query.clone(), timeout_ms: None }.in_keyspace(*keyspace);
-            let answer = Box::pin(session.execute(request, None)).await?.answer;
+            let answer = Box::pin(session.run(request, None)).await?.answer;
             _held = Some(session.memory().receive(answer.memory_bytes())?);
             let Answer::Changes(page) = answer else { return Err(super::kv::unexpected_reply(&answer)) };
             (changes, has_more, query.cursor) = (page.changes, page.cursor.is_some(), page.cursor);

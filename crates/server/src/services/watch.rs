@@ -4,12 +4,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_front::budget::Charge;
-use drover_front::{Session, WatchCommand, WatchRequest, WatchUpdate, WatchUpdates};
+use drover_front::node::{WatchUpdate, WatchUpdates};
+use drover_front::{Session, WatchCommand, WatchRequest};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::Error;
+use drover_kv::node::Error;
+use drover_wire::node::{error_to_status, error_to_status_bytes};
 use drover_wire::proto::v1::{self, watch_create::Keys, watch_request::Op};
-use drover_wire::{WireError, decode_key_range, encode_watch_event, error_to_status, error_to_status_bytes};
+use drover_wire::{WireError, decode_key_range, encode_watch_event};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
@@ -32,7 +34,7 @@ pub fn watch(
         }
     });
     let end = stream::iter([status]).filter_map(|status| std::future::ready(status.get().cloned().map(Err)));
-    Ok(responses(session.watch_many(commands.boxed()))?.chain(end).boxed())
+    Ok(responses(session.open_watches(commands.boxed()))?.chain(end).boxed())
 }
 
 /// Serves `WatchOne`. `timeout` limits only the start.
@@ -41,7 +43,7 @@ pub async fn watch_one(
     request: v1::WatchCreate,
     timeout: Option<Duration>,
 ) -> Result<Responses, Status> {
-    responses(session.watch(decode_create(request), timeout).await)
+    responses(session.open_watch(decode_create(request), timeout).await)
 }
 
 fn responses(updates: Result<WatchUpdates, Error>) -> Result<Responses, Status> {

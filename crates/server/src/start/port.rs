@@ -94,7 +94,7 @@ async fn call(
     waiting: Arc<Waiting>,
 ) -> Result<Response<Body>, Infallible> {
     if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
-        return Ok(error_to_status(&error).into_http());
+        return Ok(drover_wire::node::error_to_status(&error).into_http());
     }
     if let Some(refusal) = protocol_refusal(&request, malformed) {
         return Ok(refusal);
@@ -118,5 +118,5 @@ async fn call(
     if request.headers().contains_key(CLUSTER_HEADER) {
         error.reason = Reason::WrongCluster;
     }
-    Ok(error_to_status(&error).into_http())
+    Ok(drover_wire::node::error_to_status(&error).into_http())
 }

@@ -3,10 +3,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use drover_keys::{ClusterId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::CLUSTER_HEADER;
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::{CLUSTER_HEADER, status_to_error};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use drover_config::TlsStage;
 use drover_config::node::Config;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_seams::is_simulated;
 use drover_socket::Acceptor;
 pub use drover_socket::ConnectionInfo;
@@ -69,7 +69,7 @@ impl NodeTls {
         let is_port = |name| probed_protocols(name).next().is_some();
         match PROBES.contains(&path) || path.strip_prefix("/readyz/").is_some_and(is_port) {
             true => Ok(()),
-            false => self.acceptor.check_transport(info, "--certs-dir for drover, https:// for HTTP"),
+            false => Ok(self.acceptor.check_transport(info, "--certs-dir for drover, https:// for HTTP")?),
         }
     }
 }

@@ -47,7 +47,7 @@ impl Results {
                 entry["Id"] = id.into();
                 self.successful.push(entry);
             }
-            Err(error) if error.cluster().is_some() => return Err(error),
+            Err(error) if error.cause().is_some() => return Err(error),
             Err(error) => {
                 let (code, message) = (error.query_code(), error.message());
                 self.failed.push(json!({"Id": id, "SenderFault": true, "Code": code, "Message": message}));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Echo, Result};
 
 use crate::error;

@@ -2,7 +2,7 @@
 //! the messages.
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_keys::{End, Interval};
 use serde_json::json;

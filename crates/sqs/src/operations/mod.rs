@@ -10,7 +10,8 @@ mod send;
 mod tags;
 mod tasks;
 
-use drover_adapter::{Purpose, Txn};
+use drover_adapter::Purpose;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use futures::future::BoxFuture;
 use listing::Listing;

@@ -1,6 +1,6 @@
 //! Creates, describes, changes and deletes queues.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Result};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! `DeleteMessage`, `ChangeMessageVisibility` and their batches.
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Params, Result};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! `ReceiveMessage`.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Params, Result};
 use serde_json::{Map, Value, json};
 

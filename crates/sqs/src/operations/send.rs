@@ -1,6 +1,6 @@
 //! `SendMessage` and `SendMessageBatch`.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Params, Result};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! The tags of a queue.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Result};
 use serde_json::json;
 

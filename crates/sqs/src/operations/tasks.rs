@@ -1,7 +1,8 @@
 //! Starts, lists and cancels message move tasks.
 
 use bytes::Bytes;
-use drover_adapter::{Txn, Version};
+use drover_adapter::Version;
+use drover_adapter::node::Txn;
 use drover_aws::{Error, Result};
 use drover_kv::Reason;
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ const MAX_RATE: u64 = 500;
 pub(super) async fn start(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
     if !txn.has_version(TASKS_SINCE).await? {
         let message = format!("move tasks need cluster version {TASKS_SINCE}; nothing was changed; finish the upgrade");
-        return Err(drover_kv::Error::definite(Reason::FailedPrecondition, message).into());
+        return Err(drover_kv::node::Error::definite(Reason::FailedPrecondition, message).into());
     }
     let rate = bounded(request.params(), "MaxNumberOfMessagesPerSecond", 1..=MAX_RATE)?;
     let queue = source(txn, request).await?;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_keys::Interval;
 

@@ -1,6 +1,6 @@
 //! What a consumer can do with a message that it has received.
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_guards::{self as guards, Guard};
 

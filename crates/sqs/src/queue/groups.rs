@@ -3,7 +3,8 @@
 //! A group is due when its first message is visible. A blocked group is thus outside the scan of a receive, however
 //! many messages it has.
 
-use drover_adapter::{Txn, Version};
+use drover_adapter::Version;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 
 use super::Queue;

@@ -11,7 +11,7 @@ mod receive;
 mod retention;
 
 pub(crate) use counter::{Depth, MessageCounter};
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_keys::Interval;
 pub(crate) use moving::NextStep;

@@ -5,7 +5,8 @@
 //! knows it continues.
 
 use bytes::Bytes;
-use drover_adapter::{Purpose, Txn};
+use drover_adapter::Purpose;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_keys::{End, Interval};
 

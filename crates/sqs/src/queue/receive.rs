@@ -1,7 +1,8 @@
 //! Takes the due rows of a queue, and delivers their messages or moves them to the dead-letter queue.
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 
 use super::Queue;

@@ -5,7 +5,8 @@
 //! so it is safe to repeat.
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn, Version};
+use drover_adapter::node::Txn;
+use drover_adapter::{Row, Version};
 use drover_aws::Result;
 use drover_keys::{End, Interval};
 

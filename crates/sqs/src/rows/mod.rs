@@ -29,7 +29,8 @@ mod tests;
 
 use bytes::Bytes;
 pub(crate) use codec::{Field, decode, encode};
-use drover_adapter::{Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
 pub(crate) use keys::{

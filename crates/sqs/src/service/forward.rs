@@ -4,10 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Forwardable, ForwardedCommand, Store, Txn};
+use drover_adapter::node::{Command, Store, Txn};
+use drover_adapter::{Forwardable, ForwardedCommand};
 use drover_aws::Reply;
 use drover_front::Session;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use prost::Message;
 
@@ -92,7 +94,7 @@ pub(super) async fn execute(store: &Arc<Store>) {
 fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCommand> {
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
     let (operation, body) = (operations::find(&operation)?, serde_json::from_slice(&body).ok()?);
-    let user = (user.clone(), user.caller().permissions().ok()?);
+    let user = (user.clone(), user.caller().current_permissions().ok()?);
     let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::forwarded()).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };
     Some(ForwardedCommand::new(driver.actor.clone(), Forwarded { driver, progress, is_parked }))
@@ -105,7 +107,7 @@ struct Forwarded {
 }
 
 impl Command<Option<Bytes>> for Forwarded {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Bytes>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Bytes>>> {
         let returned = || Error::definite(Reason::Unavailable, "the step must run on its origin");
         Box::pin(async move {
             self.driver.authorize().await.map_err(|_| returned())?;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::{Command, Done, Forwardable, Job, Store, Txn};
+use drover_adapter::node::{Command, Job, Store, Txn};
+use drover_adapter::{Done, Forwardable};
 use drover_aws::{Api, Call, Dialect, Error, Reply, Result, Service};
 use drover_front::{Permissions, Session};
 use drover_hlc::Timestamp;
@@ -85,9 +86,9 @@ impl Driver {
         // node's cached grants only when a check fails.
         let rights = match operation.name {
             "ListQueues" | "ListDeadLetterSourceQueues" | "StartMessageMoveTask" => {
-                user.caller().listing_permissions().await?
+                user.caller().refreshed_permissions().await?
             }
-            _ => user.caller().permissions()?,
+            _ => user.caller().current_permissions()?,
         };
         let mut environment = Environment::new(Arc::clone(suspended));
         environment.echoes_protections = call.echoes_protections;
@@ -120,7 +121,7 @@ impl Driver {
     async fn run(self: Arc<Self>) -> Result<Reply> {
         let started = Instant::now();
         let result = self.run_steps(started).await;
-        match result.as_ref().err().and_then(Error::cluster) {
+        match result.as_ref().err().and_then(Error::cause) {
             Some(cause) if self.request.environment.suspend_target(&self.store) && !cause.is_unknown() => {
                 Box::pin(self.run_steps(started)).await
             }
@@ -155,17 +156,17 @@ impl Driver {
 
     async fn authorize(&self) -> Result<()> {
         let keyspace = self.store.attachment().id();
-        let Some(name) = &self.queue else { return Ok(self.user.check(keyspace, &[], &[], None).await?) };
+        let Some(name) = &self.queue else { return Ok(self.user.authorize_ranges(keyspace, &[], &[], None).await?) };
         let range = [rows::queue_range(name)];
         let (reads, writes): (&[_], &[_]) = match self.request.operation.grants {
             Grants::Either if (self.request.may_list)(name) => (&[], &[]),
             // Try a full check, which refreshes the node's cached grants if it would fail. The user's grant may be new.
-            Grants::Either if self.user.check(keyspace, &[], &range, None).await.is_ok() => (&[], &[]),
+            Grants::Either if self.user.authorize_ranges(keyspace, &[], &range, None).await.is_ok() => (&[], &[]),
             Grants::None | Grants::Either | Grants::Read => (&range, &[]),
             Grants::Write => (&[], &range),
             Grants::Both => (&range, &range),
         };
-        let result = self.user.check(keyspace, reads, writes, None).await;
+        let result = self.user.authorize_ranges(keyspace, reads, writes, None).await;
         result.map_err(|error| Error::from(error).naming(format!("queue {}", name.as_str())))
     }
 
@@ -196,8 +197,8 @@ impl Driver {
 
 /// Separates cluster errors, which fail the job at once, from SQS's own. Those depend on the rows that were read, so
 /// they become the job's output, which is returned only after the commit.
-fn lift_cluster_error<T>(result: Result<T>) -> drover_adapter::Result<Result<T>> {
-    match result.as_ref().err().and_then(Error::cluster) {
+fn lift_cluster_error<T>(result: Result<T>) -> drover_adapter::node::Result<Result<T>> {
+    match result.as_ref().err().and_then(Error::cause) {
         Some(error) => Err(error.clone()),
         None => Ok(result),
     }
@@ -206,7 +207,7 @@ fn lift_cluster_error<T>(result: Result<T>) -> drover_adapter::Result<Result<T>>
 struct Run(Arc<Driver>, Progress);
 
 impl Command<Result<Step>> for Run {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Result<Step>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Result<Step>>> {
         Box::pin(async move { lift_cluster_error(operations::step(txn, &self.0.request, &self.1).await) })
     }
 
@@ -223,7 +224,7 @@ impl Command<Result<Step>> for Run {
 struct Poll(Arc<Driver>);
 
 impl Command<Option<Result<Step>>> for Poll {
-    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::Result<Option<Result<Step>>>> {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Result<Step>>>> {
         Box::pin(async move {
             // The user may have lost its grants while it waited.
             let result = match self.0.authorize().await {

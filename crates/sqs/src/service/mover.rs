@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_adapter::{Job, Result, Store};
+use drover_adapter::node::{Job, Result, Store};
 use drover_keys::Interval;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -25,7 +25,7 @@ const MAX_STEPS: usize = 4;
 pub(super) async fn run(store: &Arc<Store>, started: &Notify) {
     let poll = || async {
         _ = timeout(POLL_INTERVAL, started.notified()).await;
-        let failed = |error: &drover_kv::Error| tracing::debug!(%error, "failed to list the message move tasks");
+        let failed = |error: &drover_kv::node::Error| tracing::debug!(%error, "failed to list the message move tasks");
         sources(store).await.inspect_err(failed).unwrap_or_default()
     };
     let steps = &Semaphore::new(MAX_STEPS);

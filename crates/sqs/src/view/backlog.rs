@@ -1,6 +1,7 @@
 //! Samples the depth of queues for the metrics.
 
-use drover_adapter::{Txn, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::object_scan;
 use drover_aws::Result;
 use drover_front::{Attachment, BacklogReporter, Backlogs, PerAttachment, ServedKeyspace};
 use drover_keys::Interval;
@@ -22,7 +23,7 @@ pub fn report_backlogs(keyspace: ServedKeyspace, limit: usize) -> BoxFuture<'sta
 
 async fn sample(attachment: &Attachment, limit: usize) -> Result<Backlogs> {
     let (session, mut backlogs) = (attachment.background(), Backlogs::default());
-    let (at, mut rest) = (session.timestamp(None).await?, Some(SQS.rows(&Interval::all())));
+    let (at, mut rest) = (session.next_timestamp(None).await?, Some(SQS.rows(&Interval::all())));
     while let Some(range) = rest {
         let mut txn = Txn::past(attachment, &session, at);
         let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;

@@ -6,7 +6,8 @@ mod revert;
 
 pub use backlog::report_backlogs;
 use bytes::Bytes;
-use drover_adapter::{Txn, object_scan};
+use drover_adapter::node::Txn;
+use drover_adapter::object_scan;
 use drover_aws::Result;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -86,10 +87,10 @@ impl View for Queues {
 
 /// Converts the error of a future.
 fn call<'a, T>(future: impl Future<Output = Result<T>> + Send + 'a) -> Call<'a, T> {
-    let invalid = |message: &str| drover_kv::Error::definite(Reason::InvalidArgument, message);
-    Box::pin(async move {
-        future.await.map_err(|error| error.cluster().cloned().unwrap_or_else(|| invalid(error.message())))
-    })
+    let invalid = |message: &str| drover_kv::node::Error::definite(Reason::InvalidArgument, message);
+    Box::pin(
+        async move { future.await.map_err(|error| error.cause().cloned().unwrap_or_else(|| invalid(error.message()))) },
+    )
 }
 
 fn past(snapshot: &Snapshot) -> Txn {

@@ -5,8 +5,8 @@
 //! after which no revert returns the message anyway.
 
 use bytes::Bytes;
+use drover_adapter::node::{Command, Job, Store, Txn};
 use drover_adapter::object_scan::{self, Pairs, Position};
-use drover_adapter::{Command, Job, Store, Txn};
 use drover_aws::Result;
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
@@ -38,7 +38,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     };
     let target = valid_name(&revert.new_name(&name))?;
     let at_cutoff = match generation(&revert.target, revert.target.at, &target).await {
-        Err(error) if error.cluster().is_some_and(|error| error.reason == Reason::SnapshotTooOld) => None,
+        Err(error) if error.cause().is_some_and(|error| error.reason == Reason::SnapshotTooOld) => None,
         found => found?,
     };
     let is_intact = revert.is_in_place() && at_cutoff == Some(queue.meta.generation);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::Timestamp;
-use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnDecide, TxnWrite};
+use drover_kv::node::{Error, Outcome, TxnCommit, TxnWrite};
+use drover_kv::{Certainty, Reason, TxnDecide};
 use drover_raftgroup::reached;
-use drover_wire::GroupReply;
+use drover_wire::node::GroupReply;
 
 use super::{CommitAttempt, Ended, Origin, check_not_after, too_late};
 use crate::coordinator::unexpected_response;
@@ -26,13 +27,13 @@ impl CommitAttempt<'_> {
             reads: self.request.reads.clone(),
         };
         let step = TxnWrite::Commit(commit);
-        let crash = TxnCrash::of(&step);
+        let crash = TxnCrash::of_step(&step);
         let op = self.write(plan, step);
         let mut backoff = Backoff::default();
         loop {
             reached(crash.point(Moment::Unsent)).await;
             let dispatcher = self.coordinator.dispatcher();
-            let call = dispatcher.call_routed(plan.primary, op.clone(), Repeat::Recognised, attempts, self.deadline);
+            let call = dispatcher.send_routed(plan.primary, op.clone(), Repeat::Recognised, attempts, self.deadline);
             match call.await {
                 Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
@@ -68,11 +69,11 @@ impl CommitAttempt<'_> {
         }
         // The transaction's record may have been garbage collected, so its outcome cannot be determined.
         if error.reason == Reason::TxnTooOld {
-            return Err(Error { certainty: Certainty::Unknown, ..error }.into());
+            return Err(error.with_certainty(Certainty::Unknown).into());
         }
         match self.settle().await {
             Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
-            Ok(Outcome::TxnRolledBack) => Err(Error { certainty: Certainty::Definite, ..error }.into()),
+            Ok(Outcome::TxnRolledBack) => Err(error.with_certainty(Certainty::Definite).into()),
             Ok(_) | Err(_) => Err(self.unknown(error, plan).into()),
         }
     }
@@ -89,7 +90,7 @@ impl CommitAttempt<'_> {
             }
             // Apply answers from a record before it checks the map's version, and another stale node may have left one
             // under the former route key. A read checks the version first.
-            self.coordinator.txn_status_in(*keyspace, self.txn.id, primary, self.deadline).await?;
+            self.coordinator.read_txn_status(*keyspace, self.txn.id, primary, self.deadline).await?;
             if version() == before {
                 return Ok(outcome);
             }
@@ -99,10 +100,10 @@ impl CommitAttempt<'_> {
     /// Handles a resent commit whose id has another fingerprint. Fingerprints cover route keys, so with a stale
     /// map that may be its own earlier attempt.
     async fn reused(&self, error: Error) -> Ended {
-        match self.coordinator.current_routes(self.deadline).await {
+        match self.coordinator.confirmed_routes(self.deadline).await {
             Ok(routes) if !routes.keyspaces().translates_like(&self.origin.keyspaces) => Ended::Again,
             // A different transaction committed under this id, and stays committed.
-            Ok(_) => Error { certainty: Certainty::Definite, ..error }.into(),
+            Ok(_) => error.with_certainty(Certainty::Definite).into(),
             Err(error) => Attempts::after(true).failed_before_sending(error).into(),
         }
     }
@@ -143,7 +144,7 @@ impl CommitAttempt<'_> {
             _ => &error.message,
         };
         let message = format!("{why}; check the status of transaction {id} under the key {primary} later");
-        Error { certainty: Certainty::Unknown, message, ..error }
+        error.with_certainty(Certainty::Unknown).reworded(|_| message)
     }
 
     async fn release_locks(&self, plan: &Plan) {
@@ -165,7 +166,7 @@ impl CommitAttempt<'_> {
             let changes_at = self.prepare_all(plan, is_first).await?;
             reached(Place::TxnPrepared).await;
             if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
-                self.refresh(self.coordinator.fresh_timestamp(self.deadline).await?, changes_at).await?;
+                self.refresh(self.coordinator.next_timestamp(self.deadline).await?, changes_at).await?;
             }
             let commit_ts = match commit_ts {
                 Some(commit_ts) => commit_ts,

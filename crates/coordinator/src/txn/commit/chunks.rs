@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_fsm::{RemoteLocks, UnfinishedTxn};
 use drover_hlc::Timestamp;
-use drover_kv::{Error, ReadSet, TxnResolve, TxnWrite, Verdict};
+use drover_kv::node::{Error, TxnResolve, TxnWrite};
+use drover_kv::{ReadSet, Verdict};
 
 use super::CommitAttempt;
 use crate::coordinator::Coordinator;
@@ -63,7 +64,7 @@ impl CommitAttempt<'_> {
     pub(super) async fn finish_chunks(&self, commit_ts: Timestamp, remote: Vec<Bytes>) {
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote };
-        if let Err(error) = self.coordinator.finish_txn(&committed, self.deadline).await {
+        if let Err(error) = self.coordinator.finish_committed(&committed, self.deadline).await {
             tracing::info!(%txn, %error, "failed to resolve the locks of a large commit; leaving them");
         }
     }

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_fsm::UnfinishedTxn;
 use drover_hlc::Timestamp;
-use drover_kv::{Outcome, TxnResolve, TxnStatus, TxnWrite};
+use drover_kv::TxnStatus;
+use drover_kv::node::{Outcome, TxnResolve, TxnWrite};
 use futures::FutureExt;
 
 use super::CommitAttempt;
@@ -45,7 +46,7 @@ impl CommitAttempt<'_> {
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         self.detach(plan, async move {
             let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote };
-            if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
+            if let Err(error) = coordinator.finish_committed(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
                 tracing::debug!(%txn, %error, "failed to resolve locks after commit; leaving them");
             }
         });
@@ -75,7 +76,7 @@ impl CommitAttempt<'_> {
                     _ => match coordinator.stored_status(txn.id, &primary, deadline).await? {
                         TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
                             let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote: keys };
-                            coordinator.finish_txn(&committed, deadline).await
+                            coordinator.finish_committed(&committed, deadline).await
                         }
                         _ => Ok(()),
                     },

@@ -5,9 +5,10 @@ use drover_fsm::TxnCrash;
 use drover_guards::Moment;
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
-use drover_kv::{Error, Outcome, TxnDecide, TxnWrite, WriteKind, WriteOp};
+use drover_kv::TxnDecide;
+use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use drover_raftgroup::reached;
-use drover_wire::{GroupOp, GroupReply};
+use drover_wire::node::{GroupOp, GroupReply};
 
 use super::CommitAttempt;
 use crate::coordinator::unexpected_response;
@@ -46,12 +47,12 @@ impl CommitAttempt<'_> {
                 remote: remote.clone(),
             };
             let step = TxnWrite::Decide(decide);
-            let crash = TxnCrash::of(&step);
+            let crash = TxnCrash::of_step(&step);
             reached(crash.point(Moment::Unsent)).await;
             let kind = WriteKind::Txn(Box::new(step));
             let op = GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency: None });
             let dispatcher = self.coordinator.dispatcher();
-            match dispatcher.call_routed(group, op, Repeat::Recognised, &mut attempts, self.step_deadline()).await {
+            match dispatcher.send_routed(group, op, Repeat::Recognised, &mut attempts, self.step_deadline()).await {
                 Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
                     // This may be the result of an earlier decision under an older map. Keys that it left locked in

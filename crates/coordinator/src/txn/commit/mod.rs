@@ -28,17 +28,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::Keyspaces;
-use drover_fsm::txn_fingerprint;
+use drover_fsm::node::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::named_key::name_key;
-use drover_kv::{
-    Attempt, Error, Idempotency, Limits, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite,
-    WriteKind, WriteOp,
-};
-use drover_wire::atomic::AtomicOp;
-use drover_wire::{CommitRequest, GroupOp};
+use drover_kv::node::{Error, Mutation, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp};
+use drover_kv::{Attempt, Idempotency, Limits, LockInfo, Reason, RollbackCause, TxnRef};
+use drover_wire::node::{CommitRequest, GroupOp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use rand::RngExt;
@@ -55,12 +51,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The conflict error for a transaction that does not wait for `lock`.
 fn lock_conflict(lock: &LockInfo) -> Error {
-    let message = format!(
-        "transaction {} is about to write {}; nothing was changed; run the transaction again",
-        lock.txn.id,
-        name_key(&lock.key)
-    );
-    Error::definite(Reason::TxnConflict, message)
+    let before = format!("transaction {} is about to write ", lock.txn.id);
+    Error::naming_key(Reason::TxnConflict, &before, &lock.key, "; nothing was changed; run the transaction again")
 }
 
 /// Refuses a commit timestamp above `not_after`.
@@ -76,7 +68,7 @@ fn too_late() -> Error {
 }
 
 fn is_atomic(mutation: &Mutation) -> bool {
-    AtomicOp::from_update(&mutation.update).is_some()
+    matches!(mutation.update, TxnUpdate::Atomic(_))
 }
 
 fn spans_groups() -> Error {
@@ -127,23 +119,11 @@ struct CommitAttempt<'a> {
 }
 
 impl Coordinator {
-    /// Commits a transaction and returns its commit timestamp. A read-only transaction commits at its snapshot. Poll
-    /// the future to completion: dropping it leaves locks behind until they expire.
-    ///
-    /// # Errors
-    /// [`Reason::TxnConflict`] if the read set has changed, [`Reason::TxnAborted`] if the transaction was rolled back,
-    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
-    /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
-    pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
-        let committed = self.commit_in(Sender::Native, KeyspaceId::DEFAULT, request, None, deadline).await;
-        committed.map_err(|error| with_user_keys(&self.routes().peek(), KeyspaceId::DEFAULT, error))
-    }
-
     /// Commits a protocol's transaction within `limits`. These may exceed a request's from cluster version 0.5, which
     /// the caller checks. It also accounts for the memory.
     ///
     /// # Errors
-    /// As [`Coordinator::commit`].
+    /// As for any commit.
     pub fn commit_large(
         self: &Arc<Self>,
         (sender, keyspace): (Sender, KeyspaceId),
@@ -155,14 +135,22 @@ impl Coordinator {
         async move {
             // Even a few writes may depend on more keys than one entry can validate.
             let has_many_ranges = limits != *self.limits() && request.reads.intervals.len() > chunks::CHUNK_RANGES;
-            let is_chunked = has_many_ranges || self.limits().check_txn(&request.mutations, &request.reads).is_err();
-            limits.check_txn(&request.mutations, &request.reads)?;
+            let is_chunked =
+                has_many_ranges || self.limits().check_mutations(&request.mutations, &request.reads).is_err();
+            limits.check_mutations(&request.mutations, &request.reads)?;
             self.commit_checked(sender, keyspace, request, not_after, is_chunked, deadline).await
         }
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
     }
 
+    /// Commits a transaction and returns its commit timestamp. A read-only transaction commits at its snapshot. Poll
+    /// the future to completion: dropping it leaves locks behind until they expire.
+    ///
+    /// # Errors
+    /// [`Reason::TxnConflict`] if the read set has changed, [`Reason::TxnAborted`] if the transaction was rolled back,
+    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
+    /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub(crate) async fn commit_in(
         self: &Arc<Self>,
         sender: Sender,
@@ -171,7 +159,7 @@ impl Coordinator {
         not_after: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        self.limits().check_txn(&request.mutations, &request.reads)?;
+        self.limits().check_mutations(&request.mutations, &request.reads)?;
         self.commit_checked(sender, keyspace, request, not_after, false, deadline).await
     }
 
@@ -185,16 +173,20 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         for mutation in &request.mutations {
-            match mutation.update.as_until() {
-                Some(_) => self.check_history(deadline).await?,
-                None if sender != Sender::Native && is_atomic(mutation) => {}
-                None => self.check_update(&mutation.update)?,
+            match mutation.update {
+                TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
+                TxnUpdate::PutUntil { .. } => self.require_history(deadline).await?,
+                TxnUpdate::Atomic(_) if sender == Sender::Native => {
+                    let message = "only a protocol may commit an atomic operation; nothing was changed";
+                    return Err(Error::definite(Reason::InvalidArgument, message));
+                }
+                TxnUpdate::Atomic(_) | TxnUpdate::Delete => {}
             }
         }
         self.admit(Some(request.start_ts), deadline).await?;
         check_not_after(not_after, request.start_ts)?;
         if request.mutations.is_empty() {
-            return self.routes_with(keyspace, deadline).await.map(|_| request.start_ts);
+            return self.routes_for(keyspace, deadline).await.map(|_| request.start_ts);
         }
         // A protocol's keyspace already implies the cluster version.
         if not_after.is_some() && sender == Sender::Native {
@@ -300,10 +292,10 @@ impl Coordinator {
         loop {
             let routes = self.routes().current();
             let layout = sender.check(&routes, keyspace).and_then(|()| Layout::new(&routes, keyspace));
-            match layout.and_then(|layout| StoredCommit::new(&layout, request, &limits)) {
+            match layout.and_then(|layout| Ok(StoredCommit::new(&layout, request, &limits)?)) {
                 Ok(stored) => return Ok((routes, stored)),
-                Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
-                Err(error) => return Err(attempts.failed_before_sending(error)),
+                Err(error) if error.reason == Reason::RouteFenced => attempts.note(error.into()),
+                Err(error) => return Err(attempts.failed_before_sending(error.into())),
             }
             let bytes = request.mutations.iter().map(Mutation::payload_bytes).sum();
             self.park_for_switch(&routes, bytes, park_state, attempts, deadline).await?;

@@ -6,9 +6,10 @@ use drover_fsm::TxnCrash;
 use drover_guards::Moment;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::{Certainty, Error, LockInfo, Mutation, Outcome, Reason, TxnHeartbeat, TxnPrepare, TxnWrite};
+use drover_kv::node::{Error, Mutation, Outcome, TxnPrepare, TxnWrite};
+use drover_kv::{Certainty, LockInfo, Reason, TxnHeartbeat};
 use drover_raftgroup::reached;
-use drover_wire::GroupReply;
+use drover_wire::node::GroupReply;
 
 use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
@@ -91,7 +92,7 @@ impl CommitAttempt<'_> {
             mutations: mutations.to_vec(),
         };
         let step = TxnWrite::Prepare(prepare);
-        let crash = TxnCrash::of(&step);
+        let crash = TxnCrash::of_step(&step);
         reached(crash.point(Moment::Unsent)).await;
         let op = self.write(plan, step);
         let mut attempts = Attempts::default();
@@ -100,7 +101,7 @@ impl CommitAttempt<'_> {
         let answer = loop {
             let routes = self.coordinator.routes().current();
             let dispatcher = self.coordinator.dispatcher();
-            match dispatcher.call_routed(group, op.clone(), repeat, &mut attempts, self.step_deadline()).await {
+            match dispatcher.send_routed(group, op.clone(), repeat, &mut attempts, self.step_deadline()).await {
                 Err(CallError::Fenced(_)) => {
                     let interest = Interest::new(self.keys_written(), &routes);
                     let parked =
@@ -133,7 +134,7 @@ impl CommitAttempt<'_> {
                 Err(Error::definite(Reason::Timeout, message).into())
             }
             Err(CallError::Failed(error) | CallError::Fenced(error)) => {
-                Err(Error { certainty: Certainty::Definite, ..error }.into())
+                Err(error.with_certainty(Certainty::Definite).into())
             }
         }
     }
@@ -144,7 +145,7 @@ impl CommitAttempt<'_> {
     async fn blocked(&self, error: Error) -> Ended {
         let Some(lock) = &error.lock else { return error.into() };
         let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
-        match self.coordinator.resolve_held(Held::one(LockInfo::clone(lock)), false, until).await {
+        match self.coordinator.resolve_locks(Held::one(LockInfo::clone(lock)), false, until).await {
             Ok(Resolution::Resolved(_)) => Ended::Again,
             Ok(Resolution::Pending(_)) | Err(_) => lock_conflict(lock).into(),
         }

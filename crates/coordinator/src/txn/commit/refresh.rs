@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::named_key::name_key;
-use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest};
-use drover_wire::{GroupOp, GroupReply};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{ReadSet, Reason, RefreshRequest};
+use drover_wire::node::{GroupOp, GroupReply};
 
 use super::chunks::split_reads;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
@@ -52,7 +52,7 @@ impl CommitAttempt<'_> {
                 let op = GroupOp::Read { op: ReadOp::Refresh(request), observed_version: Some(version) };
                 let mut tried = Attempts::default();
                 let dispatcher = self.coordinator.dispatcher();
-                let answer = dispatcher.call_routed(group, op, Repeat::Read, &mut tried, self.step_deadline()).await;
+                let answer = dispatcher.send_routed(group, op, Repeat::Read, &mut tried, self.step_deadline()).await;
                 (reads, tried, answer)
             });
             open = ReadSet::default();
@@ -94,13 +94,9 @@ impl CommitAttempt<'_> {
         if ours < theirs {
             return Ok(());
         }
-        let message = format!(
-            "transaction {}, which began earlier, is about to write {}, which this one has read; nothing was \
-             changed; run the transaction again",
-            lock.txn.id,
-            name_key(&lock.key)
-        );
-        Err(Error::definite(Reason::TxnConflict, message).into())
+        let before = format!("transaction {}, which began earlier, is about to write ", lock.txn.id);
+        let after = ", which this one has read; nothing was changed; run the transaction again";
+        Err(Error::naming_key(Reason::TxnConflict, &before, &lock.key, after).into())
     }
 }
 

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Answer, Session};
+use drover_front::Session;
+use drover_front::node::Answer;
 use drover_hlc::Timestamp;
-use drover_kv::{Mutation, TxnId};
+use drover_kv::TxnId;
+use drover_kv::node::Mutation;
 use drover_txn::is_conflict;
-use drover_wire::CommitRequest;
+use drover_wire::node::CommitRequest;
 use futures::FutureExt;
 use prost::Message;
 
@@ -52,13 +54,13 @@ async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Opti
         drop(turns);
         return Some(Reply { outcome: Some(short_response((plan, view)).await?) });
     }
-    let mutations = mutations.into_iter().map(|(key, update)| Mutation { key, update }).collect();
+    let mutations = mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
     let commit = CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, timeout_ms: None };
     // The origin fences this commit with a rollback record, which is kept only for a limited time. So the commit must
     // not happen later than this.
     let not_after =
         Timestamp::new(since.physical().saturating_add_ms(store.txn_max_age.min(MAX_AGE).as_millis() as u64), 0);
-    let committed = call.session.commit_by(store.attachment.id(), commit, Some(not_after), call.timeout()).await;
+    let committed = call.session.commit(store.attachment.id(), commit, Some(not_after), call.timeout()).await;
     drop(turns);
     let outcome = match committed.map(|reply| reply.answer) {
         Ok(Answer::Committed(at)) => short_response((plan, call.at(at))).await.or(Some(Outcome::Committed(at.raw()))),

@@ -122,7 +122,8 @@ async fn send(call: &Call, node: NodeId, id: TxnId, since: Timestamp, txn: &pb::
 /// remove a lock of a transaction that can still commit.
 async fn settle(call: &Call, id: TxnId, since: Timestamp, access: &Access) -> Result<Outcome> {
     for key in access.written_keys() {
-        let why = match call.session.abort(call.store.attachment.id(), id, key.clone(), since, call.timeout()).await {
+        let why = match call.session.abort_txn(call.store.attachment.id(), id, key.clone(), since, call.timeout()).await
+        {
             Ok(TxnStatus::RolledBack { .. }) => continue,
             Ok(_) if !guards::on(Guard::ForwardedOutcomeKept) => break,
             Ok(TxnStatus::Committed { commit_ts, .. }) => return Ok(Outcome::Committed(commit_ts.raw())),
@@ -130,7 +131,7 @@ async fn settle(call: &Call, id: TxnId, since: Timestamp, access: &Access) -> Re
             Err(error) => error.reason,
         };
         let message = "the node that ran the request did not respond, and it may have been applied; read its keys";
-        return Err(drover_kv::Error::unknown(why, message).into());
+        return Err(drover_kv::node::Error::unknown(why, message).into());
     }
     Ok(Outcome::Returned(()))
 }

@@ -67,7 +67,7 @@ impl objects::View for Keys {
 fn reply<'a, T: 'a>(work: impl Future<Output = Result<T>> + Send + 'a) -> Reply<'a, T> {
     Box::pin(work.map_err(|error| match error.cause {
         Some(cause) => *cause,
-        None => drover_kv::Error::definite(Reason::FailedPrecondition, error.message),
+        None => drover_kv::node::Error::definite(Reason::FailedPrecondition, error.message),
     }))
 }
 

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, index_key, lease_key, stored_key};
-use drover_front::{Answer, Request};
+use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{ChangesCursor, ChangesQuery, Mutation, ReadSet};
+use drover_kv::node::Mutation;
+use drover_kv::{ChangesCursor, ChangesQuery, ReadSet};
 use drover_objects::{Difference, PAGE_BYTES, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
 use drover_protocols::ETCD;
 use futures::future::{join_all, try_join_all};
@@ -146,7 +147,7 @@ async fn write(view: View<'_>, unit: &Unit, key: Bytes, present: Option<pb::KeyV
     let request = pb::TxnRequest { success: vec![operation], ..Default::default() };
     let before = Rows::from([(unit.row.clone(), present)]);
     let updates = mutations(&Path::choose(&request, &before), &before, unit.lease().as_slice())?;
-    let updates = updates.into_iter().map(|(key, update)| Mutation { key, update }).collect();
+    let updates = updates.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
     let keys = [unit.row.clone()].into_iter().chain(unit.lease().map(lease_key)).collect();
     Ok(commit(view.call, view.at, updates, ReadSet { keys, intervals: Vec::new() }).await?.is_some())
 }

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use drover_catalog::node::Command;
-use drover_catalog::{
-    Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode, RequestId,
-};
+use drover_catalog::{Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode};
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_command::Kind;
@@ -17,7 +15,7 @@ use super::job;
 use super::keyspace;
 use super::parts::{
     bytes16, decode_group, decode_routes, decode_settings, decode_version, encode_group, encode_route, encode_settings,
-    encode_version, map, missing, set, time,
+    encode_version, map, missing, set,
 };
 use super::placement::{self, encode_nodes};
 
@@ -233,6 +231,7 @@ fn decode_bootstrap(bootstrap: pb::BootstrapCatalog) -> Result<Bootstrap, String
 
 #[cfg(test)]
 mod tests {
+    use drover_catalog::RequestId;
     use proptest::prelude::*;
 
     use drover_catalog::{CatalogSettings, Route, RouteState, Version};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_adapter::{Job, Store, Txn};
+use drover_adapter::node::{Job, Store, Txn};
 use drover_front::Session;
 use drover_keys::{End, Interval};
 
@@ -32,12 +32,13 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     for index in indexes.clone() {
         let Some(store) = client.node.databases.existing(index).await? else { continue };
         let attachment = store.attachment();
-        let checked = attachment.bind(&session).check(attachment.id(), &[], &[rows::with_prefix(b"")], None).await;
+        let checked =
+            attachment.bind(&session).authorize_ranges(attachment.id(), &[], &[rows::with_prefix(b"")], None).await;
         checked.map_err(denied("write", "the prefix", b""))?;
         stores.push(store);
     }
     let Some(clock) = stores.first().map(|store| store.attachment().background()) else { return Ok(Reply::OK) };
-    let to = clock.timestamp(None).await?;
+    let to = clock.next_timestamp(None).await?;
     for store in stores {
         empty(&store, &session).await.map_err(|mut error| {
             let cause = error.message.split("; ").next().unwrap_or_default();
@@ -49,7 +50,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     Ok(Reply::OK)
 }
 
-async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::Result<()> {
+async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::node::Result<()> {
     let mut rest = Some(rows::with_prefix(b""));
     while let Some(range) = rest {
         let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone())));
@@ -59,7 +60,7 @@ async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::Result<
 }
 
 /// Deletes one page of keys, and returns the rest of the range.
-async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::Result<Option<Interval>> {
+async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::node::Result<Option<Interval>> {
     let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
     let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;
     names.iter().try_for_each(|name| txn.delete(plain_key(name)))?;

@@ -18,7 +18,7 @@ const MAX_PAGES: usize = 8;
 pub(crate) async fn dbsize(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
     let (mut ranges, mut count) = (Vec::new(), 0);
     if let (Some(session), Some(keyspace)) = (&db.context.session, db.txn.keyspace()) {
-        let permissions = Box::pin(session.caller().listing_permissions()).await?;
+        let permissions = Box::pin(session.caller().refreshed_permissions()).await?;
         ranges.extend(permissions.keys.of(keyspace).read.clip(&rows::with_prefix(b"")));
     }
     if ranges.is_empty() {

@@ -1,4 +1,4 @@
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 
 use crate::testing::{golden, run};
 use crate::{Context, Db};

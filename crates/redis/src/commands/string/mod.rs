@@ -178,7 +178,7 @@ fn check_length(bytes: usize, limit: usize) -> Result<()> {
     if bytes > limit {
         let message =
             format!("string exceeds maximum allowed size (limits.value_bytes is {limit}); nothing was changed");
-        return Err(drover_kv::Error::definite(drover_kv::Reason::ValueTooLarge, message).into());
+        return Err(drover_kv::node::Error::definite(drover_kv::Reason::ValueTooLarge, message).into());
     }
     Ok(())
 }

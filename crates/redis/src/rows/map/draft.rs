@@ -48,7 +48,7 @@ impl Db<'_> {
             None if row.expire_at < Some(self.after(LIFETIME_MS - IDLE_MS)) => Ok(None),
             None => {
                 let message = "another revert is writing this key; the key was not changed; try again when that ends";
-                Err(drover_kv::Error::definite(Reason::Unavailable, message).into())
+                Err(drover_kv::node::Error::definite(Reason::Unavailable, message).into())
             }
         }
     }
@@ -112,7 +112,7 @@ impl Db<'_> {
 
 #[cfg(test)]
 mod tests {
-    use drover_adapter::Txn;
+    use drover_adapter::node::Txn;
 
     use super::*;
     use crate::Context;

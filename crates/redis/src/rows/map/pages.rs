@@ -196,7 +196,7 @@ impl<'a> StoredString<'a> {
                 "the bitmap would have {len} bytes, and limits.value_bytes is {limit}; nothing was changed; finish the \
                  upgrade to cluster version {SINCE_0_5}"
             );
-            return Err(drover_kv::Error::definite(Reason::ValueTooLarge, message).into());
+            return Err(drover_kv::node::Error::definite(Reason::ValueTooLarge, message).into());
         }
         db.txn.hold(len)?;
         let mut string = self.inline().to_vec();
@@ -232,7 +232,7 @@ fn overlap(index: usize, range: &Range<usize>) -> (usize, Range<usize>) {
 
 #[cfg(test)]
 mod tests {
-    use drover_adapter::Txn;
+    use drover_adapter::node::Txn;
 
     use super::*;
     use crate::Context;

@@ -21,7 +21,7 @@ mod read;
 mod write;
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_keys::Interval;
 pub(super) use node::Node;
 use node::{BranchId, Content};

@@ -3,7 +3,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_adapter::{Row, Txn};
+use drover_adapter::Row;
+use drover_adapter::node::Txn;
 use drover_keys::{End, Interval};
 
 use super::{Content, Node, Part, Place, Tree};

@@ -2,7 +2,7 @@
 //! on its way down.
 
 use bytes::Bytes;
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_keys::Interval;
 
 use super::{BRANCH_WIDTH, Content, Level, Node, Place, Tree};

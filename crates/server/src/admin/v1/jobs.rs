@@ -2,7 +2,8 @@
 
 use axum::{Extension, Json};
 use drover_catalog::job::JobEvent;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_report::json::{Progress, present, variant};
 use drover_wire::proto::v1::{self, list_split_jobs_request::Which};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
 //! Plans and starts moves.
 
 use axum::{Extension, Json};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_report::json::{Refusal, present};
 use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use serde::{Deserialize, Serialize};

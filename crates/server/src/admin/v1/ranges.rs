@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 
 use axum::{Extension, Json};
 use drover_keys::RouteId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_report::health::leader_of;
 use drover_report::json::present;
 use drover_wire::encode_route;

@@ -29,10 +29,10 @@ pub struct Session {
 /// Get the caller's name and rights; needs no role
 #[utoipa::path(get, path = "/v1/session", responses((status = OK, body = Session)))]
 pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
-    let who = call.session.caller().identity().await?;
+    let who = call.session.caller().who_am_i().await?;
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
-    let may_monitor = call.session.caller().permissions()?.is_monitor();
+    let may_monitor = call.session.caller().current_permissions()?.is_monitor();
     Ok(Json(Session { user: who.enforced.then_some(who.user), may_monitor, may_operate, may_administer }))
 }
 

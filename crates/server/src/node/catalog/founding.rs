@@ -51,7 +51,7 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
         let coordinator = Arc::clone(&coordinator);
         async move {
             let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-            let groups = coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await?;
+            let groups = coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await?;
             if groups.is_empty() {
                 return Err(Error::definite(Reason::Unavailable, "the catalog is not created yet"));
             }

@@ -102,7 +102,7 @@ pub async fn follow_nodes(
 /// Publishes whether the caches keep up with the catalog's leader. Runs until it is dropped.
 async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirmed: &watch::Sender<bool>) {
     loop {
-        let rows = coordinator.read_catalog(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
+        let rows = coordinator.catalog_rows(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
         let leader = match rows.as_deref() {
             Ok([CatalogRow::Meta(meta), ..]) => Some(Position { revision: meta.revision, routes: meta.version }),
             _ => None,

@@ -7,9 +7,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_front::Front;
-use drover_front::source::cluster_version;
+use drover_front::source::read_version;
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_transport::PeerPool;
 
 const QUESTIONS_SINCE: Version = Version::new(0, 5);
@@ -35,11 +35,11 @@ impl Counterparts {
     /// Returns `None` if the node does not serve the port, or the cluster version is too low to ask.
     pub async fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> Result<Option<Bytes>, Error> {
         if !self.may_ask.load(Ordering::Relaxed) {
-            if cluster_version(self.front.coordinator(), deadline).await? < Some(QUESTIONS_SINCE) {
+            if read_version(self.front.coordinator(), deadline).await? < Some(QUESTIONS_SINCE) {
                 return Ok(None);
             }
             self.may_ask.store(true, Ordering::Relaxed);
         }
-        self.peers.ask_port(node, self.port, question, deadline.into()).await
+        Ok(self.peers.ask_port(node, self.port, question, deadline.into()).await?)
     }
 }

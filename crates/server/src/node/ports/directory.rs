@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::CatalogRow;
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::CatalogPart;
 use parking_lot::Mutex;
 
@@ -27,7 +27,7 @@ impl Directory {
         let revision = view.topology.current().revision;
         if self.0.lock().0 < revision {
             let deadline = Instant::now() + READ_TIMEOUT;
-            let rows = view.front.coordinator().read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await?;
+            let rows = view.front.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await?;
             *self.0.lock() = (revision, rows);
         }
         let address = |row: &CatalogRow| {

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use drover_config::KeyspaceName;
 use drover_config::node::Config;
 use drover_keys::{KeyspaceId, NodeId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_redis::{Host, PROTOCOL, Server};
 use drover_socket::Bound;
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
 use super::Started;
@@ -37,7 +38,7 @@ pub(super) fn start(
             // The server keeps the pool.
             let server = Arc::downgrade(&server);
             peers.serve_port(PROTOCOL, move |from, question| match server.upgrade() {
-                Some(server) => server.answer(from, question),
+                Some(server) => Box::pin(server.answer(from, question).err_into()),
                 None => Box::pin(async { Ok(None) }),
             });
         }),

@@ -16,8 +16,10 @@ use drover_catalog::{CatalogCommandKind, RequestId, RouteMap};
 use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_transport::PeerPool;
+use futures::TryFutureExt;
 use futures::future::join_all;
 use prost::Message;
 
@@ -34,7 +36,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub async fn run(front: Arc<Front>, peers: Arc<PeerPool>) {
     // The front keeps the pool and the metrics.
     let (asked, scraped) = (Arc::downgrade(&front), Arc::downgrade(&front));
-    peers.serve_port(PORT, move |_, question| Box::pin(answer(asked.upgrade(), question)));
+    peers.serve_port(PORT, move |_, question| Box::pin(answer(asked.upgrade(), question).err_into()));
     front.metrics().on_scrape(move |metrics| {
         let Some(front) = scraped.upgrade() else { return };
         let map = leads(&front).then(|| front.coordinator().routes().current());
@@ -80,7 +82,7 @@ async fn answer(front: Option<Arc<Front>>, question: Bytes) -> Result<Option<Byt
 
 async fn compare(front: &Front, peers: &PeerPool) -> Result<(), Error> {
     let (coordinator, before) = (front.coordinator(), front.quota_usage());
-    let now = coordinator.fresh_timestamp(front.deadline(0, None)).await?;
+    let now = coordinator.next_timestamp(front.deadline(0, None)).await?;
     let question = Bytes::from(Question { now: now.raw(), usage: before.clone() }.encode_to_vec());
     let deadline = tokio::time::Instant::now() + ANSWER_TIMEOUT;
     let others = join_all(peers.nodes().into_iter().map(|node| peers.ask_port(node, PORT, question.clone(), deadline)));
@@ -98,7 +100,7 @@ async fn compare(front: &Front, peers: &PeerPool) -> Result<(), Error> {
     for (keyspace, used_bytes, quota) in changes {
         let command = KeyspaceCommand::Served(ServedCommand::Measured { id: keyspace.id, used_bytes });
         let kind = CatalogCommandKind::Keyspace(command);
-        front.change_catalog(RequestId::default(), PORT.to_owned(), kind, front.deadline(0, None)).await?;
+        front.run_catalog(RequestId::default(), PORT.to_owned(), kind, front.deadline(0, None)).await?;
         let state = if quota.is_exceeded() { "over" } else { "within" };
         tracing::info!(keyspace = keyspace.name, quota = quota.bytes, "the keyspace is {state} its quota");
     }

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drover_keys::GroupId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::balance_client::BalanceClient;
 use tonic::Request;

@@ -23,7 +23,8 @@ use drover_catalog::{
     PlacementCommand, Policy, PolicySetting, RequestId, Version,
 };
 use drover_keys::{GroupId, NodeId, RouteId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_planner::{Subject, check_decommission, check_retire, explain, place_group, plan};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::explain_request;
@@ -43,7 +44,7 @@ pub(crate) struct BalanceService {
 impl BalanceService {
     async fn read_policy(&self, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
         let (mut policy, mut cluster_version) = (Policy::default(), None);
-        for row in self.nodes.view().front.coordinator().read_catalog(CatalogPart::Meta, u32::MAX, deadline).await? {
+        for row in self.nodes.view().front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
             match row {
                 CatalogRow::Meta(meta) => cluster_version = meta.cluster_version,
                 CatalogRow::Policy(row) => policy = row,
@@ -187,9 +188,10 @@ impl BalanceService {
             return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow {
                 required: PLACEMENT_SINCE,
                 have,
-            }));
+            })
+            .into());
         }
-        self.nodes.view().front.change_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
+        self.nodes.view().front.run_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_catalog::{BalanceMode, PolicySetting, PolicyUnit};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
 /// Maximum length of a name or a value.
 const MAX_TEXT_BYTES: usize = 64;

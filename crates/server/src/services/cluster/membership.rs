@@ -9,7 +9,8 @@ use drover_catalog::{
 use drover_coordinator::Coordinator;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, StoreId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
@@ -29,7 +30,7 @@ impl ClusterService {
         let coordinator = self.front.coordinator();
         let deadline = deadline(request.timeout_ms);
         let meta =
-            coordinator.read_catalog(CatalogPart::Meta, 1, deadline).await?.into_iter().find_map(|row| match row {
+            coordinator.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().find_map(|row| match row {
                 CatalogRow::Meta(meta) => Some(meta),
                 _ => None,
             });
@@ -40,7 +41,7 @@ impl ClusterService {
                 held.entry(*node).or_default().push(group.id.0);
             }
         }
-        let rows = coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await?;
+        let rows = coordinator.catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await?;
         let leaving: Vec<_> = rows.iter().filter(|row| matches!(row, CatalogRow::Decommission(_))).cloned().collect();
         let node = |row| {
             let CatalogRow::Node(node) = row else { return None };
@@ -75,9 +76,9 @@ impl ClusterService {
             registration.node.and_then(|node| Some((node, self.peers.identities().get(node)?)))
             && registered != store
         {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::OtherStore { node, registered, store }));
+            return Err(catalog_refusal_to_error(&CatalogRefusal::OtherStore { node, registered, store }).into());
         }
-        match self.front.change_catalog(id, actor, CatalogCommandKind::RegisterNode(registration), deadline).await? {
+        match self.front.run_catalog(id, actor, CatalogCommandKind::RegisterNode(registration), deadline).await? {
             CatalogReply::Registered { node, .. } => {
                 Ok(v1::RegisterNodeResponse { node_id: node.0, cluster_id: self.cluster.to_string() })
             }
@@ -89,7 +90,7 @@ impl ClusterService {
     pub(crate) async fn drain(&self, request: v1::DrainNodeRequest) -> Result<v1::DrainNodeResponse, Error> {
         let kind = CatalogCommandKind::DrainNode { node: NodeId(request.node_id), on: request.on };
         let id = request_id(&request.request_id)?;
-        match self.front.change_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
+        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
             CatalogReply::Drain { changed, .. } => Ok(v1::DrainNodeResponse { changed }),
             other => Err(unexpected_reply(&other)),
         }
@@ -99,7 +100,7 @@ impl ClusterService {
     pub(crate) async fn unregister(&self, request: v1::RemoveNodeRequest) -> Result<v1::RemoveNodeResponse, Error> {
         let kind = CatalogCommandKind::RemoveNode { node: NodeId(request.node_id) };
         let id = request_id(&request.request_id)?;
-        match self.front.change_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
+        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
             CatalogReply::Removed { .. } => Ok(v1::RemoveNodeResponse {}),
             other => Err(unexpected_reply(&other)),
         }
@@ -109,7 +110,7 @@ impl ClusterService {
     pub(crate) async fn groups(&self, request: v1::ListGroupsRequest) -> Result<v1::ListGroupsResponse, Error> {
         let coordinator = self.front.coordinator();
         let (mut groups, deadline) = (BTreeMap::new(), deadline(request.timeout_ms));
-        for row in coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await? {
+        for row in coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await? {
             if let CatalogRow::Group(group) = &row {
                 groups.insert(group.id, group_info(coordinator, group));
             } else if let CatalogRow::Placement(id, placement) = &row
@@ -133,7 +134,7 @@ impl ClusterService {
     pub(crate) async fn add_member(&self, request: v1::AddReplicaRequest) -> Result<v1::AddReplicaResponse, Error> {
         let kind = CatalogCommandKind::AddReplica { group: GroupId(request.group_id), node: NodeId(request.node_id) };
         let id = request_id(&request.request_id)?;
-        match self.front.change_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
+        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
             CatalogReply::Group(group) => {
                 Ok(v1::AddReplicaResponse { group: Some(group_info(self.front.coordinator(), &group)) })
             }
@@ -150,7 +151,7 @@ impl ClusterService {
         let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
         self.check_remainder(group, &removed, deadline).await?;
         let kind = CatalogCommandKind::RemoveReplicas { group, nodes: removed };
-        match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
+        match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Group(group) => {
                 Ok(v1::RemoveReplicasResponse { group: Some(group_info(self.front.coordinator(), &group)) })
             }
@@ -197,7 +198,7 @@ impl ClusterService {
     ) -> Result<v1::ListAuditEventsResponse, Error> {
         let coordinator = self.front.coordinator();
         let limit = if request.limit == 0 { EVENTS } else { request.limit };
-        let rows = coordinator.read_catalog(CatalogPart::Audit, limit, deadline(request.timeout_ms)).await?;
+        let rows = coordinator.catalog_rows(CatalogPart::Audit, limit, deadline(request.timeout_ms)).await?;
         let event = |row| match row {
             CatalogRow::Audit(event) => Some(v1::AuditEvent {
                 seq: event.seq,
@@ -216,7 +217,7 @@ impl ClusterService {
 }
 
 pub async fn groups(coordinator: &Coordinator, deadline: Instant) -> Result<Vec<GroupDescriptor>, Error> {
-    let rows = coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await?;
+    let rows = coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await?;
     let group = |row| match row {
         CatalogRow::Group(group) => Some(group),
         _ => None,

@@ -18,14 +18,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::Topology;
-use drover_coordinator::{Failure, GroupDirectory};
+use drover_coordinator::GroupDirectory;
+use drover_coordinator::node::Failure;
 use drover_front::{Caller, Front};
 use drover_keys::{ClusterId, GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_transport::PeerPool;
+use drover_wire::node::{GroupOp, GroupReply, status_to_error};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::{GroupDigest, GroupOp, GroupReply, encode_topology, status_to_error};
+use drover_wire::{GroupDigest, encode_topology};
 use futures::Stream;
 use ring::hmac;
 use tonic::transport::Channel;
@@ -73,7 +76,7 @@ impl ClusterService {
         caller: &Caller,
         request: v1::GetNodeStatusRequest,
     ) -> Result<v1::GetNodeStatusResponse, Error> {
-        let is_monitor = caller.permissions()?.is_monitor();
+        let is_monitor = caller.current_permissions()?.is_monitor();
         let node = match is_monitor {
             true => self.nodes.local(request.statistics).await,
             // Every client needs to know which node it has reached.
@@ -173,17 +176,17 @@ impl ClusterService {
         caller: &Caller,
         request: v1::CompareDigestsRequest,
     ) -> Result<v1::CompareDigestsResponse, Error> {
-        let reads_all = caller.permissions().is_ok_and(|permissions| permissions.keys.reads_everything);
+        let reads_all = caller.current_permissions().is_ok_and(|permissions| permissions.keys.reads_everything);
         let group = self.group(request.group_id)?;
         let deadline = Instant::now() + timeout(request.timeout_ms);
         let dispatcher = self.front.coordinator().dispatcher();
-        let first = dispatcher.digest(group, deadline).await?;
+        let first = dispatcher.take_digest(group, deadline).await?;
         let members = self.directory.members(group);
         // Reserve time to report a replica that never reaches the index because it is cut off from the leader.
         let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
         let calls = members.iter().map(|node| async move {
             let op = GroupOp::Digest { index: first.index };
-            (*node, dispatcher.call_one(*node, group, op, deadline).await)
+            (*node, dispatcher.send_to(*node, group, op, deadline).await)
         });
         let mut digests: Vec<_> = futures::future::join_all(calls)
             .await

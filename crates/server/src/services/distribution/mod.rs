@@ -21,7 +21,8 @@ use drover_catalog::{CatalogCommandKind, CatalogReply, Route, RouteMap};
 use drover_coordinator::RouteCache;
 use drover_front::{Caller, Front};
 use drover_keys::{CatalogVersion, ClusterId, Interval, RouteId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::{OwnershipFacts, decode_key_range};
 
@@ -79,7 +80,7 @@ impl DistributionService {
         request: v1::ListRoutesRequest,
     ) -> Result<v1::ListRoutesResponse, Error> {
         let deadline = deadline(request.timeout_ms);
-        let permissions = caller.listing_permissions().await?;
+        let permissions = caller.refreshed_permissions().await?;
         let map = self.map(deadline).await?;
         if request.version != 0 && map.version().0 != request.version {
             return Err(version_mismatch(CatalogVersion(request.version), &map));
@@ -140,7 +141,7 @@ impl DistributionService {
             return Err(version_mismatch(version, &map));
         }
         let interval = mapping_in(&map, request.keyspace_id)?.route_interval(&interval);
-        let permissions = caller.listing_permissions().await?;
+        let permissions = caller.refreshed_permissions().await?;
         let visible = map.intersecting(&interval).flat_map(|route| permissions.visible_parts(route));
         // A part outside the interval would show that no boundary lies between the two.
         let visible = visible.filter(|part| part.interval.overlaps(&interval));
@@ -156,7 +157,7 @@ impl DistributionService {
             route: RouteId(request.route_id),
             key: mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key),
         };
-        match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
+        match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Split(split) => Ok(v1::SplitRangeResponse {
                 version: split.version.0,
                 left: Some(route_message(&self.front, &split.left)),

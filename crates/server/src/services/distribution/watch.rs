@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drover_catalog::RouteMap;
 use drover_front::{Caller, Front, Permissions};
 use drover_keys::CatalogVersion;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::encode_route_delta;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::route_event::Event;
@@ -25,7 +25,7 @@ impl DistributionService {
         caller: Caller,
         request: v1::WatchRoutesRequest,
     ) -> Result<impl Stream<Item = Result<v1::RouteEvent, Error>> + use<>, Error> {
-        let is_clipped = !caller.listing_permissions().await?.sees_all_keys();
+        let is_clipped = !caller.refreshed_permissions().await?.sees_all_keys();
         check_cluster(self.cluster, &request.cluster_id)?;
         let (front, known) = (Arc::clone(&self.front), CatalogVersion(request.known_version));
         let watch = Watch { front, caller, known, queue: VecDeque::new(), is_clipped };
@@ -51,7 +51,7 @@ impl Watch {
             self.wait_for(|version| *version >= CatalogVersion::FIRST).await?;
         }
         while self.queue.is_empty() {
-            let permissions = match self.caller.permissions() {
+            let permissions = match self.caller.current_permissions() {
                 Ok(permissions) => permissions,
                 Err(error) => return Some(Err(error)),
             };

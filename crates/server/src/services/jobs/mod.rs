@@ -24,7 +24,7 @@ use drover_catalog::job::{JobEvent, JobOptions, JobPhase, SplitJob};
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, RequestId};
 use drover_front::Front;
 use drover_keys::{GroupId, Interval, JobId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, encode_job};
 use futures::future::join_all;
@@ -60,7 +60,7 @@ impl Jobs {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<v1::SplitJob, Error> {
-        match self.front.change_catalog(id, actor, kind, deadline).await? {
+        match self.front.run_catalog(id, actor, kind, deadline).await? {
             CatalogReply::Job(job) => Ok(encode_job(&job)),
             other => Err(unexpected_reply(&other)),
         }
@@ -83,7 +83,7 @@ impl Jobs {
         let members = |group| self.nodes.view().directory.members(group);
         let holders = members(target);
         let mut spaces: Vec<v1::NodeRoom> = self.nodes.statuses(&holders).await.iter().map(space_of).collect();
-        let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
+        let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
         let shares_node = |job: &SplitJob| members(job.target).iter().any(|node| holders.contains(node));
         let copied = |job: &&SplitJob| match job.phase {
             JobPhase::Planned | JobPhase::Backfill => true,
@@ -93,7 +93,8 @@ impl Jobs {
         };
         let jobs: Vec<&SplitJob> =
             rows.iter().filter_map(job_of).filter(copied).filter(|job| shares_node(job)).collect();
-        let progress = self.front.coordinator().job_progress(jobs.iter().map(|job| job.id).collect(), deadline).await?;
+        let progress =
+            self.front.coordinator().read_job_progress(jobs.iter().map(|job| job.id).collect(), deadline).await?;
         let soon = deadline.min(Instant::now() + POLL_TIMEOUT);
         let left = join_all(jobs.iter().map(|job| async {
             // An unavailable source must not block an unrelated move.
@@ -123,7 +124,7 @@ impl Jobs {
         let kind = CatalogCommandKind::JobEvent { job: JobId(request.job_id), epoch: None, event };
         if is_retry {
             // Free space may have shrunk since the job failed.
-            let evaluated = self.front.coordinator().dry_run_catalog(id, actor.clone(), kind.clone(), deadline).await?;
+            let evaluated = self.front.coordinator().dry_run(id, actor.clone(), kind.clone(), deadline).await?;
             if let (CatalogReply::Job(job), true) = evaluated {
                 let (spaces, left) = self.target_space(job.target, Some(job.id), deadline).await?;
                 check_space(job.target, left, &spaces)?;

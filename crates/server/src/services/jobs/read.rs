@@ -7,7 +7,8 @@ use bytes::Bytes;
 use drover_catalog::CatalogRefusal;
 use drover_catalog::job::{JobProgress, JobRefusal, SplitJob};
 use drover_keys::JobId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_job, encode_job_progress};
 use futures::{Stream, StreamExt};
@@ -40,7 +41,7 @@ impl Jobs {
         let mut newest = decode_token(&filter, &request.page_token)?;
         let (mut found, mut next_page_token) = (Vec::new(), Bytes::new());
         'pages: while let Some(from) = newest {
-            let rows = coordinator.read_catalog(CatalogPart::Jobs { newest: from }, READ_BATCH, deadline).await?;
+            let rows = coordinator.catalog_rows(CatalogPart::Jobs { newest: from }, READ_BATCH, deadline).await?;
             newest = rows.last().and_then(job_of).and_then(|job| job.id.0.checked_sub(1)).map(JobId);
             for job in rows.iter().filter_map(job_of).filter(|job| filter.matches(job)) {
                 if found.len() == limit {
@@ -53,7 +54,7 @@ impl Jobs {
             }
         }
         let live = found.iter().filter(|job| !job.phase.has_ended()).map(|job| job.id).collect();
-        let progress = coordinator.job_progress(live, deadline).await?;
+        let progress = coordinator.read_job_progress(live, deadline).await?;
         let progress: BTreeMap<JobId, &JobProgress> = progress.iter().map(|known| (known.job, known)).collect();
         let jobs = found.iter().map(|job| status(job, progress.get(&job.id).copied())).collect();
         Ok(v1::ListSplitJobsResponse { jobs, next_page_token })
@@ -78,13 +79,13 @@ impl Jobs {
     /// Reads a job and its progress.
     async fn status(&self, id: JobId, deadline: Instant) -> Result<v1::SplitJobStatus, Error> {
         let coordinator = self.front.coordinator();
-        let rows = coordinator.read_catalog(CatalogPart::Jobs { newest: id }, 1, deadline).await?;
+        let rows = coordinator.catalog_rows(CatalogPart::Jobs { newest: id }, 1, deadline).await?;
         let Some(job) = rows.first().and_then(job_of).filter(|job| job.id == id) else {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::Job(JobRefusal::Unknown { job: id })));
+            return Err(catalog_refusal_to_error(&CatalogRefusal::Job(JobRefusal::Unknown { job: id })).into());
         };
         // Skip ended jobs: a node that once drove the job may still hold stale progress.
         let live = if job.phase.has_ended() { Vec::new() } else { vec![id] };
-        let progress = coordinator.job_progress(live, deadline).await?;
+        let progress = coordinator.read_job_progress(live, deadline).await?;
         Ok(status(job, progress.first()))
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_catalog::job::{JobAdjustment, JobOptions};
 use drover_catalog::{CatalogRefusal, RouteMap, StartJob};
 use drover_keys::{CatalogVersion, End, GroupId, Interval, RouteId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::start_split_migration_request::What;
 use drover_wire::{WireError, catalog_refusal_to_error, decode_key_range};
@@ -56,7 +56,7 @@ impl Jobs {
         }
         // The version is stale, so the catalog refuses any interval unless this is a retry of an applied request. A
         // retry must repeat the original command, so recover the interval from its job.
-        let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
+        let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
         let mut earlier = rows.iter().filter_map(job_of).filter(|job| job.from_route == route);
         let interval = earlier.find(|job| job.interval.start() == key).map(|job| job.interval.clone());
         Ok(interval.unwrap_or_else(|| {
@@ -98,5 +98,5 @@ pub fn command(
 /// Parses move options in name order, so that errors are deterministic.
 pub fn adjustment<'a>(named: impl Iterator<Item = (&'a String, &'a String)>) -> Result<JobAdjustment, Error> {
     let named: BTreeMap<&str, &str> = named.map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    JobAdjustment::named(named).map_err(|why| catalog_refusal_to_error(&CatalogRefusal::BadJobOptions { why }))
+    Ok(JobAdjustment::named(named).map_err(|why| catalog_refusal_to_error(&CatalogRefusal::BadJobOptions { why }))?)
 }

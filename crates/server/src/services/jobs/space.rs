@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytesize::ByteSize;
 use drover_catalog::job::JobProgress;
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1::{NodeRoom, NodeStatus};
 
 /// The default of `storage.raftlog_max_bytes`, assumed for nodes of release 0.2, which do not report theirs.

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_keys::{GroupId, Interval};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use rand::RngExt;
 
@@ -57,7 +58,7 @@ impl Jobs {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
-        let evaluated = self.front.coordinator().dry_run_catalog(id, actor, kind, deadline).await?;
+        let evaluated = self.front.coordinator().dry_run(id, actor, kind, deadline).await?;
         if let (CatalogReply::Job(job), true) = &evaluated {
             let now = Instant::now();
             // Allow half of the time for an election, and keep the rest for responding to the client.
@@ -110,7 +111,7 @@ impl Jobs {
         let bytes = size.map(|size| size.files);
         (plan.approximate_bytes, plan.row_bytes) = (bytes, size.map(|size| size.rows));
         if let Some(size) = size {
-            let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
+            let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
             let earlier = rows.iter().filter_map(job_of).filter_map(|job| Some((job.changed, job.copied?)));
             plan.copy_ms = options.copy_ms(size.rows);
             plan.likely_copy_ms = likely_copy_ms(size.rows, &options, earlier);
@@ -123,7 +124,7 @@ impl Jobs {
 
     /// The number of live keys, if one scan page can count them all.
     async fn keys(&self, interval: Interval, deadline: Instant) -> Option<u64> {
-        self.front.coordinator().count_rows(interval, deadline).await.ok().flatten()
+        self.front.coordinator().row_count(interval, deadline).await.ok().flatten()
     }
 }
 

@@ -25,7 +25,8 @@ use change::Change;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, ServedCommand, check_name};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
 use drover_front::{Caller, Front};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
 use crate::services::command::{actor, request_id, unexpected_reply};
@@ -39,12 +40,12 @@ impl KeyspacesService {
         let kind = match change.command {
             KeyspaceCommand::Served(command) => {
                 self.0.check_serving()?;
-                coordinator.prepare_served(id, actor.clone(), command, deadline).await?
+                coordinator.served_command(id, actor.clone(), command, deadline).await?
             }
             // A leader of release 0.2 could not decode the command.
-            command => coordinator.check_history(deadline).await.map(|()| CatalogCommandKind::Keyspace(command))?,
+            command => coordinator.require_history(deadline).await.map(|()| CatalogCommandKind::Keyspace(command))?,
         };
-        self.0.change_catalog(id, actor, kind, deadline).await
+        self.0.run_catalog(id, actor, kind, deadline).await
     }
 
     pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
@@ -57,10 +58,10 @@ impl KeyspacesService {
         };
         // The record's version does not show that change.
         if sets_quota {
-            self.0.coordinator().current_routes(deadline).await.map_err(after_change)?;
+            self.0.coordinator().confirmed_routes(deadline).await.map_err(after_change)?;
         }
         let map = self.map_with(&record, awaits_all, deadline).await.map_err(after_change)?;
-        let now = self.0.coordinator().fresh_timestamp(deadline).await.map_err(after_change)?;
+        let now = self.0.coordinator().next_timestamp(deadline).await.map_err(after_change)?;
         let mut keyspace = status::progress(&record, map.keyspaces(), now.physical());
         if let Some(served) = keyspace.served.as_mut().filter(|_| awaits_all) {
             served.pending = false;
@@ -114,18 +115,18 @@ impl KeyspacesService {
         request: v1::GetKeyspaceRequest,
         deadline: Instant,
     ) -> Result<v1::Keyspace, Error> {
-        let (coordinator, permissions) = (self.0.coordinator(), caller.listing_permissions().await?);
+        let (coordinator, permissions) = (self.0.coordinator(), caller.refreshed_permissions().await?);
         let mut found = status::default_keyspace();
         if request.name != found.name {
             let record = self.record(&request.name, deadline).await?;
             // This node must already enforce what it reports.
             if record.keyspace.quota.is_some() {
-                coordinator.current_routes(deadline).await?;
+                coordinator.confirmed_routes(deadline).await?;
             }
             let map = self.map_with(&record, false, deadline).await?;
             found = match permissions.sees_all_keys() {
                 true => {
-                    status::progress(&record, map.keyspaces(), coordinator.fresh_timestamp(deadline).await?.physical())
+                    status::progress(&record, map.keyspaces(), coordinator.next_timestamp(deadline).await?.physical())
                 }
                 false => status::location(&record.keyspace, map.keyspaces()),
             };
@@ -143,7 +144,7 @@ impl KeyspacesService {
     async fn record(&self, name: &str, deadline: Instant) -> Result<Arc<KeyspaceRecord>, Error> {
         check_name(name)
             .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
-        let (_, records) = self.0.coordinator().keyspace_records(deadline).await?;
+        let (_, records) = self.0.coordinator().read_keyspaces(deadline).await?;
         records.into_iter().find(|record| record.keyspace.name == name).ok_or_else(|| {
             let message = format!("there is no keyspace {name:?}; nothing was changed; see `drover keyspace list`");
             Error::definite(Reason::FailedPrecondition, message)
@@ -167,12 +168,12 @@ impl KeyspacesService {
 
     async fn all(&self, with_sizes: bool, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
         let coordinator = self.0.coordinator();
-        let (registry, records) = match coordinator.history_refusal(deadline).await? {
-            None => coordinator.keyspace_records(deadline).await?,
+        let (registry, records) = match coordinator.history_version_refusal(deadline).await? {
+            None => coordinator.read_keyspaces(deadline).await?,
             // Below cluster version 0.3 there is only `default`.
             Some(_) => Default::default(),
         };
-        let mut status = status::all(&registry, &records, coordinator.fresh_timestamp(deadline).await?.physical());
+        let mut status = status::all(&registry, &records, coordinator.next_timestamp(deadline).await?.physical());
         self.add_usage(&mut status.keyspaces);
         if with_sizes {
             sizes::add(&self.0, &mut status.keyspaces, deadline).await?;

@@ -7,7 +7,7 @@ use drover_catalog::keyspace::Keyspace;
 use drover_coordinator::keyspace::Layout;
 use drover_front::{Front, Permissions};
 use drover_keys::{Interval, KeyMapping, KeyspaceId};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use drover_wire::{decode_key_range, encode_key_range};
 
@@ -27,7 +27,7 @@ pub async fn mapping(front: &Front, keyspace_id: u32, deadline: Instant) -> Resu
     if keyspace_id == 0 {
         return Ok(KeyMapping::default());
     }
-    mapping_in(&*front.coordinator().current_routes(deadline).await?, keyspace_id)
+    mapping_in(&*front.coordinator().confirmed_routes(deadline).await?, keyspace_id)
 }
 
 /// Converts what a move names to route keys.

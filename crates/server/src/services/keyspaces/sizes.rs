@@ -7,14 +7,14 @@ use drover_catalog::Route;
 use drover_catalog::keyspace::{KeyspaceState, Keyspaces};
 use drover_front::Front;
 use drover_keys::{End, Interval};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
 use crate::services::ranges::facts;
 
 /// Sets the size of each keyspace whose groups all respond.
 pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instant) -> Result<(), Error> {
-    let map = front.coordinator().current_routes(deadline).await?;
+    let map = front.coordinator().confirmed_routes(deadline).await?;
     let (mut owners, mut parts) = (Vec::new(), Vec::new());
     for (index, keyspace) in keyspaces.iter_mut().enumerate() {
         (keyspace.approximate_bytes, keyspace.row_bytes) = (Some(0), Some(0));

@@ -22,7 +22,7 @@ impl ObjectsService {
         let (names, limit) = (names(&request.start, &request.end)?, limit(request.limit, 100, 1_000)? as usize);
         let opened = self.open(session, &request.keyspace, request.at).await?;
         let (Opened { view, snapshot, .. }, rows) = (&opened, opened.rows(&names)?);
-        let permissions = session.caller().listing_permissions().await?;
+        let permissions = session.caller().refreshed_permissions().await?;
         let mut parts: Vec<_> = permissions.keys.of(snapshot.attachment.id()).read.clip(&rows).collect();
         if parts.is_empty() {
             opened.authorize(&names, false).await?;
@@ -80,7 +80,7 @@ impl ObjectsService {
         let floor = match attachment.served().revisions {
             // Such a keyspace may keep history below the catalog's floor.
             Some(revisions) => revisions.origin,
-            None => Box::pin(self.front.coordinator().holds(0, self.front.deadline(0, None))).await?.0,
+            None => Box::pin(self.front.coordinator().read_holds(0, self.front.deadline(0, None))).await?.0,
         };
         let past = |at| Snapshot::new(attachment.clone(), session.clone(), at);
         let key = view.history_row(&past(floor.max(*at)), name.clone(), item.clone()).await?;

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use drover_front::{Front, Ingress, Received, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_objects::{PAGE_BYTES, Result, Snapshot, View};
 use drover_protocols::{self as protocols, Protocol};
 
@@ -59,7 +60,7 @@ impl ObjectsService {
         }
         drover_catalog::keyspace::check_name(name).map_err(request::invalid)?;
         let _page = session.memory().receive(PAGE_BYTES)?;
-        let routes = Box::pin(self.front.coordinator().current_routes(self.front.deadline(0, None))).await?;
+        let routes = Box::pin(self.front.coordinator().confirmed_routes(self.front.deadline(0, None))).await?;
         let served = routes.keyspaces().named(name).ok_or_else(unknown)?.served.as_ref().ok_or_else(native)?;
         let (protocol, view) = views().find(|(protocol, _)| protocol.name == served.protocol).ok_or_else(|| {
             refuse(format!("this release does not know the protocol {}", served.protocol), "use its own clients")
@@ -67,9 +68,9 @@ impl ObjectsService {
         let keyspace = self.ingress.serve(name, protocol.name, served.revisions.map(|revisions| revisions.step));
         let attachment = match keyspace.known() {
             Some(attachment) => attachment,
-            None => keyspace.existing(None).await?.ok_or_else(unknown)?,
+            None => keyspace.get(None).await?.ok_or_else(unknown)?,
         };
-        let now = Box::pin(session.timestamp(None)).await?;
+        let now = Box::pin(session.next_timestamp(None)).await?;
         let at = if at == 0 { now } else { Timestamp::from_raw(at) };
         if at > now {
             let message = format!("{at} is in the future: the cluster's time is {now}; nothing was changed");
@@ -92,18 +93,20 @@ impl Opened {
     /// Checks that the caller may read these objects, and perhaps write them.
     async fn authorize(&self, names: &Interval, writes: bool) -> Result<()> {
         let (Snapshot { session, attachment, .. }, rows) = (&self.snapshot, [self.rows(names)?]);
-        Box::pin(session.check(attachment.id(), &rows, if writes { &rows } else { &[] }, None)).await.map_err(|error| {
-            // The general message shows encoded rows.
-            let (grant, user) =
-                (if writes { "read and write" } else { "read" }, session.caller().name().unwrap_or("-"));
-            match error.is_permission_denied() {
-                true => Error::permission_denied(format!(
-                    "user {user} may not {grant} all of these objects; nothing was changed; name a key or a prefix \
+        Box::pin(session.authorize_ranges(attachment.id(), &rows, if writes { &rows } else { &[] }, None))
+            .await
+            .map_err(|error| {
+                // The general message shows encoded rows.
+                let (grant, user) =
+                    (if writes { "read and write" } else { "read" }, session.caller().name().unwrap_or("-"));
+                match error.is_permission_denied() {
+                    true => Error::permission_denied(format!(
+                        "user {user} may not {grant} all of these objects; nothing was changed; name a key or a prefix \
                      within the grants that `drover user whoami` shows"
-                )),
-                false => error,
-            }
-        })
+                    )),
+                    false => error,
+                }
+            })
     }
 
     fn check_item(&self, item: &[u8]) -> Result<()> {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drover_keys::{End, Interval};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_objects::Result;
 use drover_wire::proto::v1::RevertObjectsRequest;
 

@@ -3,11 +3,12 @@
 use drover_catalog::{CatalogRow, Version};
 use drover_front::Session;
 use drover_keys::Interval;
-use drover_kv::{Error, ScanLimits};
+use drover_kv::ScanLimits;
 use drover_objects::{Result, Revert, Snapshot};
 use drover_protocols::RESTORE_MARK;
+use drover_wire::CatalogPart;
+use drover_wire::node::ScanPageRequest;
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertObjectsResponse};
-use drover_wire::{CatalogPart, ScanPageRequest};
 
 use super::request::{optional, reverted_names, source};
 use super::{ObjectsService, refuse};
@@ -32,7 +33,7 @@ impl ObjectsService {
         old.authorize(&names, false).await.map_err(|error| match error.is_permission_denied() && from != name {
             true => {
                 let advice = format!("grant it with `drover role grant ROLE --keyspace {from} --read PREFIX`");
-                Error { message: format!("{}; the source needs its own read grant: {advice}", error.message), ..error }
+                error.reworded(|message| format!("{}; the source needs its own read grant: {advice}", message))
             }
             false => error,
         })?;
@@ -70,7 +71,7 @@ impl ObjectsService {
             return Ok(None);
         }
         let deadline = self.front.deadline(0, None);
-        let log = Box::pin(self.front.coordinator().read_catalog(CatalogPart::Audit, AUDIT_EVENTS, deadline)).await?;
+        let log = Box::pin(self.front.coordinator().catalog_rows(CatalogPart::Audit, AUDIT_EVENTS, deadline)).await?;
         let (subject, at) = (format!("keyspace {name}"), old.at.physical());
         let events = || log.iter().filter_map(|row| if let CatalogRow::Audit(one) = row { Some(one) } else { None });
         let has = |action: &str| events().any(|one| one.at >= at && one.subject == subject && one.action == action);

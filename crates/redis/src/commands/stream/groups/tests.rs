@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_adapter::Txn;
+use drover_adapter::node::Txn;
 use drover_hlc::{PhysicalMs, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

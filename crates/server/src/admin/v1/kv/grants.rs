@@ -44,7 +44,7 @@ struct KeyRange {
 /// List the key ranges that the caller's grants cover
 #[utoipa::path(get, path = "/v1/kv/grants", responses((status = OK, body = Grants)))]
 pub async fn get_grants(Extension(call): Extension<Call>) -> Reply<Grants> {
-    let permissions = call.session.caller().listing_permissions().await?;
+    let permissions = call.session.caller().refreshed_permissions().await?;
     let map = call.coordinator().routes().current();
     let named = map.keyspaces().iter().filter(|one| one.state != KeyspaceState::Dropping);
     let named = named.map(|one| (KeyspaceId(one.id), one.name.as_str(), one.served.as_ref()));

@@ -85,7 +85,7 @@ pub async fn list_keys(Extension(call): Extension<Call>, query: InQuery<ListQuer
 
 /// The parts of `whole` that the caller may read. If there are none, returns `whole`, whose scan then says why.
 async fn readable_parts(store: &Store, whole: &Interval) -> Result<Vec<Interval>, ApiError> {
-    let permissions = store.call.session.caller().listing_permissions().await?;
+    let permissions = store.call.session.caller().refreshed_permissions().await?;
     let map = store.call.coordinator().routes().current();
     // A grant on a keyspace covers its old prefix too, where a scan fails once that is refused.
     let is_refused = |part: &Interval| {

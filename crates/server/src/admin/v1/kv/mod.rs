@@ -27,8 +27,10 @@ use drover_front::Reader;
 use drover_front::budget::Charge;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Error, Reason, ScanLimits};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_kv::node::Error;
+use drover_kv::{Reason, ScanLimits};
+use drover_wire::ReadOptions;
+use drover_wire::node::ScanPageRequest;
 use serde::Serialize;
 
 use super::keyspaces::unknown;
@@ -53,7 +55,9 @@ impl Store {
         let find = |map: &RouteMap| map.keyspaces().named(name).map(|keyspace| KeyspaceId(keyspace.id));
         let keyspace = match find(&call.coordinator().routes().current()) {
             Some(keyspace) => keyspace,
-            None => find(&*call.coordinator().current_routes(call.deadline(0)).await?).ok_or_else(|| unknown(name))?,
+            None => {
+                find(&*call.coordinator().confirmed_routes(call.deadline(0)).await?).ok_or_else(|| unknown(name))?
+            }
         };
         Ok(Self { call, keyspace })
     }
@@ -89,7 +93,16 @@ impl AsRef<[u8]> for Charged {
 fn first_keys(interval: Interval, rows: u32, read_ts: Option<Timestamp>) -> ScanPageRequest {
     let (limits, options) =
         (ScanLimits { rows: rows.into(), bytes: PAGE_BYTES }, ReadOptions { read_ts, timeout_ms: None });
-    ScanPageRequest { interval, reverse: false, keys_only: true, count_only: false, limits, cursor: None, options }
+    ScanPageRequest {
+        prefixes_only: false,
+        interval,
+        reverse: false,
+        keys_only: true,
+        count_only: false,
+        limits,
+        cursor: None,
+        options,
+    }
 }
 
 fn wrong_answer() -> Error {

@@ -6,7 +6,7 @@ use axum::response::Response;
 use drover_front::Page;
 use drover_keys::{End, Interval};
 use drover_kv::Entry;
-use drover_wire::ScanPageRequest;
+use drover_wire::node::ScanPageRequest;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

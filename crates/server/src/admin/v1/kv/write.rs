@@ -4,8 +4,10 @@ use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use bytes::Bytes;
-use drover_front::{Answer, Received, Request};
-use drover_kv::{Error, Outcome, Reason, Update, WriteKind};
+use drover_front::Received;
+use drover_front::node::{Answer, Request};
+use drover_kv::node::{Error, Outcome, WriteKind};
+use drover_kv::{Reason, Update};
 use drover_wire::WriteOptions;
 use http_body_util::BodyExt;
 use serde::{Deserialize, Serialize};
@@ -112,7 +114,7 @@ async fn receive(call: &Call, key_bytes: usize, mut body: Body) -> Result<(Bytes
 
 async fn write(store: &Store, kind: WriteKind, received: Option<Received>) -> Reply<Written> {
     let request = Request::Write { kind, options: WriteOptions::default() }.in_keyspace(store.keyspace);
-    let reply = Box::pin(store.call.session.execute_received(request, None, received)).await.map_err(with_advice)?;
+    let reply = Box::pin(store.call.session.run_received(request, None, received)).await.map_err(with_advice)?;
     match reply.answer {
         Answer::Written(Outcome::Written { commit_ts }) => Ok(Json(Written { commit_ts: Ts(commit_ts) })),
         Answer::Written(Outcome::CompareFailed { current }) => {
@@ -126,5 +128,5 @@ async fn write(store: &Store, kind: WriteKind, received: Option<Received>) -> Re
 /// The session's advice is to settle the write, which takes an idempotency key.
 fn with_advice(error: Error) -> Error {
     let message = "the write was not confirmed, and may have applied or may still apply; read the key to check";
-    if error.is_unknown() { Error { message: message.to_owned(), ..error } } else { error }
+    if error.is_unknown() { error.reworded(|_| message.to_owned()) } else { error }
 }

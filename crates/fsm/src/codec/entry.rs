@@ -1,14 +1,14 @@
 //! `drover.storage.v1.Command`: the commands in a group's Raft log.
 
-use drover_catalog::CatalogCommand;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_kv::{Error, KeyspaceStep, Reason, TxnId, WriteKind, WriteOp};
+use drover_kv::node::{WriteKind, WriteOp};
+use drover_kv::{Error, KeyspaceStep, Reason, TxnId};
 use drover_rafttypes::CommandBytes;
+use drover_wire::node::{decode_operation, encode_operation};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{
-    decode_keyspace_step, decode_operation, decode_range, decode_txn_id, encode_keyspace_step, encode_operation,
-    encode_range, encode_txn_id,
+    decode_keyspace_step, decode_range, decode_txn_id, encode_keyspace_step, encode_range, encode_txn_id,
 };
 use pb::command::Body;
 use prost::Message;
@@ -92,7 +92,7 @@ pub enum Command {
     /// Makes every replica compute a digest of its state at this entry.
     TakeDigest { request_id: u64 },
     /// Default group only: a catalog command.
-    Catalog(Box<CatalogCommand>),
+    Catalog(Box<drover_catalog::node::Command>),
     /// Raises the transaction horizon of every owned interval. Transactions at or below it are refused.
     AdvanceTxnHorizon(Timestamp),
     /// Removes the named records and markers of fully resolved transactions at or below the horizon.
@@ -154,7 +154,7 @@ impl Command {
             Command::Keyspace(step, observed) => Body::Keyspace(encode_keyspace_step(step, *observed)),
             Command::Catalog(command) => {
                 command.check().map_err(|refusal| Error::definite(Reason::InvalidArgument, refusal.to_string()))?;
-                Body::Catalog(catalog::command::encode(command))
+                Body::Catalog(catalog::node::to_message(command))
             }
         };
         let command = pb::Command { format: FORMAT, admitted_term, body: Some(body), kept_history: None };
@@ -217,7 +217,7 @@ impl Command {
                 Command::Keyspace(step, observed)
             }
             Body::Catalog(command) if command.kind.is_none() => return Err(ApplyError::UnknownEntry { index }),
-            Body::Catalog(command) => Command::Catalog(Box::new(catalog::command::decode(command).map_err(bad)?)),
+            Body::Catalog(command) => Command::Catalog(Box::new(catalog::node::from_message(command).map_err(bad)?)),
         };
         Ok((message.admitted_term, command))
     }
@@ -267,6 +267,7 @@ fn decode_grant(message: pb::Grant) -> Result<Grant, String> {
 
 #[cfg(test)]
 mod tests {
+    use drover_catalog::CatalogCommand;
     use drover_catalog::{CatalogCommandKind, RequestId};
     use drover_kv::Idempotency;
     use proptest::prelude::*;
@@ -318,7 +319,7 @@ mod tests {
             (Command::AdvanceRecordHorizon(ts(7)), &[0x3a, 2, 8, 7]),
             (Command::RemoveRecords(vec![name]), &[0x42, 8, 10, 6, 10, 1, b'r', 18, 1, b'i']),
             (Command::TakeDigest { request_id: 8 }, &[0x4a, 2, 8, 8]),
-            (Command::Catalog(Box::new(catalog)), &catalog_bytes),
+            (Command::Catalog(Box::new(catalog.into())), &catalog_bytes),
         ];
         for (command, tail) in table {
             let golden = [&[8, 1, 16, 4][..], tail].concat();
@@ -358,7 +359,7 @@ mod tests {
             now: PhysicalMs::default(),
             kind: CatalogCommandKind::Freeze,
         };
-        assert_eq!(Command::Catalog(Box::new(no_actor)).encode(1).unwrap_err().reason, Reason::InvalidArgument);
+        assert_eq!(Command::Catalog(Box::new(no_actor.into())).encode(1).unwrap_err().reason, Reason::InvalidArgument);
     }
 
     proptest! {

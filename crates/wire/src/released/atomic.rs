@@ -1,33 +1,48 @@
-//! Carries atomic operations and their outcomes through a node.
+//! Atomic operations, as released programs pass them to the functions that take a [`WriteKind`] or return an [`Outcome`].
 //!
-//! [`WriteKind`] and [`Outcome`] are released and cannot grow. An operation therefore travels as a compare-and-set,
-//! whose routing and gates it needs anyway, and its outcome as that of a range delete, the only one with a commit
-//! timestamp and bytes. A number that cannot otherwise occur marks each. This form exists only in memory: requests,
-//! peer messages, logs and records have fields of their own.
+//! Those types have no variant for them, so an operation is packed into a compare-and-set, and its outcome into that of
+//! a range delete. A number that cannot otherwise occur marks each. They are unpacked before they reach the node.
 
 use std::mem::take;
 
 use drover_hlc::Timestamp;
-use drover_kv::{Expectation, Outcome, Update, WriteKind};
+use drover_kv::{Error, Expectation, Outcome, Update, Versioned, WriteKind};
 use prost::Message;
 
-use super::{AtomicOp, AtomicOutcome};
-use crate::WireError;
+use super::Released;
+pub use crate::proto::storage::v1::atomic_op::Change;
+pub use crate::proto::storage::v1::atomic_outcome::{Evaluation, Mismatch, Replaced, TooLarge};
+pub use crate::proto::storage::v1::header_field::{Rule, Scale};
+pub use crate::proto::storage::v1::{AtomicOp, AtomicOutcome, AtomicReplace, HeaderField};
+use crate::proto::v1;
+use crate::version::optional_ts;
 
-/// Far above any TTL that a release accepts, and any number of keys in a batch.
-const MARKER: u64 = 0b11 << 62;
+/// How the refusal of a cluster below version 0.4 starts. Clients then use compare-and-set.
+pub const UNSUPPORTED: &str = "atomic operations need";
 
-/// Refuses an update that would pass for an atomic operation.
-pub(crate) fn refuse_marker(update: Update) -> Result<Update, WireError> {
-    match update {
-        Update::Put { ttl_ms: Some(MARKER), .. } => {
-            Err(WireError::Contradiction("the time to live is above the limit"))
-        }
-        update => Ok(update),
-    }
+/// The bytes that apply may copy for a write, besides its payload.
+pub fn reserved_bytes(kind: &WriteKind) -> usize {
+    AtomicOp::unpack(kind).map_or(0, |op| op.reserved_bytes as usize)
 }
 
+/// Far above any TTL that a release accepts, and any number of keys in a batch.
+pub(super) const MARKER: u64 = 0b11 << 62;
+
 impl AtomicOp {
+    /// Whether the outcome includes the replaced value.
+    pub fn returns_previous(&self) -> bool {
+        matches!(&self.change, Some(Change::Replace(replace)) if replace.returns_previous)
+    }
+
+    /// Whether apply copies the current value, for which the operation must reserve bytes.
+    pub fn copies_value(&self) -> bool {
+        self.returns_previous() || matches!(self.change, Some(Change::Append(_)))
+    }
+
+    fn validated(self) -> Option<Self> {
+        crate::atomics::decode_atomic(self.clone()).is_ok().then_some(self)
+    }
+
     /// The operation as a write.
     pub fn pack(mut self) -> WriteKind {
         let (key, update) = (take(&mut self.key), Update::Put { value: take(&mut self.value), ttl_ms: Some(MARKER) });
@@ -38,7 +53,7 @@ impl AtomicOp {
     pub fn unpack(kind: &WriteKind) -> Option<Self> {
         let WriteKind::CompareAndSet { key, expect: Expectation::Value(rest), update } = kind else { return None };
         let Update::Put { value, ttl_ms: Some(MARKER) } = update else { return None };
-        Self { key: key.clone(), value: value.clone(), ..Self::decode(&rest[..]).ok()? }.validated().ok()
+        Self { key: key.clone(), value: value.clone(), ..Self::decode(&rest[..]).ok()? }.validated()
     }
 
     /// The operation as an update of a transaction, whose mutation has the key. From cluster version 0.5, a protocol may
@@ -50,11 +65,21 @@ impl AtomicOp {
     /// The inverse of [`AtomicOp::into_update`], or `None` for any other update.
     pub fn from_update(update: &Update) -> Option<Self> {
         let Update::Put { value, ttl_ms: Some(MARKER) } = update else { return None };
-        Self::decode(value.clone()).ok()?.validated().ok()
+        Self::decode(value.clone()).ok()?.validated()
     }
 }
 
 impl AtomicOutcome {
+    /// The outcome of an operation that wrote nothing.
+    pub fn unwritten(evaluation: Evaluation) -> Self {
+        Self { commit_ts: 0, evaluation: Some(evaluation) }
+    }
+
+    /// The size of the replaced value that the outcome includes.
+    pub fn previous_bytes(&self) -> usize {
+        if let Some(Evaluation::Replaced(previous)) = &self.evaluation { previous.value.len() } else { 0 }
+    }
+
     /// The outcome as that of a write.
     pub fn pack(&self) -> Outcome {
         let commit_ts = Timestamp::from_raw(self.commit_ts);
@@ -68,11 +93,33 @@ impl AtomicOutcome {
     }
 }
 
+impl Replaced {
+    /// The previous version, if the outcome has one.
+    pub fn into_version(self) -> Option<Versioned> {
+        let (commit_ts, expire_at) = (optional_ts(self.commit_ts)?, optional_ts(self.expire_at));
+        Some(Versioned { value: self.value, commit_ts, expire_at })
+    }
+}
+
+macro_rules! responses {
+    ($($response:ident)*) => {$(
+        impl TryFrom<Outcome> for v1::$response {
+            type Error = Error;
+
+            fn try_from(outcome: Outcome) -> Result<Self, Error> {
+                Ok(outcome.into_node().try_into()?)
+            }
+        }
+    )*};
+}
+
+responses!(IncrementResponse AppendValueResponse SwapResponse);
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::atomic::Change;
-    use crate::proto::{storage::v1 as pb, v1};
+
+    use crate::proto::storage::v1 as pb;
     use crate::{Request, decode_operation};
 
     #[test]

@@ -1,23 +1,26 @@
 //! The requests and responses of `Increment`, `Append` and `Swap`.
 
-use drover_kv::{Error, Outcome};
+use bytes::Bytes;
+use drover_kv::node::atomic::{AtomicOp, Change, Evaluation, Replace};
+use drover_kv::node::{Error, Outcome, WriteKind};
 
-use super::{AtomicOp, AtomicOutcome, AtomicReplace, Change, Evaluation};
+use crate::node::Request;
 use crate::proto::v1;
-use crate::request::{keyspace_of, write_options};
+use crate::request::{keyspace_of, ttl, write_options};
 use crate::response::wrong_outcome;
-use crate::{Request, WireError, encode_version};
+use crate::{WireError, encode_version};
 
-fn request(op: AtomicOp, options: Option<v1::Options>) -> Result<Request, WireError> {
+fn request(key: Bytes, op: AtomicOp, ttl_ms: u64, options: Option<v1::Options>) -> Result<Request, WireError> {
     let keyspace = keyspace_of(options.as_ref());
-    Ok(Request::Write { kind: op.pack(), options: write_options(options)? }.in_keyspace(keyspace))
+    let kind = WriteKind::Atomic { key, op: Box::new(AtomicOp { ttl_ms: ttl(ttl_ms), ..op }) };
+    Ok(Request::Write { kind, options: write_options(options)? }.in_keyspace(keyspace))
 }
 
 impl TryFrom<v1::IncrementRequest> for Request {
     type Error = WireError;
 
     fn try_from(v1::IncrementRequest { key, by, ttl_ms, options }: v1::IncrementRequest) -> Result<Self, WireError> {
-        request(AtomicOp { key, ttl_ms, change: Some(Change::Increment(by)), ..Default::default() }, options)
+        request(key, AtomicOp::new(Change::Increment(by), Bytes::new()), ttl_ms, options)
     }
 }
 
@@ -27,8 +30,7 @@ impl TryFrom<v1::AppendValueRequest> for Request {
     fn try_from(
         v1::AppendValueRequest { key, value, ttl_ms, options }: v1::AppendValueRequest,
     ) -> Result<Self, WireError> {
-        let change = Some(Change::Append(Default::default()));
-        request(AtomicOp { key, value, ttl_ms, change, ..Default::default() }, options)
+        request(key, AtomicOp::new(Change::Append, value), ttl_ms, options)
     }
 }
 
@@ -36,8 +38,8 @@ impl TryFrom<v1::SwapRequest> for Request {
     type Error = WireError;
 
     fn try_from(v1::SwapRequest { key, value, ttl_ms, options }: v1::SwapRequest) -> Result<Self, WireError> {
-        let change = Some(Change::Replace(AtomicReplace { returns_previous: true, ..Default::default() }));
-        request(AtomicOp { key, value, ttl_ms, change, ..Default::default() }, options)
+        let change = Change::Replace(Replace { returns_previous: true, ..Default::default() });
+        request(key, AtomicOp::new(change, value), ttl_ms, options)
     }
 }
 
@@ -45,9 +47,9 @@ impl TryFrom<Outcome> for v1::IncrementResponse {
     type Error = Error;
 
     fn try_from(outcome: Outcome) -> Result<Self, Error> {
-        match AtomicOutcome::unpack(&outcome) {
-            Some(AtomicOutcome { commit_ts, evaluation: Some(Evaluation::Count(count)) }) => {
-                Ok(Self { commit_ts, count })
+        match outcome {
+            Outcome::Atomic { commit_ts: Some(at), evaluation: Evaluation::Count(count) } => {
+                Ok(Self { commit_ts: at.raw(), count })
             }
             _ => Err(wrong_outcome("call of Increment", &outcome)),
         }
@@ -58,9 +60,9 @@ impl TryFrom<Outcome> for v1::AppendValueResponse {
     type Error = Error;
 
     fn try_from(outcome: Outcome) -> Result<Self, Error> {
-        match AtomicOutcome::unpack(&outcome) {
-            Some(AtomicOutcome { commit_ts, evaluation: Some(Evaluation::Length(length)) }) => {
-                Ok(Self { commit_ts, length })
+        match outcome {
+            Outcome::Atomic { commit_ts: Some(at), evaluation: Evaluation::Length(length) } => {
+                Ok(Self { commit_ts: at.raw(), length })
             }
             _ => Err(wrong_outcome("call of Append", &outcome)),
         }
@@ -71,9 +73,9 @@ impl TryFrom<Outcome> for v1::SwapResponse {
     type Error = Error;
 
     fn try_from(outcome: Outcome) -> Result<Self, Error> {
-        match AtomicOutcome::unpack(&outcome) {
-            Some(AtomicOutcome { commit_ts, evaluation: Some(Evaluation::Replaced(replaced)) }) => {
-                Ok(Self { commit_ts, previous: replaced.into_version().map(encode_version) })
+        match outcome {
+            Outcome::Atomic { commit_ts: Some(at), evaluation: Evaluation::Replaced(replaced) } => {
+                Ok(Self { commit_ts: at.raw(), previous: replaced.map(encode_version) })
             }
             _ => Err(wrong_outcome("call of Swap", &outcome)),
         }

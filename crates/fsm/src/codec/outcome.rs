@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Outcome, Versioned};
-use drover_wire::atomic::AtomicOutcome;
+use drover_kv::Versioned;
+use drover_kv::node::Outcome;
+use drover_wire::node::{decode_atomic_outcome, encode_atomic_outcome};
 use drover_wire::proto::storage::v1 as pb;
 use pb::outcome_record::Outcome as PbOutcome;
 use prost::Message;
@@ -27,7 +28,9 @@ impl OutcomeRecord {
     /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let outcome = match &self.outcome {
-            outcome if let Some(atomic) = AtomicOutcome::unpack(outcome) => PbOutcome::Atomic(atomic),
+            Outcome::Atomic { commit_ts, evaluation } => {
+                PbOutcome::Atomic(encode_atomic_outcome(*commit_ts, evaluation.clone()))
+            }
             Outcome::Written { commit_ts } => PbOutcome::Written(pb::WrittenOutcome { commit_ts: commit_ts.raw() }),
             Outcome::CompareFailed { current: None } => PbOutcome::CompareFailed(pb::CompareFailedOutcome::default()),
             Outcome::CompareFailed { current: Some(version) } => PbOutcome::CompareFailed(pb::CompareFailedOutcome {
@@ -71,7 +74,7 @@ impl OutcomeRecord {
                 deleted: range.deleted,
                 resume: range.resume,
             },
-            PbOutcome::Atomic(atomic) => atomic.pack(),
+            PbOutcome::Atomic(atomic) => decode_atomic_outcome(atomic).map_err(|e| corrupt(e.to_string()))?,
             PbOutcome::Settled(pb::SettledOutcome {}) => Outcome::Settled,
         };
         let not_after = Timestamp::from_raw(message.not_after);
@@ -81,7 +84,7 @@ impl OutcomeRecord {
 
 #[cfg(test)]
 mod tests {
-    use drover_wire::atomic::Evaluation;
+    use drover_kv::node::atomic::Evaluation;
     use proptest::prelude::*;
 
     use super::*;
@@ -94,7 +97,7 @@ mod tests {
             (Outcome::Written { commit_ts: ts(3) }, &[0x1a, 2, 8, 3]),
             (Outcome::CompareFailed { current: None }, &[0x22, 0]),
             (
-                AtomicOutcome { commit_ts: 3, evaluation: Some(Evaluation::Count(-1)) }.pack(),
+                Outcome::Atomic { commit_ts: Some(Timestamp::from_raw(3)), evaluation: Evaluation::Count(-1) },
                 &[0xa2, 1, 4, 8, 3, 16, 1],
             ),
             (Outcome::CompareFailed { current: Some(found) }, &[0x22, 6, 8, 1, 16, 3, 24, 4]),

@@ -1,0 +1,33 @@
+import grpc
+import pytest
+from google.rpc.error_details_pb2 import ErrorInfo
+from google.rpc.status_pb2 import Status
+
+from drover._status import RpcStatus, to_failure
+
+LOST = "no majority: node 4 reaches only 1 of the 3 replicas of group 2"
+
+
+def failure(reason, message, **metadata):
+    status = Status()
+    status.details.add().Pack(ErrorInfo(reason=reason, domain="drover.v1", metadata=metadata))
+    return to_failure("a:1", RpcStatus(grpc.StatusCode.UNKNOWN, message, status.SerializeToString()))
+
+
+@pytest.mark.parametrize(
+    ("reason", "old_message", "detail"),
+    [
+        ("DISK_FULL", "keyspace a is over its quota of 1 bytes", "OVER_QUOTA"),
+        ("FAILED_PRECONDITION", "atomic operations need cluster version 0.4", "ATOMICS_UNSUPPORTED"),
+    ],
+)
+def test_a_detail_comes_from_its_field_or_from_the_text_of_an_older_node(reason, old_message, detail):
+    assert failure(reason, "reworded", detail=detail).detail == detail
+    assert failure(reason, old_message).detail == detail
+    assert failure(reason, "reworded").detail is None
+
+
+def test_a_lost_majority_is_described_from_its_fields():
+    fields = {"detail": "NO_MAJORITY", "node": "4", "reached": "1", "replicas": "3", "group": "2"}
+    assert failure("TIMEOUT", "reworded", **fields).lost_majority == LOST
+    assert failure("TIMEOUT", f"last error: {LOST}; nothing was changed").lost_majority == LOST
