@@ -50,6 +50,8 @@ pub struct Coordinator {
     pub(crate) has_atomics: AtomicBool,
     /// Likewise for holds, changes and absolute expiry.
     pub(crate) has_history: AtomicBool,
+    /// The highest cluster version that this node has seen, if it has seen any.
+    pub(crate) cluster_version: parking_lot::Mutex<Option<drover_catalog::Version>>,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -73,6 +75,7 @@ impl Coordinator {
             peers_reserve,
             has_atomics: AtomicBool::new(false),
             has_history: AtomicBool::new(false),
+            cluster_version: parking_lot::Mutex::new(None),
         }
     }
 

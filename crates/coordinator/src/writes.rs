@@ -266,7 +266,7 @@ fn new_write_bytes(kind: &WriteKind) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use drover_kv::node::{TxnPrepare, TxnRollback, TxnWrite};
+    use drover_kv::node::{KeyRole, TxnPrepare, TxnRollback, TxnWrite};
     use drover_kv::{RollbackCause, TxnFinish, TxnHeartbeat, TxnId, TxnRef};
 
     use super::*;
@@ -275,7 +275,13 @@ mod tests {
     fn steps_that_end_a_transaction_are_never_parked() {
         let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_kv::Attempt::default() };
         let (start_ts, primary) = (drover_hlc::Timestamp::from_raw(1), bytes::Bytes::from_static(b"k"));
-        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
+        let rollback = TxnRollback {
+            txn,
+            start_ts,
+            primary: primary.clone(),
+            cause: RollbackCause::Asked,
+            role: KeyRole::Primary,
+        };
         let prepare = TxnPrepare {
             txn,
             start_ts,

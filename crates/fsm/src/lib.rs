@@ -106,7 +106,9 @@ pub mod node {
     pub use crate::apply::{Body, Committed, DecodedEntry, Prepared, apply_batch};
     pub use crate::codec::entry::{Command, TimedWrite};
     pub use crate::codec::lock::Lock;
+    pub use crate::codec::marker::Marker;
     pub use crate::fingerprint::txn_fingerprint;
+    pub use crate::gate::primary::TxnRows;
     pub use crate::read::may_become_visible;
     pub use crate::reply::{Reply, ReplySlot};
 }

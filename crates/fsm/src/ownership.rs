@@ -190,7 +190,9 @@ fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Times
         | Outcome::RangeDeleted { commit_ts, .. } => *commit_ts,
         Outcome::Atomic { commit_ts, .. } => (*commit_ts)?,
         Outcome::TxnLocked { .. } | Outcome::TxnResolved => write.commit_ts,
-        Outcome::CompareFailed { .. } | Outcome::Settled | Outcome::TxnRolledBack => return None,
+        Outcome::CompareFailed { .. } | Outcome::Settled | Outcome::TxnRolledBack | Outcome::TxnOtherPrimary { .. } => {
+            return None;
+        }
     };
     let now = at == write.commit_ts;
     match &write.op.kind {

@@ -429,6 +429,22 @@ guards! {
     /// H41: preparing the primary after a rollback would allow a partial commit.
     TxnRollbackRecord:
         "drover-fsm::integration" "txn::a_prepare_of_the_primary_after_a_rollback_is_refused";
+    /// H98: a rollback under a secondary key would remove its lock, and the transaction would commit without that write.
+    TxnPrimaryCompared:
+        "drover-fsm::integration" "wrong_primary::only_an_unchecked_rollback_removes_a_secondary_lock",
+        "drover-coordinator::integration" "wrong_primary::a_commit_that_reuses_an_id_leaves_the_locks_of_another_primary",
+        "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
+    /// H98: an abort under a secondary key would call a committed transaction rolled back.
+    TxnPrimaryFollowed:
+        "drover-coordinator::integration" "wrong_primary::a_secondary_key_reports_a_commit_from_its_lock_and_then_its_marker",
+        "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
+    /// H98: a transaction would commit after an abort under a secondary key had overtaken its prepare.
+    TxnAbortMarker:
+        "drover-coordinator::integration" "wrong_primary::an_abort_that_overtakes_the_prepare_of_a_secondary_key_stops_the_commit",
+        "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
+    /// H98: a replica of release 0.5 would ignore the role of a rollback's key, and diverge.
+    TxnRolesWaitForVersion:
+        "drover-coordinator::integration" "wrong_primary::nothing_new_is_stored_below_cluster_version_0_6";
     /// H42: a prepare that arrives after the rollback would lock the key again.
     TxnRollbackMarker:
         "drover-fsm::integration" "txn::a_prepare_that_comes_after_the_resolution_locks_nothing";

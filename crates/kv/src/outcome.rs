@@ -27,6 +27,8 @@ pub enum Outcome {
     TxnLocked { expire_at: Timestamp, changes_at: Option<Timestamp> },
     /// No attempt up to and including the given one will commit.
     TxnRolledBack,
+    /// A rollback claimed a key that is not the transaction's primary. The caller must repeat it under this route key.
+    TxnOtherPrimary { primary: Bytes },
     /// The transaction's locks were resolved, or its record was marked finished.
     TxnResolved,
 }

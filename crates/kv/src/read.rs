@@ -2,6 +2,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 
+use crate::txn::KeyRole;
 use crate::watch::{WatchOp, WatchReply};
 use crate::{ChangesCursor, ChangesPage, ChangesQuery, Idempotency, LockInfo, ReadSet, Summary, TxnId, TxnStatus};
 
@@ -23,7 +24,7 @@ pub enum ReadOp {
     /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
     Refresh(RefreshRequest),
     /// A transaction's status in the group that owns its primary.
-    TxnStatus { id: TxnId, primary: Bytes },
+    TxnStatus { id: TxnId, primary: Bytes, role: KeyRole },
     /// Locks in an interval, at most `limit`, in key order.
     Locks { interval: Interval, limit: u32 },
     /// Like `BatchGet`, but also returns expired versions, without their value, and deletions, which expire at their
@@ -146,6 +147,8 @@ pub enum ReadReply {
     Refreshed,
     /// Response to [`ReadOp::TxnStatus`].
     TxnStatus(TxnStatus),
+    /// Response to [`ReadOp::TxnStatus`] for a claimed key: the transaction's status is under this route key.
+    TxnOtherPrimary { primary: Bytes },
     /// Response to [`ReadOp::Locks`]. `resume` is the start of the next page, if there may be more locks.
     Locks { locks: Vec<LockInfo>, resume: Option<Bytes> },
     /// Response to [`ReadOp::HasOutcome`].

@@ -251,6 +251,19 @@ pub struct TxnResolve {
     pub verdict: Verdict,
     /// At least one key. Keys that this attempt has not locked are left unchanged.
     pub keys: Vec<Bytes>,
+    /// The transaction's primary, which the marker keeps. Absent below cluster version 0.6.
+    pub primary: Option<Bytes>,
+}
+
+/// What a rollback or a status read knows about the key that it names as the primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyRole {
+    /// Any lock with the transaction's id counts as the primary lock. The only role below cluster version 0.6.
+    Unchecked,
+    /// The key is the primary. A lock that names another primary belongs to another transaction with the same id.
+    Primary,
+    /// A client named the key. If a lock or a marker there names another primary, the reply refers to that one.
+    Claimed,
 }
 
 /// Why an attempt is rolled back.
@@ -274,6 +287,8 @@ pub struct TxnRollback {
     pub primary: Bytes,
     /// The reason for the rollback.
     pub cause: RollbackCause,
+    /// What the sender knows about `primary`.
+    pub role: KeyRole,
 }
 
 /// Keeps the locks of an attempt alive.
@@ -393,7 +408,7 @@ impl TxnWrite {
             TxnWrite::Commit(commit) => mutations(&commit.mutations) + commit.reads.payload_bytes(),
             TxnWrite::Prepare(prepare) => mutations(&prepare.mutations) + prepare.primary.len(),
             TxnWrite::Decide(decide) => keys(&decide.keys) + keys(&decide.remote),
-            TxnWrite::Resolve(resolve) => keys(&resolve.keys),
+            TxnWrite::Resolve(resolve) => keys(&resolve.keys) + keys(resolve.primary.as_slice()),
             TxnWrite::Rollback(TxnRollback { primary, .. })
             | TxnWrite::Heartbeat(TxnHeartbeat { primary, .. })
             | TxnWrite::Finish(TxnFinish { primary, .. }) => primary.len(),

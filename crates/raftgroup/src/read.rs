@@ -137,10 +137,13 @@ impl Group {
                 unchanged.map_err(|error| self.read_error(error))?;
                 Ok(ReadReply::Refreshed)
             }
-            ReadOp::TxnStatus { id, primary } => {
+            ReadOp::TxnStatus { id, primary, role } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
-                let status = self.fsm.txn_status(id, &primary, observed);
-                Ok(ReadReply::TxnStatus(status.map_err(|error| self.read_error(error))?))
+                let rows = self.fsm.txn_rows(id, &primary, observed).map_err(|error| self.read_error(error))?;
+                Ok(match rows.other_primary(role) {
+                    Some(primary) => ReadReply::TxnOtherPrimary { primary },
+                    None => ReadReply::TxnStatus(rows.status(role)),
+                })
             }
             // Boxed, so that they do not enlarge every read's future.
             ReadOp::PrimaryGet { .. }

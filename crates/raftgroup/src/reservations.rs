@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_keys::CatalogVersion;
-use drover_kv::node::{Error, ReadOp, ReadReply, TxnPrepare, TxnWrite, WriteKind, WriteOp};
+use drover_kv::node::{Error, KeyRole, ReadOp, ReadReply, TxnPrepare, TxnWrite, WriteKind, WriteOp};
 use drover_kv::{Reason, Reservation, TxnId, TxnStatus};
 use drover_seams::blocking;
 use futures::FutureExt;
@@ -304,7 +304,7 @@ impl Group {
         if prepare.mutations.first().is_none_or(|first| first.key != prepare.primary) {
             return Ok(false);
         }
-        let status = ReadOp::TxnStatus { id: prepare.txn.id, primary: prepare.primary.clone() };
+        let status = ReadOp::TxnStatus { id: prepare.txn.id, primary: prepare.primary.clone(), role: KeyRole::Primary };
         Ok(matches!(
             self.serve_read(status, observed, deadline).await?,
             ReadReply::TxnStatus(TxnStatus::Committed { .. })

@@ -20,8 +20,8 @@ use crate::range::{decode_range, encode_range, interval};
 use crate::response::{key_value, maybe_version};
 use crate::routes::decode_route_delta;
 use crate::txn::{
-    decode_lock, decode_refresh, decode_txn_id, decode_txn_status, encode_lock, encode_refresh, encode_txn_id,
-    encode_txn_status,
+    decode_lock, decode_refresh, decode_role, decode_txn_id, decode_txn_status, encode_lock, encode_refresh,
+    encode_role, encode_txn_id, encode_txn_status,
 };
 use crate::version::{decode_version, encode_version, optional_ts, raw_ts};
 use crate::{WireError, error_detail, watch};
@@ -268,9 +268,11 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::Changes(query) => read(ReadOp::Changes(decode_changes_query(query)?)),
         Body::LatestCommitTs(latest) => read(ReadOp::LatestCommitTs { key: latest.key }),
         Body::TxnRefresh(refresh) => read(ReadOp::Refresh(decode_refresh(refresh)?)),
-        Body::TxnStatus(status) => {
-            read(ReadOp::TxnStatus { id: decode_txn_id(&status.txn_id)?, primary: status.primary })
-        }
+        Body::TxnStatus(status) => read(ReadOp::TxnStatus {
+            id: decode_txn_id(&status.txn_id)?,
+            primary: status.primary,
+            role: decode_role(status.role)?,
+        }),
         Body::Locks(locks) => read(ReadOp::Locks { interval: decode_range(locks.range)?, limit: locks.limit }),
         Body::Digest(v1::GroupDigest { index }) => GroupOp::Digest { index },
         Body::Describe(v1::GroupDescribe { ranges }) => GroupOp::Describe {
@@ -354,9 +356,11 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
         ReadOp::Changes(query) => Body::Changes(encode_changes_query(query)),
         ReadOp::LatestCommitTs { key } => Body::LatestCommitTs(v1::GroupLatestCommitTs { key: key.clone() }),
         ReadOp::Refresh(refresh) => Body::TxnRefresh(encode_refresh(refresh)),
-        ReadOp::TxnStatus { id, primary } => {
-            Body::TxnStatus(v1::GroupTxnStatus { txn_id: encode_txn_id(*id), primary: primary.clone() })
-        }
+        ReadOp::TxnStatus { id, primary, role } => Body::TxnStatus(v1::GroupTxnStatus {
+            txn_id: encode_txn_id(*id),
+            primary: primary.clone(),
+            role: encode_role(*role),
+        }),
         ReadOp::Locks { interval, limit } => {
             Body::Locks(v1::GroupLocks { range: Some(encode_range(interval)), limit: *limit })
         }
@@ -416,6 +420,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
         }
         Ok(GroupReply::Read(ReadReply::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
         Ok(GroupReply::Read(ReadReply::TxnStatus(status))) => Body::TxnStatus(encode_txn_status(status)),
+        Ok(GroupReply::Read(ReadReply::TxnOtherPrimary { primary })) => Body::TxnOtherPrimary(primary),
         Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
             Body::Locks(v1::GroupLocked { locks: locks.iter().map(encode_lock).collect(), resume })
         }
@@ -516,6 +521,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
         }
         Body::TxnRefreshed(v1::Unit {}) => read(ReadReply::Refreshed),
         Body::TxnStatus(known) => read(ReadReply::TxnStatus(decode_txn_status(known)?)),
+        Body::TxnOtherPrimary(primary) => read(ReadReply::TxnOtherPrimary { primary }),
         Body::Locks(v1::GroupLocked { locks, resume }) => {
             let locks = locks.into_iter().map(decode_lock).collect::<Result<_, _>>()?;
             read(ReadReply::Locks { locks, resume })
@@ -576,6 +582,7 @@ fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
             changes_at: changes_at.map(Timestamp::raw),
         }),
         Outcome::TxnRolledBack => v1::group_written::Outcome::TxnRolledBack(v1::Unit {}),
+        Outcome::TxnOtherPrimary { primary } => v1::group_written::Outcome::TxnOtherPrimary(primary),
         Outcome::TxnResolved => v1::group_written::Outcome::TxnResolved(v1::Unit {}),
     }
 }
@@ -599,6 +606,7 @@ fn decode_outcome(outcome: v1::group_written::Outcome) -> Result<Outcome, WireEr
             changes_at: locked.changes_at.map(Timestamp::from_raw),
         },
         v1::group_written::Outcome::TxnRolledBack(v1::Unit {}) => Outcome::TxnRolledBack,
+        v1::group_written::Outcome::TxnOtherPrimary(primary) => Outcome::TxnOtherPrimary { primary },
         v1::group_written::Outcome::TxnResolved(v1::Unit {}) => Outcome::TxnResolved,
     })
 }

@@ -88,7 +88,11 @@ pub fn settle_response(outcome: &Outcome) -> Result<v1::SettleResponse, Error> {
         }
         Outcome::CompareFailed { .. } => (v1::settle_response::Verdict::Applied, false, 0),
         Outcome::Settled => (v1::settle_response::Verdict::Never, false, 0),
-        Outcome::TxnCommitted { .. } | Outcome::TxnLocked { .. } | Outcome::TxnRolledBack | Outcome::TxnResolved => {
+        Outcome::TxnCommitted { .. }
+        | Outcome::TxnLocked { .. }
+        | Outcome::TxnRolledBack
+        | Outcome::TxnOtherPrimary { .. }
+        | Outcome::TxnResolved => {
             return Err(wrong_outcome("settle", outcome));
         }
     };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::node::{Mutation, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
+use drover_kv::node::{KeyRole, Mutation, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
 use drover_kv::{
     Attempt, LockInfo, ReadSet, RefreshRequest, RollbackCause, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnRef,
     TxnStatus, Update, Verdict,
@@ -54,6 +54,22 @@ fn encode_ref(txn: TxnRef) -> Option<pb::TxnRef> {
 fn decode_ref(txn: Option<pb::TxnRef>) -> Result<TxnRef, WireError> {
     let pb::TxnRef { txn_id, number, coordinator } = txn.ok_or(WireError::Missing("txn"))?;
     Ok(TxnRef { id: decode_txn_id(&txn_id)?, attempt: Attempt { number, coordinator } })
+}
+
+pub(crate) fn encode_role(role: KeyRole) -> i32 {
+    i32::from(match role {
+        KeyRole::Unchecked => pb::TxnKeyRole::Unspecified,
+        KeyRole::Primary => pb::TxnKeyRole::Primary,
+        KeyRole::Claimed => pb::TxnKeyRole::Claimed,
+    })
+}
+
+pub(crate) fn decode_role(role: i32) -> Result<KeyRole, WireError> {
+    Ok(match pb::TxnKeyRole::try_from(role).map_err(|_| WireError::Malformed("role"))? {
+        pb::TxnKeyRole::Unspecified => KeyRole::Unchecked,
+        pb::TxnKeyRole::Primary => KeyRole::Primary,
+        pb::TxnKeyRole::Claimed => KeyRole::Claimed,
+    })
 }
 
 fn encode_mutation(mutation: &Mutation) -> pb::TxnMutation {
@@ -162,7 +178,7 @@ pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
             keys: decide.keys.clone(),
             remote: decide.remote.clone(),
         }),
-        TxnWrite::Resolve(TxnResolve { txn, start_ts, verdict, keys }) => Kind::TxnResolve(pb::TxnResolveOp {
+        TxnWrite::Resolve(TxnResolve { txn, start_ts, verdict, keys, primary }) => Kind::TxnResolve(pb::TxnResolveOp {
             txn: encode_ref(*txn),
             start_ts: start_ts.raw(),
             commit_ts: match verdict {
@@ -170,16 +186,20 @@ pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
                 Verdict::RolledBack => None,
             },
             keys: keys.clone(),
-        }),
-        TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, cause }) => Kind::TxnRollback(pb::TxnRollbackOp {
-            txn: encode_ref(*txn),
-            start_ts: start_ts.raw(),
             primary: primary.clone(),
-            seen_expire_at: match cause {
-                RollbackCause::Expired { seen } => Some(seen.raw()),
-                RollbackCause::Asked => None,
-            },
         }),
+        TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, cause, role }) => {
+            Kind::TxnRollback(pb::TxnRollbackOp {
+                txn: encode_ref(*txn),
+                start_ts: start_ts.raw(),
+                primary: primary.clone(),
+                seen_expire_at: match cause {
+                    RollbackCause::Expired { seen } => Some(seen.raw()),
+                    RollbackCause::Asked => None,
+                },
+                role: encode_role(*role),
+            })
+        }
         TxnWrite::Heartbeat(TxnHeartbeat { txn, primary, ttl_ms }) => {
             Kind::TxnHeartbeat(pb::TxnHeartbeatOp { txn: encode_ref(*txn), primary: primary.clone(), ttl_ms: *ttl_ms })
         }
@@ -221,12 +241,14 @@ pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>,
             start_ts: ts(op.start_ts),
             verdict: op.commit_ts.map_or(Verdict::RolledBack, |raw| Verdict::Committed { commit_ts: ts(raw) }),
             keys: nonempty(op.keys, "keys")?,
+            primary: op.primary,
         }),
         Kind::TxnRollback(op) => TxnWrite::Rollback(TxnRollback {
             txn: decode_ref(op.txn)?,
             start_ts: ts(op.start_ts),
             primary: op.primary,
             cause: op.seen_expire_at.map_or(RollbackCause::Asked, |raw| RollbackCause::Expired { seen: ts(raw) }),
+            role: decode_role(op.role)?,
         }),
         Kind::TxnHeartbeat(op) => {
             TxnWrite::Heartbeat(TxnHeartbeat { txn: decode_ref(op.txn)?, primary: op.primary, ttl_ms: op.ttl_ms })

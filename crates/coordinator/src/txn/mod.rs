@@ -20,6 +20,7 @@ mod plan;
 mod reserve;
 mod resolve;
 mod spans;
+mod version;
 
 pub(crate) use backlog::Backlog;
 pub use held::Held;

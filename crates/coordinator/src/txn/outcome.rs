@@ -1,11 +1,14 @@
 //! Queries and settles a transaction by its primary, given as a user key.
+//!
+//! A client may name another of the transaction's keys. Its group then replies with the primary, and the request
+//! continues there. That needs no further grant, because each user has its own transaction ids.
 
 use std::time::Instant;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::node::{Error, Outcome, ReadOp, ReadReply, TxnRollback, TxnWrite};
+use drover_kv::node::{Error, KeyRole, Outcome, ReadOp, ReadReply, TxnRollback, TxnWrite};
 use drover_kv::{Attempt, Reason, RollbackCause, TxnHeartbeat, TxnId, TxnRef, TxnStatus};
 
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -55,13 +58,16 @@ impl Coordinator {
         self.routes_for(keyspace, deadline).await?;
         self.admit(Some(start_ts), deadline).await?;
         let txn = TxnRef { id, attempt: Attempt::MAX };
-        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
-        // A rollback under another of its keys would remove that key's lock, even after the commit point.
-        if let Some(primary) = Box::pin(self.other_primary(keyspace, id, &primary, deadline)).await? {
-            self.txn_step(TxnWrite::Rollback(TxnRollback { primary: primary.clone(), ..rollback }), deadline).await?;
-            return self.stored_status(id, &primary, deadline).await;
-        }
-        match self.roll_back(keyspace, rollback, deadline).await? {
+        let rollback = |primary, role| TxnRollback { txn, start_ts, primary, cause: RollbackCause::Asked, role };
+        let outcome = match Box::pin(self.primary_before_abort(keyspace, id, &primary, deadline)).await? {
+            Some(primary) => Outcome::TxnOtherPrimary { primary },
+            None => self.roll_back(keyspace, rollback(primary.clone(), KeyRole::Claimed), deadline).await?,
+        };
+        match outcome {
+            Outcome::TxnOtherPrimary { primary } => {
+                self.txn_step(TxnWrite::Rollback(rollback(primary.clone(), KeyRole::Primary)), deadline).await?;
+                self.stored_status(id, &primary, deadline).await
+            }
             Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
             Outcome::TxnCommitted { .. } => self.read_txn_status(keyspace, id, &primary, deadline).await,
             other => Err(unexpected_response(&other)),
@@ -95,17 +101,19 @@ impl Coordinator {
     }
 
     /// Returns the route key of the transaction's primary, if it has locked `key` and that is not its primary.
-    async fn other_primary(
+    /// This protects only locks that already exist. From cluster version 0.6 it is left to apply, which protects all.
+    async fn primary_before_abort(
         &self,
         keyspace: KeyspaceId,
         id: TxnId,
         key: &Bytes,
         deadline: Instant,
     ) -> Result<Option<Bytes>, Error> {
-        let (TxnStatus::Prepared { .. }, key) = self.find_txn(Scope::Keyspace(keyspace), id, key, deadline).await?
-        else {
+        // This read also checks the map's version, which apply skips when it answers from a record.
+        let (status, key) = self.find_txn(Scope::Keyspace(keyspace), id, key, deadline).await?;
+        if self.has_key_roles(deadline).await? || !matches!(status, TxnStatus::Prepared { .. }) {
             return Ok(None);
-        };
+        }
         let (locks, _) = self.locks(key.clone(), 1, deadline).await?;
         Ok(locks
             .into_iter()
@@ -113,7 +121,8 @@ impl Coordinator {
             .map(|lock| lock.primary))
     }
 
-    /// Returns a transaction's status, and the route key that has it.
+    /// Returns a transaction's status, and the route key that has it. A user key comes from a client, and a route key
+    /// from a lock or a commit.
     async fn find_txn(
         &self,
         scope: Scope,
@@ -121,10 +130,15 @@ impl Coordinator {
         primary: &Bytes,
         deadline: Instant,
     ) -> Result<(TxnStatus, Bytes), Error> {
+        let role = match scope {
+            _ if !self.has_key_roles(deadline).await? => KeyRole::Unchecked,
+            Scope::Keyspace(_) => KeyRole::Claimed,
+            Scope::RouteKeys => KeyRole::Primary,
+        };
         let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
             let routes = self.routes().current();
-            match self.reader(&routes, &mut attempts, deadline).find_txn(scope, id, primary).await {
+            match self.reader(&routes, &mut attempts, deadline).find_txn(scope, id, primary, role).await {
                 Ok(found) => return Ok(found),
                 Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
@@ -134,24 +148,41 @@ impl Coordinator {
 
 impl Reader<'_> {
     /// Adoptions and drops leave records in place, so the outcome of an earlier transaction is under a former route key.
-    async fn find_txn(&mut self, scope: Scope, id: TxnId, primary: &Bytes) -> Result<(TxnStatus, Bytes), CallError> {
+    async fn find_txn(
+        &mut self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        role: KeyRole,
+    ) -> Result<(TxnStatus, Bytes), CallError> {
         let layout = Layout::of(self.routes, scope)?;
         let location = layout.locate(primary);
         location.check_settle()?;
-        let mut found = self.txn_status(id, location.mapping.route_key(primary)).await?;
+        let mut found = self.txn_status(id, location.mapping.route_key(primary), role).await?;
         for earlier in layout.dropped(primary, Timestamp::ZERO).into_iter().chain(location.former()) {
             if found.0 != TxnStatus::Nothing {
                 break;
             }
-            found = self.txn_status(id, earlier.route_key(primary)).await?;
+            found = self.txn_status(id, earlier.route_key(primary), role).await?;
         }
         Ok(found)
     }
 
-    async fn txn_status(&mut self, id: TxnId, primary: Bytes) -> Result<(TxnStatus, Bytes), CallError> {
-        match self.read(&primary, ReadOp::TxnStatus { id, primary: primary.clone() }).await? {
-            ReadReply::TxnStatus(status) => Ok((status, primary)),
-            other => Err(unexpected(&other)),
+    /// Reads the status under a route key, or under the primary that it leads to. Only a claimed key leads to another.
+    async fn txn_status(
+        &mut self,
+        id: TxnId,
+        mut key: Bytes,
+        mut role: KeyRole,
+    ) -> Result<(TxnStatus, Bytes), CallError> {
+        loop {
+            match self.read(&key, ReadOp::TxnStatus { id, primary: key.clone(), role }).await? {
+                ReadReply::TxnStatus(status) => return Ok((status, key)),
+                ReadReply::TxnOtherPrimary { primary } if role == KeyRole::Claimed => {
+                    (key, role) = (primary, KeyRole::Primary)
+                }
+                other => return Err(unexpected(&other)),
+            }
         }
     }
 }

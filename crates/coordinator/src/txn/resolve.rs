@@ -6,7 +6,7 @@ use drover_fsm::{RemoteLocks, TxnCrash};
 use drover_guards::{self as guards, Guard, InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::node::{Error, Outcome, TxnResolve, TxnRollback, TxnWrite};
+use drover_kv::node::{Error, KeyRole, Outcome, TxnResolve, TxnRollback, TxnWrite};
 use drover_kv::{LockInfo, Reason, RollbackCause, TxnFinish, TxnStatus, Verdict};
 use drover_raftgroup::reached;
 use futures::FutureExt;
@@ -77,7 +77,7 @@ impl Coordinator {
                             false => return Ok(Resolution::Pending(at)),
                         };
                         let (txn, start_ts, primary) = (lock.txn, lock.start_ts, lock.primary.clone());
-                        let rollback = TxnRollback { txn, start_ts, primary, cause };
+                        let rollback = TxnRollback { txn, start_ts, primary, cause, role: KeyRole::Primary };
                         match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {
                             Ok(Outcome::TxnRolledBack) => Verdict::RolledBack,
                             // Read the status again to learn which attempt committed.
@@ -95,7 +95,7 @@ impl Coordinator {
                 let mut ended = Ok(Resolution::Resolved(verdict));
                 // Resolve each route separately, so that an error on a moving route does not fail the others.
                 for keys in partition_keys_by_route(&self.routes().current(), keys) {
-                    let resolve = TxnResolve { txn, start_ts, verdict, keys };
+                    let resolve = TxnResolve { txn, start_ts, verdict, keys, primary: Some(lock.primary.clone()) };
                     if let Err(error) = self.resolve_keys(resolve, deadline).await {
                         ended = Err(error);
                     }
@@ -122,7 +122,13 @@ impl Coordinator {
             self.txn_step(finish(earlier), deadline).await?;
         }
         let verdict = Verdict::Committed { commit_ts: committed.commit_ts };
-        let resolve = |keys| TxnResolve { txn: committed.txn, start_ts: committed.start_ts, verdict, keys };
+        let resolve = |keys| TxnResolve {
+            txn: committed.txn,
+            start_ts: committed.start_ts,
+            verdict,
+            keys,
+            primary: Some(committed.primary.clone()),
+        };
         if let RemoteLocks::Spans(spans) = RemoteLocks::decode(&committed.primary, &committed.remote)
             && guards::on(Guard::TxnSpansResolved)
         {
@@ -171,7 +177,8 @@ impl Coordinator {
         self.txn_step_in(Scope::Keyspace(keyspace), TxnWrite::Rollback(rollback), deadline).await
     }
 
-    async fn txn_step_in(&self, scope: Scope, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
+    async fn txn_step_in(&self, scope: Scope, mut step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
+        self.fit_to_cluster(&mut step, deadline).await?;
         let crash = TxnCrash::of_step(&step);
         reached(crash.point(Moment::Unsent)).await;
         let kind = drover_kv::node::WriteKind::Txn(Box::new(step));

@@ -16,3 +16,4 @@ mod settle;
 mod support;
 mod txn;
 mod watch;
+mod wrong_primary;

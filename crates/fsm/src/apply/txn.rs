@@ -19,9 +19,11 @@ use super::write::{StateDelta, Stop, stored};
 use crate::ApplyError;
 use crate::codec::entry::TimedWrite;
 use crate::codec::lock::Lock;
+use crate::codec::marker::Marker;
 use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
+use crate::gate::primary::TxnRows;
 use crate::gate::txn::{LockStatus, Requester};
 use crate::gate::{composed, conditions, floor, owner, txn as gate};
 use crate::state::{GroupState, OwnedInterval};
@@ -117,10 +119,10 @@ impl Work<'_, '_> {
                     false => None,
                 };
                 match gate::outcome(record.as_ref(), attempt, Some(prepare.fingerprint))? {
-                    None => {
-                        let marker = self.marker(shard, step.first_key(), id)?;
-                        gate::marker(marker.as_ref(), attempt, prepare.fingerprint)?
-                    }
+                    None => match self.marker(shard, step.first_key(), id)? {
+                        Some(marker) => marker.check_prepare(attempt, &prepare.primary, prepare.fingerprint)?,
+                        None => None,
+                    },
                     committed => committed,
                 }
             }
@@ -131,11 +133,11 @@ impl Work<'_, '_> {
             TxnWrite::Heartbeat(TxnHeartbeat { txn, primary, .. }) => {
                 gate::outcome(self.record(shard, primary, txn.id)?.as_ref(), txn.attempt, None)?
             }
-            TxnWrite::Rollback(TxnRollback { txn, primary, .. }) => {
-                match gate::outcome(self.record(shard, primary, txn.id)?.as_ref(), txn.attempt, None) {
-                    Err(Refusal::TxnAborted { .. }) => return Ok(Some(Outcome::TxnRolledBack)),
-                    result => result?,
-                }
+            TxnWrite::Rollback(TxnRollback { txn, primary, role, .. }) => {
+                let rows = self.rows(shard, primary, txn.id)?;
+                let outcome = rows.rollback_outcome(*role);
+                let is_rolled_back = gate::outcome(rows.record.as_ref(), txn.attempt, None).is_err();
+                return Ok((is_rolled_back || matches!(outcome, Outcome::TxnCommitted { .. })).then_some(outcome));
             }
             TxnWrite::Resolve(_) | TxnWrite::Finish(_) => None,
         };
@@ -320,7 +322,7 @@ impl Work<'_, '_> {
     }
 
     fn resolve(&mut self, resolve: &TxnResolve, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
-        let TxnResolve { txn, start_ts, verdict, keys } = resolve;
+        let TxnResolve { txn, start_ts, verdict, keys, primary } = resolve;
         let mut fingerprint = None;
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
@@ -335,19 +337,24 @@ impl Work<'_, '_> {
             Verdict::Committed { commit_ts } => Some(*commit_ts),
             Verdict::RolledBack => None,
         };
-        let marker = TxnMarker { start_ts: *start_ts, attempt: txn.attempt, commit_ts, fingerprint };
-        self.put_marker(footprint.shard(), &keys[0], txn.id, marker)?;
+        let resolved = TxnMarker { start_ts: *start_ts, attempt: txn.attempt, commit_ts, fingerprint };
+        self.put_marker(footprint.shard(), &keys[0], txn.id, Marker { resolved, primary: primary.clone() })?;
         Ok(Outcome::TxnResolved)
     }
 
+    /// Rolls back the transaction whose primary is the named key. It does so even if the key leads to another primary,
+    /// because a client may use the id with both.
     fn roll_back(&mut self, rollback: &TxnRollback, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
-        let (TxnRollback { txn, start_ts, primary, cause }, shard) = (rollback, footprint.shard());
-        let lock = self.lock(shard, primary)?;
-        let lock = lock.filter(|lock| lock.txn.id == txn.id && lock.txn.attempt <= txn.attempt);
-        gate::may_roll_back(*cause, lock.as_ref().map(|lock| lock.expire_at), self.now)?;
+        let (TxnRollback { txn, start_ts, primary, cause, role }, shard) = (rollback, footprint.shard());
+        let rows = self.rows(shard, primary, txn.id)?;
+        let outcome = rows.rollback_outcome(*role);
+        let lock = rows.primary_lock(*role).filter(|lock| lock.txn.attempt <= txn.attempt);
+        gate::may_roll_back(*cause, lock.map(|lock| lock.expire_at), self.now)?;
         if lock.is_none() {
             match (gate::check_snapshot_age(footprint.all(), *start_ts), cause) {
                 (Ok(()), _) => {}
+                // The real primary may still have its lock or its record.
+                (Err(_), _) if matches!(outcome, Outcome::TxnOtherPrimary { .. }) => return Ok(outcome),
                 // The transaction may have committed, and its record may have been removed since.
                 (Err(too_old), RollbackCause::Asked) => return Err(too_old.into()),
                 // The caller found an unresolved lock, so the transaction did not commit. It is also too old to prepare
@@ -355,7 +362,7 @@ impl Work<'_, '_> {
                 (Err(_), RollbackCause::Expired { .. }) => return Ok(Outcome::TxnRolledBack),
             }
         }
-        let start_ts = lock.as_ref().map_or(*start_ts, |lock| lock.start_ts);
+        let start_ts = lock.map_or(rows.kept_until(rollback, self.now), |lock| lock.start_ts);
         if lock.is_some() {
             self.unlock(shard, primary.clone())?;
         }
@@ -363,7 +370,10 @@ impl Work<'_, '_> {
             let state = TxnState::RolledBack { through: txn.attempt };
             self.put_record(shard, primary, txn.id, TxnRecord { start_ts, state })?;
         }
-        Ok(Outcome::TxnRolledBack)
+        if let Some(marker) = rows.abort_marker(*role, start_ts) {
+            self.put_marker(shard, primary, txn.id, marker)?;
+        }
+        Ok(outcome)
     }
 
     fn heartbeat(&mut self, heartbeat: &TxnHeartbeat, shard: ShardId) -> Result<Outcome, Stop> {
@@ -426,6 +436,16 @@ impl Work<'_, '_> {
         Ok(self.batch.newest(owned.shard, &LogicalKey::plain(key.clone()))?)
     }
 
+    fn rows(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<TxnRows, Stop> {
+        let lock = self.lock(shard, key)?.filter(|lock| lock.txn.id == id);
+        Ok(TxnRows {
+            key: key.clone(),
+            record: self.record(shard, key, id)?,
+            lock,
+            marker: self.marker(shard, key, id)?,
+        })
+    }
+
     fn record(&self, shard: ShardId, primary: &Bytes, id: TxnId) -> Result<Option<TxnRecord>, ApplyError> {
         self.batch.record(shard, primary, RecordKind::TxnOutcome, &id.0)?.map(TxnRecord::decode).transpose()
     }
@@ -434,12 +454,12 @@ impl Work<'_, '_> {
         self.batch.put_record(shard, primary, RecordKind::TxnOutcome, &id.0, record.encode())
     }
 
-    fn marker(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<Option<TxnMarker>, ApplyError> {
-        self.batch.record(shard, key, RecordKind::TxnMarker, &id.0)?.map(TxnMarker::decode).transpose()
+    fn marker(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<Option<Marker>, ApplyError> {
+        self.batch.record(shard, key, RecordKind::TxnMarker, &id.0)?.map(Marker::decode).transpose()
     }
 
-    fn put_marker(&mut self, shard: ShardId, key: &Bytes, id: TxnId, marker: TxnMarker) -> Result<(), ApplyError> {
-        if gate::should_write_marker(&marker, self.marker(shard, key, id)?.as_ref()) {
+    fn put_marker(&mut self, shard: ShardId, key: &Bytes, id: TxnId, marker: Marker) -> Result<(), ApplyError> {
+        if let Some(marker) = marker.replacing(self.marker(shard, key, id)?) {
             self.batch.put_record(shard, key, RecordKind::TxnMarker, &id.0, marker.encode())?;
         }
         Ok(())

@@ -15,6 +15,7 @@ pub(crate) mod entry;
 pub mod export;
 pub(crate) mod kept;
 pub(crate) mod lock;
+pub(crate) mod marker;
 pub mod moving;
 pub(crate) mod outcome;
 pub mod state;

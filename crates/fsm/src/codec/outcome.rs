@@ -47,6 +47,7 @@ impl OutcomeRecord {
             Outcome::TxnCommitted { .. }
             | Outcome::TxnLocked { .. }
             | Outcome::TxnRolledBack
+            | Outcome::TxnOtherPrimary { .. }
             | Outcome::TxnResolved => unreachable!("a step of a transaction carries no idempotency key"),
         };
         let not_after = self.not_after.raw();

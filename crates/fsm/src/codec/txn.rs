@@ -7,12 +7,13 @@ use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_attempt, encode_attempt};
 use prost::Message;
 
+use super::marker::Marker;
 use crate::ApplyError;
 #[doc(hidden)]
 pub use crate::released::stored::Lock;
 
 /// A transaction's outcome, as recorded by the group that owns its primary.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TxnRecord {
     /// The transaction's snapshot timestamp. The record may be removed once the horizon reaches it.
     pub start_ts: Timestamp,
@@ -21,7 +22,7 @@ pub struct TxnRecord {
 }
 
 /// The outcome of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TxnState {
     /// The transaction committed. This state is final.
     Committed {
@@ -39,7 +40,7 @@ pub enum TxnState {
 }
 
 /// A participant's record that it has resolved an attempt's locks.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TxnMarker {
     /// The transaction's snapshot timestamp. The marker may be removed once the horizon reaches it.
     pub start_ts: Timestamp,
@@ -104,10 +105,7 @@ impl TxnRecord {
 impl TxnMarker {
     /// Encodes the marker for storage.
     pub fn encode(&self) -> Bytes {
-        let attempt = Some(encode_attempt(self.attempt));
-        let commit_ts = self.commit_ts.map(Timestamp::raw);
-        let (start_ts, fingerprint) = (self.start_ts.raw(), self.fingerprint);
-        pb::TxnMarker { start_ts, attempt, commit_ts, fingerprint }.encode_to_vec().into()
+        Marker { resolved: self.clone(), primary: None }.encode()
     }
 
     /// Decodes a stored marker.
@@ -115,14 +113,7 @@ impl TxnMarker {
     /// # Errors
     /// [`ApplyError::Corrupt`] if the bytes are not a valid marker.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
-        let corrupt = corrupt("transaction marker");
-        let marker = pb::TxnMarker::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
-        Ok(Self {
-            start_ts: Timestamp::from_raw(marker.start_ts),
-            attempt: decode_attempt(marker.attempt).map_err(|e| corrupt(e.to_string()))?,
-            commit_ts: marker.commit_ts.map(Timestamp::from_raw),
-            fingerprint: marker.fingerprint,
-        })
+        Marker::decode(bytes).map(|marker| marker.resolved)
     }
 }
 

@@ -10,6 +10,7 @@
 //! | [`floor`] | that the commit timestamp is above everything already served | `TimestampTooLow` |
 //! | [`conditions`] | other transactions' locks, compare-and-set expectations | `Locked`, a failed compare |
 //! | [`txn`] | a transaction's outcome, snapshot age, locks and read set | the outcome, `Txn…`, `Locked`, `Conflict` |
+//! | `primary` | whether the key that a rollback names is the transaction's primary | the real primary |
 //!
 //! Apply calls the gates in this order. A gate reads only its arguments.
 
@@ -19,4 +20,5 @@ pub mod fence;
 pub mod floor;
 pub mod idempotency;
 pub mod owner;
+pub(crate) mod primary;
 pub mod txn;

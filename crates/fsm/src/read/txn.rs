@@ -4,14 +4,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_keys::{CatalogVersion, Interval, LogicalKey};
+use drover_kv::node::KeyRole;
 use drover_kv::{LockInfo, RefreshRequest, Refusal, TxnId, TxnStatus};
 use drover_mvcc::RecordKind;
 
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::cell::View;
 use crate::codec::lock::Lock;
-use crate::codec::txn::{TxnRecord, TxnState};
+use crate::codec::marker::Marker;
+use crate::codec::txn::TxnRecord;
 use crate::error::ReadError;
+use crate::gate::primary::TxnRows;
 use crate::gate::{conditions, txn as gate};
 use crate::handle::FsmHandle;
 use crate::read::validation::{ValidationBudget, ValidationLimits, first_change};
@@ -52,21 +55,25 @@ impl FsmHandle {
         primary: &Bytes,
         observed: Option<CatalogVersion>,
     ) -> Result<TxnStatus, ReadError> {
+        Ok(self.txn_rows(id, primary, observed)?.status(KeyRole::Unchecked))
+    }
+
+    /// Returns what `key` stores for transaction `id`.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`], except that locks cause no error.
+    #[doc(hidden)]
+    pub fn txn_rows(&self, id: TxnId, key: &Bytes, observed: Option<CatalogVersion>) -> Result<TxnRows, ReadError> {
         let view = self.view();
-        let interval = Interval::point(primary.clone());
+        let interval = Interval::point(key.clone());
         let shard = Admitted::check(&view, &interval, observed, None)?.owned[0].shard;
-        let record = view.snapshot.record(shard, primary, RecordKind::TxnOutcome, &id.0)?;
-        let record = record.map(TxnRecord::decode).transpose()?.map(|record| record.state);
-        if let Some(TxnState::Committed { attempt, commit_ts, .. }) = record {
-            return Ok(TxnStatus::Committed { attempt, commit_ts });
-        }
-        let lock = view.snapshot.lock(shard, &LogicalKey::plain(primary.clone()))?.map(Lock::decode).transpose()?;
-        Ok(match (lock.filter(|lock| lock.txn.id == id), record) {
-            (Some(lock), _) => {
-                TxnStatus::Prepared { attempt: lock.txn.attempt, start_ts: lock.start_ts, expire_at: lock.expire_at }
-            }
-            (None, Some(TxnState::RolledBack { through })) => TxnStatus::RolledBack { through },
-            (None, _) => TxnStatus::Nothing,
+        let stored = |kind| view.snapshot.record(shard, key, kind, &id.0);
+        let lock = view.snapshot.lock(shard, &LogicalKey::plain(key.clone()))?.map(Lock::decode).transpose()?;
+        Ok(TxnRows {
+            key: key.clone(),
+            record: stored(RecordKind::TxnOutcome)?.map(TxnRecord::decode).transpose()?,
+            lock: lock.filter(|lock| lock.txn.id == id),
+            marker: stored(RecordKind::TxnMarker)?.map(Marker::decode).transpose()?,
         })
     }
 

@@ -17,3 +17,4 @@ mod reads;
 mod support;
 mod txn;
 mod watch;
+mod wrong_primary;

@@ -14,5 +14,5 @@ pub use error::Error;
 
 pub use crate::outcome::{OpResult, Outcome};
 pub use crate::read::{ReadOp, ReadReply, ScanRequest};
-pub use crate::txn::{Mutation, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
+pub use crate::txn::{KeyRole, Mutation, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite};
 pub use crate::write::{WriteKind, WriteOp};

@@ -2,7 +2,7 @@
 //! operation contains a protobuf message.
 
 use bytes::Bytes;
-use drover_kv::node::{self, TxnUpdate};
+use drover_kv::node::{self, KeyRole, TxnUpdate};
 use drover_kv::{
     Mutation, Outcome, ReadOp, ReadReply, ScanRequest, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnWrite,
     Update, WriteKind, WriteOp,
@@ -64,9 +64,9 @@ mirror! { struct TxnCommit => node::TxnCommit { txn, start_ts, reads; mutations 
 
 mirror! { struct TxnPrepare => node::TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes; mutations } }
 
-mirror! { struct TxnResolve => node::TxnResolve { txn, start_ts, verdict, keys } }
+mirror! { struct TxnResolve => node::TxnResolve { txn, start_ts, verdict, keys } adds { primary: None } }
 
-mirror! { struct TxnRollback => node::TxnRollback { txn, start_ts, primary, cause } }
+mirror! { struct TxnRollback => node::TxnRollback { txn, start_ts, primary, cause } adds { role: KeyRole::Unchecked } }
 
 mirror! {
     enum TxnWrite => node::TxnWrite {
@@ -82,9 +82,11 @@ mirror! {
 mirror! {
     enum ReadOp => node::ReadOp {
         Get { key, read_ts }, BatchGet { keys, read_ts }, Scan(; scan), Changes(query), Watch(op), LatestCommitTs { key },
-        Refresh(request), TxnStatus { id, primary }, Locks { interval, limit }, PrimaryGet { keys, read_ts },
+        Refresh(request), Locks { interval, limit }, PrimaryGet { keys, read_ts },
         PrimaryScan(; scan), HasOutcome { key, idempotency }, Export(query), Summarize { query, summary }
     }
+    into_node { Self::TxnStatus { id, primary } => node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked }, }
+    from_node { node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked } => Self::TxnStatus { id, primary }, }
 }
 
 mirror! {

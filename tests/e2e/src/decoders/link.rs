@@ -131,7 +131,7 @@ fn reads() -> Vec<v1::group_request::Body> {
             commit_ts: 6,
             reads: super::txn_reads(),
         }),
-        Body::TxnStatus(v1::GroupTxnStatus { txn_id: super::txn_id(), primary: "p".into() }),
+        Body::TxnStatus(v1::GroupTxnStatus { txn_id: super::txn_id(), primary: "p".into(), role: 2 }),
         Body::Locks(v1::GroupLocks { range: Some(range()), limit: 9 }),
         Body::WatchRead(v1::GroupWatchRead {
             node_id: 1,
@@ -203,6 +203,7 @@ fn group_responses() -> Vec<v1::group_response::Body> {
         written(Outcome::TxnCommitted(6)),
         written(Outcome::TxnLocked(v1::GroupTxnLocked { expire_at: 6, changes_at: Some(5) })),
         written(Outcome::TxnRolledBack(v1::Unit {})),
+        written(Outcome::TxnOtherPrimary("p".into())),
         written(Outcome::TxnResolved(v1::Unit {})),
         Body::TxnRefreshed(v1::Unit {}),
         Body::Locks(v1::GroupLocked { locks: vec![lock()], resume: Some("n".into()) }),

@@ -352,8 +352,20 @@ fn txn_steps() -> Vec<stored::operation::Kind> {
             keys: keys(),
             remote: keys(),
         }),
-        Kind::TxnResolve(stored::TxnResolveOp { txn: txn(), start_ts, commit_ts: Some(6), keys: keys() }),
-        Kind::TxnRollback(stored::TxnRollbackOp { txn: txn(), start_ts, primary: primary(), seen_expire_at: Some(4) }),
+        Kind::TxnResolve(stored::TxnResolveOp {
+            txn: txn(),
+            start_ts,
+            commit_ts: Some(6),
+            keys: keys(),
+            primary: Some(primary()),
+        }),
+        Kind::TxnRollback(stored::TxnRollbackOp {
+            txn: txn(),
+            start_ts,
+            primary: primary(),
+            seen_expire_at: Some(4),
+            role: 2,
+        }),
         Kind::TxnHeartbeat(stored::TxnHeartbeatOp { txn: txn(), primary: primary(), ttl_ms: 9 }),
         Kind::TxnFinish(stored::TxnFinishOp { txn: txn(), primary: primary() }),
     ]
@@ -384,7 +396,13 @@ fn txn_row_seeds() -> Vec<Vec<u8>> {
         ttl_ms: Some(6),
         fingerprint: 8,
     };
-    let marker = stored::TxnMarker { start_ts: 5, attempt: attempt(), commit_ts: Some(6), fingerprint: Some(7) };
+    let marker = stored::TxnMarker {
+        start_ts: 5,
+        attempt: attempt(),
+        commit_ts: Some(6),
+        fingerprint: Some(7),
+        primary: Some("p".into()),
+    };
     let states = [
         stored::txn_record::State::Committed(committed),
         stored::txn_record::State::RolledBack(attempt().expect("the attempt is set")),

@@ -184,6 +184,29 @@ async fn a_finished_transaction_returns_its_original_outcome() {
     assert_eq!((this.value(LEFT).await, this.value(RIGHT).await), (Some("later".into()), Some("1".into())));
 }
 
+/// Hazard H98.
+#[tokio::test]
+async fn an_abort_under_a_secondary_key_that_races_with_the_commit_leaves_both_writes_or_neither() {
+    let mut this = Fixture::new(&[]).await;
+    for id in 0..100 {
+        let (start_ts, value, mut txn) = (this.begin().await, Bytes::from(vec![id]), this.txn.clone());
+        let commit = txn.commit(request(id, start_ts, vec![put(LEFT, value.clone()), put(RIGHT, value.clone())]));
+        let abort = async {
+            // Each round trip lets the commit get further.
+            for _ in 0..id % 10 {
+                this.begin().await;
+            }
+            this.abort(id, RIGHT, start_ts).await
+        };
+        let (committed, aborted) = tokio::join!(commit, abort);
+        for key in [LEFT, RIGHT] {
+            assert_eq!(this.value(key).await.as_ref() == Some(&value), committed.is_ok(), "{key} in round {id}");
+        }
+        let outcome = if committed.is_ok() { Kind::Committed } else { Kind::RolledBack };
+        assert_eq!([aborted.kind(), this.abort(id, RIGHT, start_ts).await.kind()], [outcome; 2], "round {id}");
+    }
+}
+
 #[tokio::test]
 async fn a_reused_transaction_id_is_refused() {
     let mut this = Fixture::new(&[]).await;

@@ -79,7 +79,13 @@ impl CommitAttempt<'_> {
     }
 
     pub(super) fn undo_step(&self, keys: Vec<Bytes>) -> TxnResolve {
-        TxnResolve { txn: self.txn, start_ts: self.request.start_ts, verdict: Verdict::RolledBack, keys }
+        TxnResolve {
+            txn: self.txn,
+            start_ts: self.request.start_ts,
+            verdict: Verdict::RolledBack,
+            keys,
+            primary: Some(self.primary().clone()),
+        }
     }
 }
 

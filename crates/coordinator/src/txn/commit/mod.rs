@@ -32,7 +32,7 @@ use drover_fsm::node::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::node::{Error, Mutation, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp};
+use drover_kv::node::{Error, KeyRole, Mutation, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp};
 use drover_kv::{Attempt, Idempotency, Limits, LockInfo, Reason, RollbackCause, TxnRef};
 use drover_wire::node::{CommitRequest, GroupOp};
 use futures::future::BoxFuture;
@@ -306,7 +306,7 @@ impl Coordinator {
 impl CommitAttempt<'_> {
     fn rollback(&self, primary: &Bytes) -> TxnRollback {
         let (txn, start_ts) = (self.txn, self.request.start_ts);
-        TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked }
+        TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked, role: KeyRole::Primary }
     }
 
     fn write(&self, plan: &Plan, step: TxnWrite) -> GroupOp {

@@ -14,6 +14,7 @@ mod history;
 mod init;
 mod internal;
 mod jobs;
+mod key_roles;
 mod keyspace_service;
 mod kv;
 mod merge;
@@ -59,6 +60,7 @@ pub fn all() -> Vec<Case> {
         diagnostics::cases(),
         distribution::cases(),
         jobs::cases(),
+        key_roles::cases(),
         merge::cases(),
         topology::cases(),
         cluster::cases(),

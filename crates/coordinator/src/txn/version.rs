@@ -1,0 +1,55 @@
+//! Holds back key roles, and the primaries of markers, until every replica understands them.
+
+use std::time::Instant;
+
+use drover_catalog::{CatalogRow, Version};
+use drover_guards::{self as guards, Guard};
+use drover_keys::GroupId;
+use drover_kv::node::{Error, KeyRole, TxnWrite};
+use drover_wire::CatalogPart;
+
+use crate::coordinator::Coordinator;
+
+const KEY_ROLES_SINCE: Version = Version::new(0, 6);
+
+impl Coordinator {
+    /// Reports the cluster version. The node polls it, so that transactions need not read the catalog.
+    #[doc(hidden)]
+    pub fn note_cluster_version(&self, version: Version) {
+        let mut known = self.cluster_version.lock();
+        *known = Some(version).max(*known);
+    }
+
+    /// Removes from `step` what an older replica would ignore.
+    pub(super) async fn fit_to_cluster(&self, step: &mut TxnWrite, deadline: Instant) -> Result<(), Error> {
+        match step {
+            TxnWrite::Rollback(rollback) if !self.has_key_roles(deadline).await? => rollback.role = KeyRole::Unchecked,
+            TxnWrite::Resolve(resolve) if !self.has_key_roles(deadline).await? => resolve.primary = None,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the cluster version allows key roles. Only a node that has just started, and has no replica of the
+    /// catalog, must read it.
+    pub(super) async fn has_key_roles(&self, deadline: Instant) -> Result<bool, Error> {
+        let polled = *self.cluster_version.lock();
+        if polled >= Some(KEY_ROLES_SINCE) || !guards::on(Guard::TxnRolesWaitForVersion) {
+            return Ok(true);
+        }
+        let directory = self.dispatcher().directory();
+        let replica = directory.running(GroupId::DEFAULT);
+        let local = replica.and_then(|group| group.fsm().catalog().borrow().meta()?.cluster_version);
+        let version = match polled.max(local) {
+            Some(version) => version,
+            // A coordinator over fixed routes has no catalog, and so no cluster version.
+            None if directory.members(GroupId::DEFAULT).is_empty() => return Ok(false),
+            None => match Box::pin(self.catalog_rows(CatalogPart::Meta, 1, deadline)).await?.first() {
+                Some(CatalogRow::Meta(meta)) => meta.cluster_version.unwrap_or_default(),
+                _ => Version::default(),
+            },
+        };
+        self.note_cluster_version(version);
+        Ok(version >= KEY_ROLES_SINCE)
+    }
+}
