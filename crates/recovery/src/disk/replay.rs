@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
-use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, TABLES, apply_batch};
+use drover_fsm::node::{DecodedEntry, apply_batch};
+use drover_fsm::{Applied, ApplyError, FsmStateMachine, GroupState, TABLES};
 use drover_keys::{GroupId, ReplicaId};
 use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError, TableDir};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use drover_fsm::codec::catalog::node::{encode_key, encode_row};
 use drover_fsm::moving::Moves;
-use drover_fsm::{Body, Command, DecodedEntry, GroupState, OracleCeiling, OwnedInterval, TimedWrite, codec};
+use drover_fsm::node::{Body, Command, DecodedEntry, TimedWrite};
+use drover_fsm::{GroupState, OracleCeiling, OwnedInterval, codec};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, LogicalKey, ShardId};
-use drover_kv::{TxnResolve, TxnWrite, Verdict, WriteKind, WriteOp};
+use drover_kv::Verdict;
+use drover_kv::node::{TxnResolve, TxnWrite, WriteKind, WriteOp};
 use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError};
 use drover_raftlog::GroupLog;
 use drover_rafttypes::{LogId, Membership, Node, decode_log_id, decode_vote};
@@ -164,7 +166,9 @@ fn resolve(replica: &mut Replayed, locks: LockTable, plan: &Plan, log_id: LogId)
         let Some((first, keys)) = locks.get(&decided.txn) else { continue };
         let verdict = decided.commit_ts.map_or(Verdict::RolledBack, |commit_ts| Verdict::Committed { commit_ts });
         for keys in keys.chunks(LOCKS_PER_BATCH) {
-            let step = TxnResolve { txn: first.txn, start_ts: first.start_ts, verdict, keys: keys.to_vec() };
+            // The marker omits the primary, because the cluster version may be below 0.6.
+            let step =
+                TxnResolve { txn: first.txn, start_ts: first.start_ts, verdict, keys: keys.to_vec(), primary: None };
             let kind = WriteKind::Txn(TxnWrite::Resolve(step).into());
             let op = WriteOp { kind, observed_version: Some(plan.catalog_version), idempotency: None };
             let command = Command::Write(vec![TimedWrite { op, commit_ts: plan.ceiling }]);

@@ -14,7 +14,8 @@ use drover_coordinator::cursor::Cursor;
 use drover_dynamotypes::fuzzing as dynamodb;
 use drover_fsm::codec::record::OutcomeRecord;
 use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord};
-use drover_fsm::{Applied, Command, codec};
+use drover_fsm::node::Command;
+use drover_fsm::{Applied, codec};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
     ClusterId, DataKey, End, GroupId, Interval, KeyFamily, LogicalKey, NodeId, ShardId, StoreId, memcomparable,
