@@ -4,12 +4,17 @@ use bytes::Bytes;
 use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, ShardId};
+use drover_kv::node::atomic::{AtomicOp, Change, Replace, Rule};
+use drover_kv::node::{
+    Error, KeyRole, Mutation, Outcome, ReadOp, ReadReply, ScanRequest, TxnCommit, TxnPrepare, TxnResolve, TxnRollback,
+    TxnUpdate, TxnWrite, WriteKind, WriteOp,
+};
 use drover_kv::*;
 use proptest::option;
 use proptest::prelude::*;
 
 use crate::node::{GroupCall, GroupOp, GroupReply};
-use crate::{CatalogPart, DryRunCatalog, DryRunReply, GroupDigest, OwnershipFacts, RangeFacts};
+use crate::{CatalogPart, GroupDigest, OwnershipFacts, RangeFacts};
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     any::<Vec<u8>>().prop_map(Bytes::from)
@@ -40,13 +45,15 @@ pub fn interval() -> impl Strategy<Value = Interval> {
 pub fn error() -> impl Strategy<Value = Error> {
     let reason = prop::sample::select(Reason::ALL);
     (reason, ".{0,200}", any::<bool>(), option::of(0u64..1 << 50), option::of(any::<u64>())).prop_map(
-        |(reason, message, definite, retry_after_ms, leader)| Error {
-            reason,
-            message,
-            certainty: if definite { Certainty::Definite } else { Certainty::Unknown },
-            retry_after_ms,
-            leader_hint: leader.map(NodeId),
-            lock: None,
+        |(reason, message, definite, retry_after_ms, leader)| {
+            Error::from(drover_kv::Error {
+                reason,
+                message,
+                certainty: if definite { Certainty::Definite } else { Certainty::Unknown },
+                retry_after_ms,
+                leader_hint: leader.map(NodeId),
+                lock: None,
+            })
         },
     )
 }
@@ -67,8 +74,37 @@ fn update() -> impl Strategy<Value = Update> {
     ]
 }
 
+fn atomic() -> impl Strategy<Value = Box<AtomicOp>> {
+    let rule = prop_oneof![
+        any::<u64>().prop_map(Rule::Constant),
+        Just(Rule::Counter),
+        any::<[u64; 3]>().prop_map(|[base, origin, step]| Rule::Created { base, origin, step }),
+    ];
+    let replace = (prop::collection::vec(rule, 0..4), option::of(any_ts()), any::<[bool; 2]>()).prop_map(
+        |(header, version, [returns_previous, requires_absence])| {
+            Change::Replace(Replace { header, version, returns_previous, requires_absence })
+        },
+    );
+    let change = prop_oneof![any::<i64>().prop_map(Change::Increment), Just(Change::Append), replace];
+    (change, bytes(), option::of(1..=u64::MAX), any::<(u64, u32)>())
+        .prop_map(|(change, value, ttl_ms, (max_value_bytes, reserved_bytes))| {
+            Box::new(AtomicOp { change, value, ttl_ms, max_value_bytes, reserved_bytes })
+        })
+        .boxed()
+}
+
+fn role() -> impl Strategy<Value = KeyRole> {
+    prop::sample::select(vec![KeyRole::Unchecked, KeyRole::Primary, KeyRole::Claimed])
+}
+
 fn mutations() -> impl Strategy<Value = Vec<Mutation>> {
-    prop::collection::vec((bytes(), update()).prop_map(|(key, update)| Mutation { key, update }), 1..4)
+    let until = |(value, raw)| TxnUpdate::PutUntil { value, expire_at: Timestamp::from_raw(raw) };
+    let update = prop_oneof![
+        update().prop_map(TxnUpdate::from),
+        (bytes(), TxnUpdate::EXPIRIES).prop_map(until),
+        atomic().prop_map(TxnUpdate::Atomic)
+    ];
+    prop::collection::vec((bytes(), update).prop_map(|(key, update)| Mutation { key, update }), 1..4)
 }
 
 fn reads() -> impl Strategy<Value = ReadSet> {
@@ -110,11 +146,18 @@ fn txn_write() -> impl Strategy<Value = TxnWrite> {
                 remote
             })
         ),
-        (txn_ref(), any_ts(), verdict, keys())
-            .prop_map(|(txn, start_ts, verdict, keys)| TxnWrite::Resolve(TxnResolve { txn, start_ts, verdict, keys })),
-        (txn_ref(), any_ts(), bytes(), cause).prop_map(|(txn, start_ts, primary, cause)| TxnWrite::Rollback(
-            TxnRollback { txn, start_ts, primary, cause }
-        )),
+        (txn_ref(), any_ts(), verdict, keys(), option::of(nonempty())).prop_map(
+            |(txn, start_ts, verdict, keys, primary)| TxnWrite::Resolve(TxnResolve {
+                txn,
+                start_ts,
+                verdict,
+                keys,
+                primary
+            })
+        ),
+        (txn_ref(), any_ts(), bytes(), cause, role()).prop_map(|(txn, start_ts, primary, cause, role)| {
+            TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, cause, role })
+        }),
         (txn_ref(), bytes(), any::<u64>()).prop_map(|(txn, primary, ttl_ms)| TxnWrite::Heartbeat(TxnHeartbeat {
             txn,
             primary,
@@ -161,6 +204,7 @@ fn write_kind() -> impl Strategy<Value = WriteKind> {
         bytes().prop_map(|key| WriteKind::Delete { key }),
         (bytes(), expect, update()).prop_map(|(key, expect, update)| WriteKind::CompareAndSet { key, expect, update }),
         (interval(), option::of(bytes())).prop_map(|(interval, resume)| WriteKind::DeleteRange { interval, resume }),
+        (bytes(), atomic()).prop_map(|(key, op)| WriteKind::Atomic { key, op }),
         bytes().prop_map(|key| WriteKind::Settle { key }),
     ]
 }
@@ -176,20 +220,24 @@ pub fn write_op() -> impl Strategy<Value = WriteOp> {
 }
 
 fn read_op() -> impl Strategy<Value = ReadOp> {
-    let scan = (interval(), timestamp(), any::<[bool; 3]>(), any::<[u64; 2]>());
+    let scan = (interval(), timestamp(), any::<[bool; 4]>(), any::<[u64; 2]>());
     prop_oneof![
         (bytes(), option::of(timestamp())).prop_map(|(key, read_ts)| ReadOp::Get { key, read_ts }),
         (prop::collection::vec(bytes(), 0..4), timestamp())
             .prop_map(|(keys, read_ts)| ReadOp::BatchGet { keys, read_ts }),
-        scan.prop_map(|(interval, read_ts, [reverse, keys_only, count_only], [rows, bytes])| {
+        scan.prop_map(|(interval, read_ts, [reverse, keys_only, prefixes_only, count_only], [rows, bytes])| {
             let limits = ScanLimits { rows, bytes };
-            ReadOp::Scan(ScanRequest { interval, read_ts, reverse, keys_only, count_only, limits })
+            ReadOp::Scan(ScanRequest { interval, read_ts, reverse, keys_only, prefixes_only, count_only, limits })
         }),
         bytes().prop_map(|key| ReadOp::LatestCommitTs { key }),
         (any::<[u8; 16]>(), any_ts(), any_ts(), reads()).prop_map(|(id, start_ts, commit_ts, reads)| {
             ReadOp::Refresh(RefreshRequest { id: TxnId(id), start_ts, commit_ts, reads })
         }),
-        (any::<[u8; 16]>(), bytes()).prop_map(|(id, primary)| ReadOp::TxnStatus { id: TxnId(id), primary }),
+        (any::<[u8; 16]>(), bytes(), role()).prop_map(|(id, primary, role)| ReadOp::TxnStatus {
+            id: TxnId(id),
+            primary,
+            role
+        }),
         (interval(), any::<u32>()).prop_map(|(interval, limit)| ReadOp::Locks { interval, limit }),
     ]
 }
@@ -233,7 +281,7 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
             GroupOp::SlowWriters { job: JobId(job), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
         }),
         (catalog_part(), any::<u32>()).prop_map(|(part, limit)| GroupOp::ReadCatalog { part, limit }),
-        bytes().prop_map(|command| DryRunCatalog { command }),
+        bytes().prop_map(|command| GroupOp::DryRunCatalog { command }),
         proptest::collection::vec(any::<u64>().prop_map(JobId), 0..3).prop_map(|jobs| GroupOp::JobProgress { jobs }),
     ];
     (any::<u64>(), any::<u32>(), any::<bool>(), op).prop_map(|(group, timeout_ms, pass_on, op)| GroupCall {
@@ -317,8 +365,8 @@ pub fn group_reply() -> impl Strategy<Value = Result<GroupReply, Error>> {
             hash,
             rows
         }))),
-        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(DryRunReply { reply, changes })),
+        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(GroupReply::DryRun { reply, changes })),
         proptest::collection::vec(job_progress(), 0..3).prop_map(|jobs| Ok(GroupReply::JobProgress(jobs))),
-        (error(), option::of(lock())).prop_map(|(error, lock)| Err(Error { lock: lock.map(Box::new), ..error })),
+        (error(), option::of(lock())).prop_map(|(error, lock)| Err(error.with_lock(lock.map(Box::new)))),
     ]
 }

@@ -10,8 +10,9 @@ use drover_kv::Reason;
 use drover_socket::grpc::protocol_refusal;
 use drover_socket::{AnyAuthority, accept};
 use drover_tls::Protocol;
+use drover_wire::CLUSTER_HEADER;
+use drover_wire::node::error_to_status;
 use drover_wire::proto::v1::init_server::InitServer;
-use drover_wire::{CLUSTER_HEADER, error_to_status};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -94,7 +95,7 @@ async fn call(
     waiting: Arc<Waiting>,
 ) -> Result<Response<Body>, Infallible> {
     if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
-        return Ok(drover_wire::node::error_to_status(&error).into_http());
+        return Ok(error_to_status(&error).into_http());
     }
     if let Some(refusal) = protocol_refusal(&request, malformed) {
         return Ok(refusal);
@@ -118,5 +119,5 @@ async fn call(
     if request.headers().contains_key(CLUSTER_HEADER) {
         error.reason = Reason::WrongCluster;
     }
-    Ok(drover_wire::node::error_to_status(&error).into_http())
+    Ok(error_to_status(&error.into()).into_http())
 }

@@ -4,10 +4,11 @@ use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces, Revisions, Se
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 use drover_kv::{
-    Change, ChangesCursor, ChangesQuery, Idempotency, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanRequest, Summary,
+    Change, ChangesCursor, ChangesQuery, Idempotency, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanRequest,
+    Summary, node,
 };
 use drover_wire::proto::v1::RouteSnapshotPart;
-use drover_wire::{CatalogPart, GroupOp, GroupReply, decode_keyspaces, encode_keyspaces};
+use drover_wire::{CatalogPart, GroupOp, GroupReply, Released, decode_keyspaces, encode_keyspaces};
 
 use super::group::{answer, call};
 use super::{Case, case};
@@ -28,7 +29,11 @@ pub fn cases() -> Vec<Case> {
         count_only: false,
         limits: ScanLimits::default(),
     };
-    let heads = ScanRequest { keys_only: false, limits: drover_kv::heads::mark(scan.limits, true), ..scan.clone() };
+    let prefixes = node::ScanRequest { keys_only: false, prefixes_only: true, ..scan.clone().into_node() };
+    let mut scan_prefixes = read(ReadOp::Scan(scan.clone())).into_node();
+    if let drover_wire::node::GroupOp::Read { op, .. } = &mut scan_prefixes {
+        *op = node::ReadOp::Scan(prefixes);
+    }
     let idempotency = Idempotency { key: "i".into(), not_after: ts(9) };
     let summary = ReadReply::Summary { value: 3, cursor: Some(ChangesCursor::new("k", ts(4))) };
 
@@ -48,7 +53,7 @@ pub fn cases() -> Vec<Case> {
         call("GroupRequest/purge", step(KeyspaceStep::Purge(range()))),
         call("GroupRequest/primary_get", read(ReadOp::PrimaryGet { keys: vec!["k".into()], read_ts: ts(5) })),
         call("GroupRequest/primary_scan", read(ReadOp::PrimaryScan(scan))),
-        call("GroupRequest/scan_heads", read(ReadOp::Scan(heads))),
+        super::key_roles::call("GroupRequest/scan_heads", scan_prefixes),
         call("GroupRequest/has_outcome", read(ReadOp::HasOutcome { key: "k".into(), idempotency })),
         call("GroupRequest/export", read(ReadOp::Export(query()))),
         call("GroupRequest/checksum", summarize(Summary::Checksum { prefix_bytes: 0 })),

@@ -11,7 +11,7 @@ use drover_wire::node::{
 
 use super::{Case, case};
 
-fn call(name: &'static str, op: GroupOp) -> Case {
+pub fn call(name: &'static str, op: GroupOp) -> Case {
     let call = GroupCall { group: GroupId(2), timeout_ms: 8, pass_on: false, op };
     let message = encode_group_request(&call);
     assert_eq!(decode_group_request(message.clone()), Ok(call), "{name}");
