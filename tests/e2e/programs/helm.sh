@@ -161,6 +161,8 @@ upgrade_from_the_released_manifest() {
     before="$("${list[@]}")"
     # As its TTL does.
     kubectl delete job drover-init
+    kubectl apply -f "$(dirname "$0")/../release-0.5/kubernetes.yaml"
+    kubectl delete job drover-init
     eval "$(block $PAGE '## Without Helm' sh)"
     diff <("${list[@]}") - <<<"$before"
 

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 /// Configures a cluster that retains almost no log.
-fn with_short_log() -> ClusterBuilder {
+pub fn with_short_log() -> ClusterBuilder {
     let builder = Cluster::builder().data_groups(1).set("raft.log_retention_entries", 10);
     builder.set("raft.snapshot_entries", 100).set("raft.purge_batch_entries", 1).set("storage.flush_interval_ms", 200)
 }
@@ -21,7 +21,7 @@ async fn write(client: &Client, round: u64, count: u64) {
 }
 
 /// Writes until the leader of the data group has purged its log past `index`.
-async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
+pub async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
     let group = cluster.data_groups()[0];
     let mut round = 0;
     let what = format!("the log to be purged past {index}");

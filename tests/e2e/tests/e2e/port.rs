@@ -78,12 +78,12 @@ async fn wait_serving<P: Protocol>(cluster: &Cluster) {
 }
 
 /// Gives the nodes every port that release 0.4 has.
-pub fn with_released_ports(builder: ClusterBuilder) -> ClusterBuilder {
+pub fn with_ports_of_0_4(builder: ClusterBuilder) -> ClusterBuilder {
     builder.etcd().redis().aws().set_default("limits.default_deadline_ms", 30_000)
 }
 
 pub fn with_all_ports(builder: ClusterBuilder) -> ClusterBuilder {
-    with_released_ports(builder).s3()
+    with_ports_of_0_4(builder).s3()
 }
 
 /// Waits until the ports of every running node serve.

@@ -14,11 +14,12 @@ mod stored_data;
 
 use std::path::PathBuf;
 
-use drover_testkit::cluster::Node;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
-pub const LAST_RELEASE: &str = "0.4";
-const RELEASES: [&str; 3] = ["0.2", "0.3", LAST_RELEASE];
+pub const LAST_RELEASE: &str = "0.5";
+const RELEASES: [&str; 4] = ["0.2", "0.3", "0.4", LAST_RELEASE];
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -38,10 +39,20 @@ pub fn released_binary() -> PathBuf {
     std::env::var_os("RELEASED_DROVER").expect("RELEASED_DROVER is set; run scripts/test --deep").into()
 }
 
-/// The variables of `release-0.4/clients.sh`, and its path.
-fn port_variables(node: &Node) -> [(&'static str, String); 4] {
-    let clients = recorded("0.4", "clients.sh").canonicalize().unwrap().display().to_string();
-    [("CLIENTS", clients), ("ETCD", node.etcd_address()), ("REDIS", node.redis_address()), ("AWS", node.aws_address())]
+/// The path of a release's `clients.sh`, and the variables that point it at the cluster's first node.
+fn port_variables(release: &str, cluster: &Cluster) -> Vec<(&'static str, String)> {
+    let (node, absolute) = (&cluster.nodes()[0], |path: PathBuf| path.canonicalize().unwrap().display().to_string());
+    let mut variables = vec![
+        ("CLIENTS", absolute(recorded(release, "clients.sh"))),
+        ("DROVER", absolute(drover_binary().unwrap())),
+        ("DROVER_ENDPOINTS", node.grpc_address()),
+        ("ETCD", node.etcd_address()),
+        ("REDIS", node.redis_address()),
+        ("AWS", node.aws_address()),
+    ];
+    variables.extend(node.serves_s3().then(|| ("S3", node.s3_address())));
+    variables.extend(cluster.certs_dir().map(|dir| ("DROVER_CERTS_DIR", absolute(dir.into()))));
+    variables
 }
 
 /// Checks that every released fact still holds. Additions are allowed.

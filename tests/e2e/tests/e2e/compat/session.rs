@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use super::{LAST_RELEASE, assert_kept, check_kept, port_variables, recorded_lines, recorded_text, released_binary};
-use crate::port::{wait_all_serving, with_released_ports};
+use crate::port::{wait_all_serving, with_all_ports};
 use crate::registered::all_can_move;
 
 /// Lists the path of each value, with and without its type.
@@ -111,24 +111,28 @@ async fn assert_session_is_kept(binary: &Path) {
 }
 
 async fn assert_session_with_ports_is_kept(binary: &Path) {
-    let cluster = start(with_released_ports(Cluster::builder().nodes(1).data_groups(1)), binary).await;
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("slow.threshold_ms", 1);
+    let cluster = start(with_all_ports(builder), binary).await;
     let (etcd, redis) = tokio::try_join!(ReferenceEtcd::start(&[]), ReferenceValkey::start(&[])).unwrap();
     wait_all_serving(&cluster).await;
     let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];
-    variables.extend(port_variables(&cluster.nodes()[0]));
+    // The clients of later releases need TLS.
+    variables.extend(port_variables("0.4", &cluster));
     run_all(&cluster, binary, &variables, &recorded_text(LAST_RELEASE, "ports-session.txt")).await;
     assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
 }
 
 #[test]
-fn the_last_session_includes_that_of_release_0_3() {
-    let facts = |release| {
-        let session = recorded_text(release, "session.txt");
+fn the_last_sessions_include_those_of_earlier_releases() {
+    let facts = |release, prefix| {
+        let session = recorded_text(release, &format!("{prefix}session.txt"));
         let steps = session.split("\n\n").filter_map(|step| step.split_once('\n'));
         let facts = steps.flat_map(|(line, facts)| facts.split_whitespace().map(move |fact| format!("{line}: {fact}")));
-        Vec::from_iter(facts.chain(recorded_lines(release, "metrics.txt")))
+        Vec::from_iter(facts.chain(recorded_lines(release, &format!("{prefix}metrics.txt"))))
     };
-    assert_kept("0.3", &facts("0.3"), &facts(LAST_RELEASE));
+    for (release, prefix) in [("0.3", ""), ("0.4", ""), ("0.4", "ports-")] {
+        assert_kept(release, &facts(release, prefix), &facts(LAST_RELEASE, prefix));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,6 +34,19 @@ fn the_manifest_is_up_to_date() {
 }
 
 #[test]
+fn the_values_of_release_0_5_still_give_its_objects() {
+    let values = ["values.yaml", "helm-values.yaml"].map(|name| format!("--values=release-0.5/{name}"));
+    let objects = documents(&run(template().args(values)));
+    for released in read("release-0.5/helm-objects.txt").lines() {
+        let (kind, name) = released.split_once(' ').unwrap();
+        assert!(
+            objects.iter().any(|object| object["kind"] == kind && object["metadata"]["name"] == name),
+            "{released}"
+        );
+    }
+}
+
+#[test]
 fn every_way_to_deploy_offers_every_port() {
     for port in PORTS {
         let (name, number, variable) = (port.name, port.usual_port, port.name.to_uppercase());

@@ -1,6 +1,7 @@
 //! A new version is rolled out, rolled back and rolled out again, under traffic.
 
 mod late_node;
+mod mixed;
 mod ports;
 
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::Cli;
 use crate::compat::{LAST_RELEASE, released_binary};
-use crate::port::with_released_ports;
+use crate::port::with_all_ports;
 
 const ACTOR: &str = "test";
 /// The version of this build.
@@ -96,7 +97,7 @@ async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
     upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
 }
 
-/// Uses what requires cluster version 0.3 or 0.4, which a frozen cluster must still offer.
+/// Uses what requires a cluster version from 0.3 to 0.5, which a frozen cluster must still offer.
 async fn use_released_features(cluster: &Cluster, name: &str) {
     for line in [
         "put NAME/count 1 --ttl 1h",
@@ -109,7 +110,8 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
         "lock NAME -- true",
         "role create NAME --keyspace NAME --read count",
         "user create NAME --role NAME",
-        "token create NAME",
+        "token create NAME --ttl never",
+        "keyspace quota NAME --bytes 1GiB",
         "hold set NAME --lease 1h",
         "balance set dead_after 17m",
     ] {
@@ -123,7 +125,7 @@ type Build = (Option<PathBuf>, &'static str);
 
 async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
     let is_deep = old_version == LAST_RELEASE;
-    let cluster = if is_deep { with_released_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
+    let cluster = if is_deep { with_all_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
@@ -134,16 +136,20 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     bank.fill(&client).await.unwrap();
     let interval = Interval::new("c", End::Key("d".into())).unwrap();
     let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };
-    // The replaced node drives a move of one account and an adoption. Equal digests show that both versions apply
-    // them alike.
+    // The replaced node leads two groups, and drives a move of one account and an adoption. Equal digests show that both
+    // versions apply them alike.
     let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
         replace(&cluster, node, binary).await;
         if node == NodeId(1) {
-            cluster.lead(GroupId::DEFAULT, node, TIMEOUT).await.unwrap();
+            for group in [GroupId::DEFAULT, GroupId(2)] {
+                cluster.lead(group, node, TIMEOUT).await.unwrap();
+            }
             let job = shuttle.begin(Pace::RELAXED).await.unwrap();
             assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
             use_released_features(&cluster, &format!("app{job}")).await;
-            assert!(!is_deep || !ports::change_set(cluster.node(node)).await, "a frozen cluster took a long member");
+            if is_deep {
+                ports::use_redis_formats(cluster.node(node), job.0).await;
+            }
             cluster.assert_replicas_equal().await.unwrap();
         }
     };
@@ -171,8 +177,6 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         }
         versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
         assert_version(old_version).await;
-        let refusal = client.create_access_key("app", None).await.unwrap_err();
-        assert!(!is_deep || refusal.message.contains("0.5"), "{refusal}");
 
         // Roll back completely before unfreezing, so that the cluster version cannot rise.
         for id in cluster.node_ids() {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::port::wait_all_serving;
-use crate::{aws, etcd, redis};
+use crate::{aws, etcd, redis, s3};
 
 const QUEUE: &str = "http://localhost/123456789012/numbers";
 
@@ -17,28 +17,34 @@ fn aws_client(node: &Node) -> aws::Client {
     aws::Client::new(Default::default(), &node.aws_address())
 }
 
+fn s3_client(node: &Node) -> s3::Client {
+    s3::Client::new(Default::default(), &node.s3_address())
+}
+
 pub async fn prepare(cluster: &Cluster) {
     wait_all_serving(cluster).await;
+    s3_client(&cluster.nodes()[0]).put("/numbers", "").await;
     let client = aws_client(&cluster.nodes()[0]);
     aws::create_table(&client, aws::table("numbers", &[("n", "S")])).await;
     aws::sqs(&client, "CreateQueue", json!({"QueueName": "numbers", "Attributes": {"VisibilityTimeout": "3600"}}))
         .await;
 }
 
-/// Does what would give a Redis head a new format, and returns whether a long member was accepted.
-pub async fn change_set(node: &Node) -> bool {
+/// Extends a set of long members, a large bitmap and a consumer group, which the other release wrote in the previous `round`.
+pub async fn use_redis_formats(node: &Node, round: u64) {
     let client = &mut redis::dial(&Default::default(), &node.redis_address()).await;
-    let [kept, long] = [3_000, 5_000].map(|bytes| "m".repeat(bytes));
-    let replies = redis::pipeline(client, &format!("SADD set {kept} short; SREM set short; SCARD set")).await;
-    assert!(replies.ends_with("; 1; 1"), "{replies}");
-    // Release 0.4 refuses SETBIT, but must read what the new release wrote.
-    let replies = redis::pipeline(client, "SETRANGE bits 9000 a; SETBIT bits 40001 1; GETRANGE bits 9000 -1").await;
-    assert!(replies.ends_with("; a"), "{replies}");
-    redis::text(client, &format!("SADD long {long}")).await == "1"
+    if round == 1 {
+        assert_eq!(redis::text(client, "XGROUP CREATE events g 0 MKSTREAM").await, "OK");
+    }
+    let commands = format!("SADD set {round:05000}; SCARD set; SETBIT bits {round}00000000 1; BITCOUNT bits");
+    assert_eq!(redis::pipeline(client, &commands).await, format!("1; {round}; 0; {round}"));
+    let commands = format!("XADD events {round} k v; XREADGROUP GROUP g c STREAMS events >; XPENDING events g");
+    let replies = redis::pipeline(client, &commands).await;
+    assert!(replies.ends_with(&format!("; [{round}, 1-0, {round}-0, [[c, {round}]]]")), "{replies}");
 }
 
-/// Returns which of the four protocols acknowledged the number.
-async fn write(node: &Node, number: &str) -> [bool; 4] {
+/// Returns which of the five protocols acknowledged the number.
+async fn write(node: &Node, number: &str) -> [bool; 5] {
     let (dialer, client) = (Default::default(), aws_client(node));
     let push = async {
         redis::try_dial(&dialer, &node.redis_address()).await.ok()?.call(["RPUSH", "numbers", number]).await.ok()
@@ -48,10 +54,28 @@ async fn write(node: &Node, number: &str) -> [bool; 4] {
         matches!(push.await, Some(drover_resp::Reply::Integer(_))),
         client.dynamodb("PutItem", json!({"TableName": "numbers", "Item": {"n": {"S": number}}})).await.is_ok(),
         client.sqs("SendMessage", json!({"QueueUrl": QUEUE, "MessageBody": number})).await.is_ok(),
+        s3_client(node)
+            .try_send("PUT", &format!("/numbers/{number}"), &[], number)
+            .await
+            .is_ok_and(|it| it.status == 200),
     ]
 }
 
-async fn read(node: &Node) -> [Vec<String>; 4] {
+async fn read_objects(client: &s3::Client) -> Vec<String> {
+    let mut numbers: Vec<String> = Vec::new();
+    loop {
+        let page = client.get(&format!("/numbers?marker={}", numbers.last().map_or("", String::as_str))).await;
+        for key in page.all("Key") {
+            assert_eq!(client.get(&format!("/numbers/{key}")).await.text(), key);
+            numbers.push(key.to_owned());
+        }
+        if page.all("IsTruncated") == ["false"] {
+            return numbers;
+        }
+    }
+}
+
+async fn read(node: &Node) -> [Vec<String>; 5] {
     let (dialer, client, text) =
         (Default::default(), aws_client(node), |value: &Value| value.as_str().unwrap().to_owned());
     let keys = etcd::dial(&dialer, &node.etcd_address()).call(etcd::range_all()).await.unwrap().kvs;
@@ -68,12 +92,13 @@ async fn read(node: &Node) -> [Vec<String>; 4] {
         list.trim_matches(['[', ']']).split(", ").map(str::to_owned).collect(),
         items.iter().map(|item| text(&item["n"]["S"])).collect(),
         bodies,
+        read_objects(&s3_client(node)).await,
     ]
 }
 
 /// Writes until `stop`, and asserts that each acknowledged write is there once.
 pub async fn run(cluster: &Cluster, stop: &CancellationToken) {
-    let mut acknowledged: [BTreeSet<String>; 4] = Default::default();
+    let mut acknowledged: [BTreeSet<String>; 5] = Default::default();
     for (number, node) in cluster.nodes().iter().cycle().enumerate().take_while(|_| !stop.is_cancelled()) {
         for (numbers, is_acknowledged) in acknowledged.iter_mut().zip(write(node, &number.to_string()).await) {
             numbers.extend(is_acknowledged.then(|| number.to_string()));

@@ -1,7 +1,7 @@
 //! The files that a release left behind when it was killed open whole, and this build finishes its work.
 //!
 //! An archive holds the files, and `expected.json` with what the release reported about them. Nodes resume at the time
-//! of the kill, so that no expiry or retention depends on today's date. In every archive, `e/` is moving to group 3.
+//! of the kill, so that no expiry or retention depends on today's date. Up to release 0.4, `e/` is moving to group 3.
 
 mod keyspaces;
 mod ports;

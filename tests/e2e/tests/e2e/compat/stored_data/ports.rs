@@ -1,55 +1,143 @@
-//! A data directory and an encrypted backup of release 0.4, with the rows of every port and a move by table files.
-//! `release-0.4/record.sh` wrote them.
+//! Data directories and encrypted backups of releases 0.4 and 0.5, with the rows of every port.
+//!
+//! Each release's `record.sh` wrote them, with the output of the functions in its `clients.sh`. The tests run those functions again.
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::ClusterBuilder;
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version};
 use tokio::process::Command;
 
 use super::{finish_move, start_at, unpack};
 use crate::cli::Cli;
 use crate::compat::{port_variables, recorded};
-use crate::port::{wait_all_serving, with_released_ports};
+use crate::port::{wait_all_serving, with_all_ports, with_ports_of_0_4};
+use crate::redis;
+use crate::upgrade::{OWN_VERSION, cluster_version, replace};
 
-async fn start(builder: ClusterBuilder, archive: &str) -> Cluster {
-    let cluster = with_released_ports(builder).nodes(1).prepare_without_ids().unwrap();
-    start_at(&cluster, unpack(&recorded("0.4", archive), &cluster)).await;
-    wait_all_serving(&cluster).await;
-    cluster
+const CLIENTS_OF_0_4: &[&str] = &["read_rows", "use_rows"];
+const CLIENTS_OF_0_5: &[&str] = &["read_rows", "read_additions", "use_rows", "use_additions", "use_credentials"];
+
+/// One node beside the files of a release's archive.
+struct Site {
+    cluster: Cluster,
+    release: &'static str,
 }
 
-async fn stdout(cluster: &Cluster, mut command: Command) -> String {
-    let output = command.current_dir(cluster.dir()).output().await.unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
+impl Site {
+    fn new(release: &'static str, builder: ClusterBuilder) -> Self {
+        Self { cluster: builder.nodes(1).prepare_without_ids().unwrap(), release }
+    }
 
-/// Asserts that native clients and those of the ports get what they got from the release.
-async fn assert_same_answers(cluster: &Cluster) {
-    let client = |function| {
-        let mut bash = Command::new("bash");
-        bash.args(["-c", &format!(r#"source "$CLIENTS"; {function}"#)]).envs(port_variables(&cluster.nodes()[0]));
-        (function, bash)
-    };
-    for (name, command) in [("native", Cli::of(cluster).command("scan")), client("read_rows"), client("use_rows")] {
-        let released = std::fs::read_to_string(cluster.dir().join(format!("{name}.txt"))).unwrap();
-        let current = stdout(cluster, command).await;
+    async fn start(&self, archive: &str) {
+        start_at(&self.cluster, unpack(&recorded(self.release, archive), &self.cluster)).await;
+        wait_all_serving(&self.cluster).await;
+    }
+
+    async fn stdout(&self, mut command: Command) -> String {
+        let output = command.current_dir(self.cluster.dir()).output().await.unwrap();
+        assert!(output.status.success(), "{command:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    async fn run(&self, line: &str) -> String {
+        self.stdout(Cli::of(&self.cluster).command(&format!("--timeout 1m {line}"))).await
+    }
+
+    async fn restore(&self, options: &str) {
+        self.run(&format!("restore backups --identity backup.key {options}")).await;
+        wait_all_serving(&self.cluster).await;
+    }
+
+    fn assert_recorded(&self, name: &str, current: &str) {
+        let released = std::fs::read_to_string(self.cluster.dir().join(format!("{name}.txt"))).unwrap();
         assert!(current == released, "{name}: {:?}", current.lines().zip(released.lines()).find(|(a, b)| a != b));
+    }
+
+    /// Asserts that a native scan, and then these functions of `clients.sh`, get what they got from the release.
+    async fn assert_same_answers(&self, functions: &[&str]) {
+        self.assert_recorded("native", &self.run("scan").await);
+        for function in functions {
+            let mut bash = Command::new("bash");
+            bash.args(["-c", &format!(r#"source "$CLIENTS"; {function}"#)]);
+            bash.envs(port_variables(self.release, &self.cluster));
+            self.assert_recorded(function, &self.stdout(bash).await);
+        }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_directory_of_release_0_4_serves_every_port_and_its_move_finishes() {
     // Only `start.toml` names the keyspace of SQS.
-    let cluster = start(Cluster::builder(), "cluster.tar.gz").await;
-    Cli::of(&cluster).text("job resume 1").await;
-    finish_move(&cluster.client().await.unwrap(), 1).await;
-    assert_same_answers(&cluster).await;
+    let site = Site::new("0.4", with_ports_of_0_4(Cluster::builder()));
+    site.start("cluster.tar.gz").await;
+    site.run("job resume 1").await;
+    finish_move(&site.cluster.client().await.unwrap(), 1).await;
+    site.assert_same_answers(CLIENTS_OF_0_4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backup_of_release_0_4_restores_every_port() {
-    let cluster = start(Cluster::builder().set("sqs.keyspace", "queues"), "backups.tar.gz").await;
-    stdout(&cluster, Cli::of(&cluster).command("--timeout 1m restore backups --identity backup.key")).await;
-    wait_all_serving(&cluster).await;
-    assert_same_answers(&cluster).await;
+    let site = Site::new("0.4", with_ports_of_0_4(Cluster::builder()).set("sqs.keyspace", "queues"));
+    site.start("backups.tar.gz").await;
+    site.restore("").await;
+    site.assert_same_answers(CLIENTS_OF_0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_data_directory_of_release_0_4_takes_no_format_of_0_5_while_frozen() {
+    let site = Site::new("0.4", with_ports_of_0_4(Cluster::builder()));
+    let (cluster, node) = (&site.cluster, &site.cluster.nodes()[0]);
+    // Otherwise the cluster version could rise before the freeze.
+    node.set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
+    site.start("cluster.tar.gz").await;
+    site.run("compat freeze").await;
+    replace(cluster, node.id(), &None).await;
+    wait_all_serving(cluster).await;
+    site.assert_same_answers(CLIENTS_OF_0_4).await;
+
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let set_quota = async || native.set_keyspace_quota("redis", Some(1 << 30), "test").await;
+    for refusal in [native.create_access_key("app", None).await.unwrap_err(), set_quota().await.unwrap_err()] {
+        assert!(refusal.message.contains("0.5"), "{refusal}");
+    }
+    let client = &mut redis::dial(&cluster.dialer(), &node.redis_address()).await;
+    let commands = format!("SADD set300 {}; SETBIT bits 100000000 1; XGROUP CREATE stream g 0", "m".repeat(5_000));
+    for command in commands.split(';') {
+        let reply = redis::text(client, command).await;
+        assert!(reply.starts_with("ERR"), "{command:.30}: {reply}");
+    }
+
+    site.run("compat unfreeze").await;
+    cluster_version(&native, OWN_VERSION).await;
+    set_quota().await.unwrap();
+    assert_eq!(redis::pipeline(client, &commands).await, "1; 0; OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_directory_of_release_0_5_opens_whole_and_its_revert_can_be_undone() {
+    let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
+    site.start("cluster.tar.gz").await;
+    site.assert_same_answers(CLIENTS_OF_0_5).await;
+    // No client has read the rows of the large transactions, so the node must find their locks by itself.
+    site.cluster.wait_unlocked(TIMEOUT).await.unwrap();
+    site.assert_same_answers(&["read_interrupted_transactions", "read_kept_history", "use_quotas", "use_revert"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_data_directory_of_release_0_5_gives_the_same_answers_at_this_cluster_version() {
+    let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
+    site.start("cluster.tar.gz").await;
+    site.assert_same_answers(&["read_interrupted_transactions"]).await;
+    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
+    site.assert_same_answers(&[CLIENTS_OF_0_5, &["read_kept_history", "use_quotas", "use_revert"]].concat()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_encrypted_backup_of_release_0_5_restores_every_port_and_the_access_keys() {
+    let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
+    site.start("backups.tar.gz").await;
+    site.restore("--with-tokens").await;
+    site.assert_same_answers(CLIENTS_OF_0_5).await;
 }
