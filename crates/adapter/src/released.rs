@@ -111,6 +111,11 @@ impl Store {
         Arc::new(Self(node::Store::new(attachment)))
     }
 
+    /// The wrapped store.
+    pub fn node(&self) -> Arc<node::Store> {
+        Arc::clone(&self.0)
+    }
+
     pub async fn run<T: Send + Sync + 'static>(
         self: &Arc<Self>,
         session: &Session,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use drover_adapter::node::Store;
+use drover_adapter::Store;
 use drover_front::{Attachment, PerAttachment, ServedKeyspace};
 use drover_metrics::{MethodMetrics, Metrics, OpenCall};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_adapter::node::Store;
+use drover_adapter::Store;
 use drover_front::Session;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
@@ -37,7 +37,7 @@ pub struct Api {
     pub dialect: Dialect,
     /// The supported operations. The port refuses all others.
     pub operations: Vec<&'static str>,
-    /// Creates the service for one attachment of its keyspace.
+    /// Creates the service for one attachment of its keyspace. This field is released, so `Store::node` unwraps its argument.
     pub open: fn(Arc<Store>) -> Arc<dyn Service>,
     /// The paths of the *bulky* members: those that may hold very many values, such as a DynamoDB item. `*` matches any
     /// name, and list indexes are omitted.

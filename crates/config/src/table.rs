@@ -277,7 +277,7 @@ group = 3
         /// the leader's lease.
         "election_max_ms" => election_max: Duration, default "600ms", range 30..=10 * MINUTE;
         /// Allowance for clock drift. The leader's lease is `election_max_ms` minus this, 500 ms by default. A
-        /// restarted node waits `election_max_ms` plus this before it votes.
+        /// restarted follower waits `election_max_ms` plus this before it votes for another leader.
         "lease_margin_ms" => lease_margin: Duration, default "100ms", range 5..=10 * MINUTE;
         /// How a leader on this node proves its leadership for reads and timestamps. `read_index` adds a round trip to a
         /// quorum but needs no clock; use it on hosts whose monotonic clock can stop, such as paused virtual machines.

@@ -369,7 +369,7 @@ mod tests {
             &self,
             _count: u32,
             _deadline: Instant,
-        ) -> futures::future::BoxFuture<'static, Result<Timestamp, Error>> {
+        ) -> futures::future::BoxFuture<'static, Result<Timestamp, drover_kv::Error>> {
             Box::pin(std::future::ready(Ok(self.0)))
         }
     }
@@ -396,6 +396,7 @@ mod tests {
     fn scan(cursor: Option<Timestamp>, read_ts: Option<Timestamp>) -> Request {
         let request = request_hash(&Interval::all(), &[false, false, false]);
         Request::Scan(ScanPageRequest {
+            prefixes_only: false,
             interval: Interval::all(),
             reverse: false,
             keys_only: false,

@@ -21,7 +21,9 @@ impl Coordinator {
         mut page: ChangesPage,
         deadline: Instant,
     ) -> Result<ChangesPage, Error> {
-        if query.with_revert_markers {
+        if query.with_revert_markers && *self.cluster_version.lock() >= Some(HIDDEN_SINCE) {
+            page.hides_revert_markers = true;
+        } else if query.with_revert_markers {
             let rows = self.catalog_rows(CatalogPart::Meta, 1, deadline).await?;
             page.hides_revert_markers =
                 matches!(rows.first(), Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(HIDDEN_SINCE));

@@ -20,7 +20,7 @@ impl Coordinator {
     /// # Errors
     /// `ROUTE_FENCED` if it must wait for a newer map. All errors are definite.
     pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), drover_kv::Error> {
-        Ok(sender.check(&self.routes().peek(), keyspace)?)
+        sender.check(&self.routes().peek(), keyspace)
     }
 
     /// Checks that the cluster version allows a command, and fills in its timestamp. A keyspace with revisions also sets

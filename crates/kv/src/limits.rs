@@ -190,6 +190,7 @@ fn too_large(reason: Reason, what: &str, size: usize, limit: usize) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use drover_kv::node::TxnUpdate;
 
     fn put(key: usize, value: usize) -> WriteKind {
         WriteKind::Put { key: vec![1; key].into(), value: vec![2; value].into(), ttl_ms: None }
@@ -229,9 +230,9 @@ mod tests {
         };
         let put = |key: &'static str, value: &'static str| Mutation {
             key: key.into(),
-            update: Update::Put { value: value.into(), ttl_ms: None },
+            update: TxnUpdate::Put { value: value.into(), ttl_ms: None },
         };
-        let delete = |key: &'static str| Mutation { key: key.into(), update: Update::Delete };
+        let delete = |key: &'static str| Mutation { key: key.into(), update: TxnUpdate::Delete };
         let reads = |keys: &[&'static str]| ReadSet {
             keys: keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect(),
             intervals: Vec::new(),

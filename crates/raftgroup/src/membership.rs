@@ -145,6 +145,15 @@ impl Group {
         if guards::on(Guard::MembersProven) {
             self.prove_leadership(leadership, deadline).await?;
         }
+        // A change that timed out may be in effect but not committed. A new leader could undo it, so do not report it.
+        let is_committed = {
+            let metrics = self.raft.server_metrics();
+            let seen = metrics.borrow_watched();
+            seen.membership_config.log_id() == seen.committed_membership_config.log_id()
+        };
+        if !is_committed {
+            return Ok(false);
+        }
         let (step, since) = self.next_step(&wanted);
         if !matches!(step, MembershipStep::None | MembershipStep::WaitForLearner { .. }) {
             tracing::info!(group = %self.id, ?step, "changing group membership");

@@ -232,8 +232,8 @@ impl Group {
 mod tests {
     use drover_hlc::Timestamp;
     use drover_keys::End;
-    use drover_kv::node::TxnPrepare;
-    use drover_kv::{Attempt, TxnHeartbeat, TxnId, TxnRef, Update};
+    use drover_kv::node::{TxnPrepare, TxnUpdate};
+    use drover_kv::{Attempt, TxnHeartbeat, TxnId, TxnRef};
 
     use super::*;
 
@@ -267,7 +267,7 @@ mod tests {
             supersedes: false,
             mutations: vec![Mutation {
                 key: key.into(),
-                update: Update::Put { value: vec![b'v'; 100 - key.len()].into(), ttl_ms: None },
+                update: TxnUpdate::Put { value: vec![b'v'; 100 - key.len()].into(), ttl_ms: None },
             }],
         })))
     }

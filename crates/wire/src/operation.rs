@@ -159,7 +159,10 @@ mod tests {
         let table = [
             (pb::Operation::default(), WireError::Missing("operation kind")),
             (
-                pb::Operation { kind: Some(pb::operation::Kind::Atomic(AtomicOp::default())), ..Default::default() },
+                pb::Operation {
+                    kind: Some(pb::operation::Kind::Atomic(pb::AtomicOp::default())),
+                    ..Default::default()
+                },
                 WireError::Missing("change"),
             ),
             (cas(None, None, None), WireError::Missing("expect")),

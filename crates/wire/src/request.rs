@@ -449,7 +449,7 @@ mod tests {
             id: TxnId([7; 16]),
             number: 2,
             start_ts: Timestamp::from_raw(5),
-            mutations: vec![Mutation { key: "k".into(), update: Update::Put { value: "v".into(), ttl_ms: None } }],
+            mutations: vec![Mutation { key: "k".into(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: None } }],
             reads: ReadSet {
                 keys: vec!["r".into()],
                 intervals: vec![Interval::new("a", drover_keys::End::Unbounded).unwrap()],

@@ -5,7 +5,8 @@ use drover_client::Reason;
 /// The columns of the table rows whose first column is a reason.
 fn rows() -> Vec<(String, Vec<String>)> {
     let page = include_str!("../../../../docs/reference/errors.md");
-    let rows = page.lines().filter_map(|line| {
+    let sections = page.split("\n## ").filter(|section| !section.starts_with("Details\n"));
+    let rows = sections.flat_map(str::lines).filter_map(|line| {
         let columns: Vec<&str> = line.strip_prefix('|')?.strip_suffix('|')?.split('|').map(str::trim).collect();
         let name = columns.first()?.strip_prefix('`')?.strip_suffix('`')?;
         Some((name.to_owned(), columns[1..].iter().map(|column| (*column).to_owned()).collect()))

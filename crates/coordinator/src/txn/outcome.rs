@@ -39,6 +39,14 @@ impl Coordinator {
         primary: &Bytes,
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
+        // Only a lock depends on the key's role. A decided transaction can thus be resolved without the default group.
+        if self.known_key_roles().is_none() {
+            let (status, _) =
+                Box::pin(self.find_txn_as(Scope::RouteKeys, id, primary, KeyRole::Unchecked, deadline)).await?;
+            if !matches!(status, TxnStatus::Prepared { .. }) {
+                return Ok(status);
+            }
+        }
         Ok(self.find_txn(Scope::RouteKeys, id, primary, deadline).await?.0)
     }
 
@@ -135,6 +143,17 @@ impl Coordinator {
             Scope::Keyspace(_) => KeyRole::Claimed,
             Scope::RouteKeys => KeyRole::Primary,
         };
+        self.find_txn_as(scope, id, primary, role, deadline).await
+    }
+
+    async fn find_txn_as(
+        &self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        role: KeyRole,
+        deadline: Instant,
+    ) -> Result<(TxnStatus, Bytes), Error> {
         let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
             let routes = self.routes().current();

@@ -110,7 +110,7 @@ pub fn partition_keys_by_route(routes: &RouteMap, keys: &[Bytes]) -> Vec<Vec<Byt
 mod tests {
     use drover_catalog::{Route, RouteState};
     use drover_keys::{End, Interval, ShardId};
-    use drover_kv::Update;
+    use drover_kv::node::TxnUpdate;
 
     use super::*;
 
@@ -136,7 +136,7 @@ mod tests {
     }
 
     fn deletes(keys: &[&'static str]) -> Vec<Mutation> {
-        keys.iter().map(|key| Mutation { key: Bytes::from_static(key.as_bytes()), update: Update::Delete }).collect()
+        keys.iter().map(|key| Mutation { key: Bytes::from_static(key.as_bytes()), update: TxnUpdate::Delete }).collect()
     }
 
     fn reads(keys: &[&'static str], intervals: &[Interval]) -> ReadSet {

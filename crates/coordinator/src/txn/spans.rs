@@ -59,14 +59,14 @@ impl Coordinator {
 #[cfg(test)]
 mod tests {
     use drover_keys::End;
-    use drover_kv::Update;
+    use drover_kv::node::TxnUpdate;
 
     use super::*;
     use crate::RouteCache;
 
     #[test]
     fn only_a_list_that_starts_with_the_primary_has_spans() {
-        let mutations = ["k", "z", "a"].map(|key| Mutation { key: key.into(), update: Update::Delete });
+        let mutations = ["k", "z", "a"].map(|key| Mutation { key: key.into(), update: TxnUpdate::Delete });
         let listed = list(&RouteCache::unknown().current(), &mutations);
         assert_eq!(listed, ["k", "a", "z"]);
         assert_eq!(

@@ -24,7 +24,8 @@ impl Coordinator {
     pub(super) async fn fit_to_cluster(&self, step: &mut TxnWrite, deadline: Instant) -> Result<(), Error> {
         match step {
             TxnWrite::Rollback(rollback) if !self.has_key_roles(deadline).await? => rollback.role = KeyRole::Unchecked,
-            TxnWrite::Resolve(resolve) if !self.has_key_roles(deadline).await? => resolve.primary = None,
+            // A resolution must not depend on the default group, and is safe without its primary.
+            TxnWrite::Resolve(resolve) if self.known_key_roles() != Some(true) => resolve.primary = None,
             _ => {}
         }
         Ok(())
@@ -33,23 +34,31 @@ impl Coordinator {
     /// Whether the cluster version allows key roles. Only a node that has just started, and has no replica of the
     /// catalog, must read it.
     pub(super) async fn has_key_roles(&self, deadline: Instant) -> Result<bool, Error> {
+        if let Some(known) = self.known_key_roles() {
+            return Ok(known);
+        }
+        let version = match Box::pin(self.catalog_rows(CatalogPart::Meta, 1, deadline)).await?.first() {
+            Some(CatalogRow::Meta(meta)) => meta.cluster_version.unwrap_or_default(),
+            _ => Version::default(),
+        };
+        self.note_cluster_version(version);
+        Ok(version >= KEY_ROLES_SINCE)
+    }
+
+    /// Like [`Coordinator::has_key_roles`], but returns `None` instead of reading the catalog.
+    pub(super) fn known_key_roles(&self) -> Option<bool> {
         let polled = *self.cluster_version.lock();
         if polled >= Some(KEY_ROLES_SINCE) || !guards::on(Guard::TxnRolesWaitForVersion) {
-            return Ok(true);
+            return Some(true);
         }
         let directory = self.dispatcher().directory();
         let replica = directory.running(GroupId::DEFAULT);
         let local = replica.and_then(|group| group.fsm().catalog().borrow().meta()?.cluster_version);
-        let version = match polled.max(local) {
-            Some(version) => version,
+        let Some(version) = polled.max(local) else {
             // A coordinator over fixed routes has no catalog, and so no cluster version.
-            None if directory.members(GroupId::DEFAULT).is_empty() => return Ok(false),
-            None => match Box::pin(self.catalog_rows(CatalogPart::Meta, 1, deadline)).await?.first() {
-                Some(CatalogRow::Meta(meta)) => meta.cluster_version.unwrap_or_default(),
-                _ => Version::default(),
-            },
+            return directory.members(GroupId::DEFAULT).is_empty().then_some(false);
         };
         self.note_cluster_version(version);
-        Ok(version >= KEY_ROLES_SINCE)
+        Some(version >= KEY_ROLES_SINCE)
     }
 }

@@ -87,7 +87,7 @@ impl Node {
     async fn caller(&self, enforces: bool, subject: Option<Subject>, token: Option<&str>) -> Result<Caller, Error> {
         let (credentials, open) = (Credentials::tls(None, subject.as_ref()), Authority::new(false));
         let authority = if enforces { &self.authority } else { &open };
-        authority.authenticate(token.map_or(credentials, |token| credentials.with_token(token.as_bytes()))).await
+        authority.identify(token.map_or(credentials, |token| credentials.with_token(token.as_bytes()))).await
     }
 
     async fn user(&self, name: &str) -> Result<Caller, Error> {
@@ -180,9 +180,9 @@ async fn a_new_token_or_role_works_at_once_although_an_older_poll_is_in_flight()
     assert!(futures::poll!(&mut first_use).is_pending());
     drop(delayed);
     let ada = first_use.await.unwrap();
-    assert_eq!(outcome(ada.require(FREEZE).await), "PERMISSION_DENIED");
+    assert_eq!(outcome(ada.authorize_operation(FREEZE).await), "PERMISSION_DENIED");
     node.change(|access| drop(access.users.insert("ada".into(), ["operator".into()].into())));
-    assert_eq!(outcome(ada.require(FREEZE).await), "OK");
+    assert_eq!(outcome(ada.authorize_operation(FREEZE).await), "OK");
 }
 
 #[tokio::test]
@@ -240,7 +240,7 @@ async fn a_valid_token_is_refused_without_tls() {
     let node = Node::start();
     let token = node.issue(99_000);
     let plaintext = Credentials::plaintext(None).with_token(token.as_bytes());
-    assert_eq!(outcome(node.authority.authenticate(plaintext).await), "UNAUTHENTICATED");
+    assert_eq!(outcome(node.authority.identify(plaintext).await), "UNAUTHENTICATED");
     assert_eq!(outcome(node.bearer(&token).await), "OK");
 }
 

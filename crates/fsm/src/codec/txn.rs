@@ -119,7 +119,7 @@ impl TxnMarker {
 
 #[cfg(test)]
 mod tests {
-    use drover_kv::TxnId;
+    use drover_kv::{TxnId, TxnRef, Update};
     use proptest::prelude::*;
 
     use super::*;

@@ -115,10 +115,11 @@ impl Marker {
         }
     }
 
-    /// The marker to store in place of `existing`, if that changes. A rollback marker that stays learns the primary.
+    /// The marker to store in place of `existing`, if that changes. A rollback marker keeps or learns the primary.
     pub fn replacing(self, existing: Option<Marker>) -> Option<Marker> {
         if txn::should_write_marker(&self.resolved, existing.as_ref().map(|old| &old.resolved)) {
-            return Some(self);
+            let inherited = existing.and_then(|old| old.primary).filter(|_| self.resolved.commit_ts.is_none());
+            return Some(Marker { primary: self.primary.or(inherited), resolved: self.resolved });
         }
         let old = existing.filter(|old| old.primary.is_none() && old.resolved.commit_ts.is_none())?;
         Some(Marker { primary: Some(self.primary?), ..old })

@@ -272,6 +272,7 @@ mod tests {
         /// Completes the read as a get, a batch get and a scan.
         fn read(&self) -> [Result<(), ReadError>; 3] {
             let request = ScanRequest {
+                prefixes_only: false,
                 interval: interval("a", ""),
                 read_ts: ts(15),
                 reverse: false,
@@ -350,7 +351,7 @@ mod tests {
         let version = drover_mvcc::Stored::Put { value: "v".into(), expire_at: None };
         batch.put_version(ShardId(1), &LogicalKey::plain("k"), ts(10), &version).unwrap();
         let txn = drover_kv::TxnRef { id: drover_kv::TxnId([1; 16]), attempt: drover_kv::Attempt::default() };
-        let update = drover_kv::Update::Delete;
+        let update = drover_kv::node::TxnUpdate::Delete;
         let lock = Lock { txn, primary: "p".into(), start_ts: ts(10), expire_at: ts(99), fingerprint: 0, update };
         batch.put_lock(ShardId(1), &LogicalKey::plain("k"), lock.encode());
         batch.commit().unwrap();
@@ -362,6 +363,7 @@ mod tests {
     fn every_read(handle: &FsmHandle, at: u64) -> [Result<(), ReadError>; 3] {
         let observed = Some(CatalogVersion(1));
         let request = ScanRequest {
+            prefixes_only: false,
             interval: interval("a", ""),
             read_ts: ts(at),
             reverse: false,
@@ -372,7 +374,7 @@ mod tests {
         [
             handle.get(&"k".into(), At::Ts(ts(at)), observed).map(|_| ()),
             handle.batch_get(&["k".into()], ts(at), observed, &Limits::default()).map(|_| ()),
-            handle.scan(&request, observed).map(|_| ()),
+            handle.scan_page(&request, observed).map(|_| ()),
         ]
     }
 

@@ -136,6 +136,7 @@ mod tests {
 
     fn request(rows: u64, bytes: u64) -> ScanRequest {
         ScanRequest {
+            prefixes_only: false,
             interval: Interval::all(),
             read_ts: ts(10),
             reverse: false,

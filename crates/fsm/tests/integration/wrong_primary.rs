@@ -43,7 +43,9 @@ fn other_primary() -> Outcome {
     Outcome::TxnOtherPrimary { primary: "a".into() }
 }
 
-/// Hazard H98. The logs of release 0.5 have unchecked rollbacks, and must replay as they first applied.
+/// The logs of release 0.5 have unchecked rollbacks, and must replay as they first applied.
+///
+/// Hazard H98.
 #[test]
 fn only_an_unchecked_rollback_removes_a_secondary_lock() {
     for (role, outcome, locks) in [

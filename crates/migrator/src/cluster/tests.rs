@@ -8,6 +8,7 @@ use drover_coordinator::{CoordinatorOptions, Dispatcher, RouteCache};
 use drover_fsm::moving::{Chunk, ChunkRows, ExportRows, MoveStep};
 use drover_fsm::{encode_exported, encode_import_response, encode_move_facts};
 use drover_keys::{CatalogVersion, ClusterId, ReplicaId, RouteId, ShardId, StoreId};
+use drover_kv::Error;
 use drover_mvcc::{ExportBudget, RowChecksum};
 use drover_raftgroup::TimestampSource;
 use drover_transport::{InternalServer, LeaseTerms, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder};
@@ -64,7 +65,9 @@ impl NodeService for Peer {
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
         let call = decode_group_request(request).unwrap();
         assert!(matches!(call.op, GroupOp::ObserveMove { job: JOB }), "{:?}", call.op);
-        encode_group_response(self.answer(GroupReply::MoveFacts(encode_move_facts(&MoveFacts::default()))))
+        encode_group_response(
+            self.answer(GroupReply::MoveFacts(encode_move_facts(&MoveFacts::default()))).map_err(Into::into),
+        )
     }
 
     async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {

@@ -161,7 +161,8 @@ async fn simulate_other_leader(group: &Group) {
     let vote = Vote { leader_id: LeaderId { term: leadership.term + 1, voted_for: 2 }, committed: true };
     for _ in 0..20 {
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        group.raft().append_entries(heartbeat).await.unwrap();
+        // The replica refuses the heartbeat once it has won another election.
+        let _ = group.raft().append_entries(heartbeat).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -27,9 +27,8 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
             let Some(primary) = record.primary.as_ref().filter(counts) else { continue };
             committed.insert(&record.txn, record.commit_ts);
             let keys = || record.remote.iter().chain([primary]);
-            if !record.remote.is_empty()
-                && !(keys().all(is_intact) && spans_are_intact(primary, &record.remote, ranges))
-            {
+            let is_whole = keys().all(is_intact) && spans_are_intact(primary, &record.remote, ranges);
+            if !record.remote.is_empty() && !is_whole {
                 partial.insert(&record.txn);
                 unfinished.entry(&record.txn).or_default().extend(keys().cloned());
             }

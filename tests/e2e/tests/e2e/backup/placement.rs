@@ -121,7 +121,7 @@ async fn on_nodes_of_the_last_release_its_restore_is_resumed_and_a_new_one_is_pl
         .unwrap();
     child.kill().await.unwrap();
     site.json("restore REPO --resume").await;
-    assert_eq!(site.spread("default", "a").await, [ROWS]);
+    assert_eq!(site.spread("default", "a").await, [ROWS / 3; 3]);
     site.json("restore REPO --prefix k --to-prefix b").await;
     assert_eq!(site.spread("default", "b").await, [ROWS / 3; 3]);
 }
