@@ -190,7 +190,7 @@ fn too_large(reason: Reason, what: &str, size: usize, limit: usize) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use drover_kv::node::TxnUpdate;
+    use crate::node::TxnUpdate;
 
     fn put(key: usize, value: usize) -> WriteKind {
         WriteKind::Put { key: vec![1; key].into(), value: vec![2; value].into(), ttl_ms: None }

@@ -21,8 +21,9 @@ pub enum ReadOp {
     Watch(WatchOp),
     /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
-    /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
-    Refresh(RefreshRequest),
+    /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`. From cluster version
+    /// 0.6, `primary` tells its own locks from those of another transaction with the same id.
+    Refresh { request: RefreshRequest, primary: Option<Bytes> },
     /// A transaction's status in the group that owns its primary.
     TxnStatus { id: TxnId, primary: Bytes, role: KeyRole },
     /// Locks in an interval, at most `limit`, in key order.

@@ -59,7 +59,7 @@ pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
         }
         ReadOp::Scan(request) | ReadOp::PrimaryScan(request) => vec![request.interval.clone()],
         ReadOp::Changes(query) | ReadOp::Export(query) => vec![query.interval.clone()],
-        ReadOp::Refresh(request) => intervals(&request.reads).collect(),
+        ReadOp::Refresh { request, .. } => intervals(&request.reads).collect(),
         ReadOp::TxnStatus { primary, .. } => vec![Interval::point(primary.clone())],
         ReadOp::Summarize { query, .. } => vec![query.interval.clone()],
         ReadOp::Locks { interval, .. } => vec![interval.clone()],

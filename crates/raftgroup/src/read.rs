@@ -127,11 +127,11 @@ impl Group {
                 Ok(ReadReply::Changes(page))
             }
             ReadOp::Watch(op) => Ok(Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch)?),
-            ReadOp::Refresh(request) => {
+            ReadOp::Refresh { request, primary } => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let _turn = self.validation_turn(keys > MAX_INLINE_KEYS || intervals > 0, deadline).await?;
-                let refresh = || self.fsm.refresh(&request, self.options.validation, observed);
+                let refresh = || self.fsm.check_refresh(&request, primary.as_ref(), self.options.validation, observed);
                 let unchanged = read_store(keys, intervals, refresh);
                 self.record_load(&Request::refresh(&request.reads));
                 unchanged.map_err(|error| self.read_error(error))?;

@@ -267,7 +267,9 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::WatchPoll(poll) => read(ReadOp::Watch(watch::decode_poll(poll))),
         Body::Changes(query) => read(ReadOp::Changes(decode_changes_query(query)?)),
         Body::LatestCommitTs(latest) => read(ReadOp::LatestCommitTs { key: latest.key }),
-        Body::TxnRefresh(refresh) => read(ReadOp::Refresh(decode_refresh(refresh)?)),
+        Body::TxnRefresh(refresh) => {
+            read(ReadOp::Refresh { primary: refresh.primary.clone(), request: decode_refresh(refresh)? })
+        }
         Body::TxnStatus(status) => read(ReadOp::TxnStatus {
             id: decode_txn_id(&status.txn_id)?,
             primary: status.primary,
@@ -355,7 +357,7 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
         ReadOp::Watch(op) => watch::encode_op(op),
         ReadOp::Changes(query) => Body::Changes(encode_changes_query(query)),
         ReadOp::LatestCommitTs { key } => Body::LatestCommitTs(v1::GroupLatestCommitTs { key: key.clone() }),
-        ReadOp::Refresh(refresh) => Body::TxnRefresh(encode_refresh(refresh)),
+        ReadOp::Refresh { request, primary } => Body::TxnRefresh(encode_refresh(request, primary.clone())),
         ReadOp::TxnStatus { id, primary, role } => Body::TxnStatus(v1::GroupTxnStatus {
             txn_id: encode_txn_id(*id),
             primary: primary.clone(),

@@ -230,9 +230,11 @@ fn read_op() -> impl Strategy<Value = ReadOp> {
             ReadOp::Scan(ScanRequest { interval, read_ts, reverse, keys_only, prefixes_only, count_only, limits })
         }),
         bytes().prop_map(|key| ReadOp::LatestCommitTs { key }),
-        (any::<[u8; 16]>(), any_ts(), any_ts(), reads()).prop_map(|(id, start_ts, commit_ts, reads)| {
-            ReadOp::Refresh(RefreshRequest { id: TxnId(id), start_ts, commit_ts, reads })
-        }),
+        (any::<[u8; 16]>(), any_ts(), any_ts(), reads(), option::of(bytes())).prop_map(
+            |(id, start_ts, commit_ts, reads, primary)| {
+                ReadOp::Refresh { request: RefreshRequest { id: TxnId(id), start_ts, commit_ts, reads }, primary }
+            }
+        ),
         (any::<[u8; 16]>(), bytes(), role()).prop_map(|(id, primary, role)| ReadOp::TxnStatus {
             id: TxnId(id),
             primary,

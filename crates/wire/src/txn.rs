@@ -265,12 +265,13 @@ pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>,
     }))
 }
 
-pub(crate) fn encode_refresh(refresh: &RefreshRequest) -> v1::GroupTxnRefresh {
+pub(crate) fn encode_refresh(refresh: &RefreshRequest, primary: Option<Bytes>) -> v1::GroupTxnRefresh {
     v1::GroupTxnRefresh {
         txn_id: encode_txn_id(refresh.id),
         start_ts: refresh.start_ts.raw(),
         commit_ts: refresh.commit_ts.raw(),
         reads: encode_reads(&refresh.reads),
+        primary,
     }
 }
 

@@ -85,6 +85,34 @@ async fn a_commit_that_reuses_an_id_leaves_the_locks_of_another_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_conflicts_with_the_lock_of_another_transaction_that_has_the_same_id() {
+    let (fixture, start_ts) = begin().await;
+    fixture.prepare(7, start_ts, &["a", "z"]).await;
+    let reader = request(7, start_ts, vec![set("b", "1"), set("y", "1")], &["z"]);
+    assert_eq!(fixture.commit(reader).await.unwrap_err().reason, Reason::TxnConflict);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_retry_is_acknowledged_only_if_its_own_mutations_committed() {
+    let (fixture, start_ts) = begin().await;
+    fixture.commit(request(1, start_ts, vec![set("b", "changed")], &[])).await.unwrap();
+    for (id, value, expected) in [(7, "1", Ok(())), (8, "2", Err(Reason::TxnReused))] {
+        let retry = CommitRequest { number: 2, ..request(id, start_ts, vec![set("a", value)], &["b"]) };
+        let first = request(id, start_ts, vec![set("a", "1")], &[]);
+        // The first attempt applies after the retry's conflict, and before its rollback.
+        fixture.clock.held.send_replace(true);
+        let (mut retry, mut asked) = (Box::pin(fixture.commit(retry)), fixture.clock.asked.subscribe());
+        tokio::select! {
+            result = &mut retry => panic!("{result:?} without a timestamp"),
+            _ = asked.changed() => {}
+        }
+        fixture.clock.held.send_replace(false);
+        let commit_ts = fixture.commit(first).await.unwrap();
+        assert_eq!(retry.await.map_err(|error| error.reason), expected.map(|()| commit_ts));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_new_is_stored_below_cluster_version_0_6() {
     let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 5)).await;
     let start_ts = fixture.now().await;

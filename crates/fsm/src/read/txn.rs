@@ -21,14 +21,15 @@ use crate::read::validation::{ValidationBudget, ValidationLimits, first_change};
 
 impl FsmHandle {
     /// Checks that a transaction's reads at `start_ts` are still valid at `commit_ts`: no version, expiry or other
-    /// transaction's lock falls between the two.
+    /// transaction's lock falls between the two. Its own locks have its id and, if given, `primary`.
     ///
     /// # Errors
     /// See [`FsmHandle::get`]. [`Refusal::Conflict`] if the read set has changed; [`Refusal::TxnTooOld`] if the
     /// snapshot is too old to validate; [`drover_kv::Reason::BatchTooLarge`] if the ranges exceed `limits`.
-    pub fn refresh(
+    pub fn check_refresh(
         &self,
         request: &RefreshRequest,
+        primary: Option<&Bytes>,
         limits: ValidationLimits,
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
@@ -37,10 +38,10 @@ impl FsmHandle {
         let no_limits = ValidationLimits { max_rows: u64::MAX, max_keys: u64::MAX };
         let (mut keys, mut ranges) = (ValidationBudget::new(no_limits), ValidationBudget::new(limits));
         for key in &request.reads.keys {
-            self.refresh_interval(&view, request, &Interval::point(key.clone()), &mut keys, observed)?;
+            self.refresh_interval(&view, request, primary, &Interval::point(key.clone()), &mut keys, observed)?;
         }
         for interval in &request.reads.intervals {
-            self.refresh_interval(&view, request, interval, &mut ranges, observed)?;
+            self.refresh_interval(&view, request, primary, interval, &mut ranges, observed)?;
         }
         Ok(())
     }
@@ -117,6 +118,7 @@ impl FsmHandle {
         &self,
         view: &View,
         request: &RefreshRequest,
+        primary: Option<&Bytes>,
         interval: &Interval,
         budget: &mut ValidationBudget,
         observed: Option<CatalogVersion>,
@@ -124,7 +126,8 @@ impl FsmHandle {
         let RefreshRequest { id, start_ts, commit_ts, .. } = request;
         let admitted = Admitted::check(view, interval, observed, None)?;
         gate::check_snapshot_age(admitted.owned, *start_ts)?;
-        admitted.each_lock(&mut |key, lock| match lock.txn.id != *id && lock.start_ts < *commit_ts {
+        let is_own = |lock: &Lock| lock.txn.id == *id && primary.is_none_or(|primary| lock.primary == *primary);
+        admitted.each_lock(&mut |key, lock| match !is_own(&lock) && lock.start_ts < *commit_ts {
             true => conditions::unlocked(Some(lock.info(key))).map_err(ReadError::from),
             false => Ok(()),
         })?;

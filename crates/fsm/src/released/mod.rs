@@ -10,7 +10,7 @@ use drover_catalog::job::BaseChecksum;
 use drover_guards::Moment;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, JobId};
-use drover_kv::{Mutation, ScanPage, ScanRequest, TxnCommit, TxnWrite, WriteKind};
+use drover_kv::{Mutation, RefreshRequest, ScanPage, ScanRequest, TxnCommit, TxnWrite, WriteKind};
 use drover_mvcc::ChecksumScan;
 use drover_wire::{Released as _, Unreleased};
 
@@ -59,6 +59,15 @@ impl FsmHandle {
 
     pub fn primary_scan(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
         self.primary_scan_page(&request.clone().into_node(), observed)
+    }
+
+    pub fn refresh(
+        &self,
+        request: &RefreshRequest,
+        limits: ValidationLimits,
+        observed: Option<CatalogVersion>,
+    ) -> Result<(), ReadError> {
+        self.check_refresh(request, None, limits, observed)
     }
 
     pub fn unfenced(&self, kind: &WriteKind) -> Result<(), ReadError> {

@@ -82,11 +82,17 @@ mirror! {
 mirror! {
     enum ReadOp => node::ReadOp {
         Get { key, read_ts }, BatchGet { keys, read_ts }, Scan(; scan), Changes(query), Watch(op), LatestCommitTs { key },
-        Refresh(request), Locks { interval, limit }, PrimaryGet { keys, read_ts },
+        Locks { interval, limit }, PrimaryGet { keys, read_ts },
         PrimaryScan(; scan), HasOutcome { key, idempotency }, Export(query), Summarize { query, summary }
     }
-    into_node { Self::TxnStatus { id, primary } => node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked }, }
-    from_node { node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked } => Self::TxnStatus { id, primary }, }
+    into_node {
+        Self::Refresh(request) => node::ReadOp::Refresh { request, primary: None },
+        Self::TxnStatus { id, primary } => node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked },
+    }
+    from_node {
+        node::ReadOp::Refresh { request, primary: None } => Self::Refresh(request),
+        node::ReadOp::TxnStatus { id, primary, role: KeyRole::Unchecked } => Self::TxnStatus { id, primary },
+    }
 }
 
 mirror! {

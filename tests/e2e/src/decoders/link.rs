@@ -130,6 +130,7 @@ fn reads() -> Vec<v1::group_request::Body> {
             start_ts: 5,
             commit_ts: 6,
             reads: super::txn_reads(),
+            primary: Some("p".into()),
         }),
         Body::TxnStatus(v1::GroupTxnStatus { txn_id: super::txn_id(), primary: "p".into(), role: 2 }),
         Body::Locks(v1::GroupLocks { range: Some(range()), limit: 9 }),

@@ -6,7 +6,7 @@ use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::Timestamp;
 use drover_kv::node::{Error, Outcome, TxnCommit, TxnWrite};
-use drover_kv::{Certainty, Reason, TxnDecide};
+use drover_kv::{Attempt, Certainty, Reason, TxnDecide, TxnRef};
 use drover_raftgroup::reached;
 use drover_wire::node::GroupReply;
 
@@ -71,8 +71,15 @@ impl CommitAttempt<'_> {
         if error.reason == Reason::TxnTooOld {
             return Err(error.with_certainty(Certainty::Unknown).into());
         }
-        match self.settle().await {
+        let settled = match self.settle().await {
+            // The record may be under a route key that this attempt does not know yet.
+            Ok(Outcome::TxnCommitted { .. }) if self.has_stale_keys() => return Err(Ended::Again),
+            Ok(Outcome::TxnCommitted { commit_ts }) => Box::pin(self.confirm(commit_ts)).await,
+            settled => settled,
+        };
+        match settled {
             Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
+            Err(reused) if reused.reason == Reason::TxnReused => Err(self.reused(reused).await),
             Ok(Outcome::TxnRolledBack) => Err(error.with_certainty(Certainty::Definite).into()),
             Ok(_) | Err(_) => Err(self.unknown(error, plan).into()),
         }
@@ -97,6 +104,20 @@ impl CommitAttempt<'_> {
         }
     }
 
+    fn has_stale_keys(&self) -> bool {
+        !self.coordinator.routes().peek().keyspaces().translates_like(&self.origin.keyspaces)
+    }
+
+    /// Checks that the commit which a rollback found has this request's mutations, by a decision that compares the
+    /// fingerprint. Its attempt is zero, which holds no lock, so it can change nothing.
+    async fn confirm(&self, commit_ts: Timestamp) -> Result<Outcome, Error> {
+        let txn = TxnRef { id: self.txn.id, attempt: Attempt::default() };
+        let (start_ts, fingerprint) = (self.request.start_ts, self.fingerprint);
+        let (keys, remote) = (vec![self.primary().clone()], Vec::new());
+        let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
+        self.coordinator.txn_step(TxnWrite::Decide(decide), self.deadline).await
+    }
+
     /// Handles a resent commit whose id has another fingerprint. Fingerprints cover route keys, so with a stale
     /// map that may be its own earlier attempt.
     async fn reused(&self, error: Error) -> Ended {
@@ -111,13 +132,7 @@ impl CommitAttempt<'_> {
     /// Ends a transaction that a switch has overtaken, with its recorded outcome or a conflict.
     pub(super) async fn end_after_switch(&self, plan: &Plan, unknown: bool) -> Result<Timestamp, Ended> {
         let settled = match self.settle().await {
-            // A repeated decision changes nothing, and compares the fingerprint.
-            Ok(Outcome::TxnCommitted { commit_ts }) => {
-                let (txn, start_ts, fingerprint) = (self.txn, self.request.start_ts, self.fingerprint);
-                let (keys, remote) = (vec![self.primary().clone()], Vec::new());
-                let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
-                self.coordinator.txn_step(TxnWrite::Decide(decide), self.deadline).await
-            }
+            Ok(Outcome::TxnCommitted { commit_ts }) => self.confirm(commit_ts).await,
             Err(error) if !unknown => return Err(error.for_read().into()),
             settled => settled,
         };

@@ -292,10 +292,10 @@ impl Coordinator {
         loop {
             let routes = self.routes().current();
             let layout = sender.check(&routes, keyspace).and_then(|()| Layout::new(&routes, keyspace));
-            match layout.and_then(|layout| Ok(StoredCommit::new(&layout, request, &limits)?)) {
+            match layout.map_err(Error::from).and_then(|layout| StoredCommit::new(&layout, request, &limits)) {
                 Ok(stored) => return Ok((routes, stored)),
-                Err(error) if error.reason == Reason::RouteFenced => attempts.note(error.into()),
-                Err(error) => return Err(attempts.failed_before_sending(error.into())),
+                Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
+                Err(error) => return Err(attempts.failed_before_sending(error)),
             }
             let bytes = request.mutations.iter().map(Mutation::payload_bytes).sum();
             self.park_for_switch(&routes, bytes, park_state, attempts, deadline).await?;
