@@ -13,10 +13,11 @@
 //! also gets a [`ServedKeyspace`].
 //!
 //! ```
-//! # use drover_front::{Answer, Credentials, Port, Request};
+//! # use drover_front::node::{Answer, Request};
+//! # use drover_front::{Credentials, Port};
 //! async fn get(port: &Port, token: &[u8], key: &'static str) -> Option<Answer> {
 //!     let connection = port.connect().await?;
-//!     let session = connection.authenticate(Credentials::tls(None, None).with_token(token)).await.ok()?;
+//!     let session = connection.log_in(Credentials::tls(None, None).with_token(token)).await.ok()?;
 //!     let reply = session.run(Request::Get { key: key.into(), options: Default::default() }, None).await;
 //!     reply.ok().map(|reply| reply.answer)
 //! }

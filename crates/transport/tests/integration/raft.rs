@@ -84,6 +84,8 @@ async fn group() -> Vec<Replica> {
     })
     .await;
     eventually("the leader accepts writes", || leader_of(&replicas).is_acknowledged()).await;
+    // A heartbeat can name the leader before the membership arrives. Until then, a replica would never campaign.
+    eventually("all know the voters", || replicas.iter().all(|replica| replica.raft.voter_ids().count() == 3)).await;
     replicas
 }
 

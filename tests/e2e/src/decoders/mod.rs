@@ -13,8 +13,8 @@ use drover_backup::fuzzing as backup;
 use drover_coordinator::cursor::Cursor;
 use drover_dynamotypes::fuzzing as dynamodb;
 use drover_fsm::codec::record::OutcomeRecord;
-use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord};
-use drover_fsm::node::Command;
+use drover_fsm::codec::txn::{TxnMarker, TxnRecord};
+use drover_fsm::node::{Command, Lock};
 use drover_fsm::{Applied, codec};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
@@ -28,9 +28,9 @@ use drover_recovery::fuzzing as recovery;
 use drover_server::datadir::Identity;
 use drover_server::fuzzing as server;
 use drover_transport::fuzzing as transport;
+use drover_wire::node::{Request, decode_operation, encode_operation};
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1;
-use drover_wire::{Request, decode_operation, encode_operation};
 use prost::Message;
 
 /// A function that decodes untrusted bytes.

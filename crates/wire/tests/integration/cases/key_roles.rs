@@ -3,7 +3,7 @@
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_kv::node::{KeyRole, Outcome, ReadOp, ReadReply, TxnResolve, TxnRollback, TxnWrite, WriteKind, WriteOp};
-use drover_kv::{Attempt, RollbackCause, TxnId, TxnRef, Verdict};
+use drover_kv::{Attempt, RefreshRequest, RollbackCause, TxnId, TxnRef, Verdict};
 use drover_wire::node::{
     GroupCall, GroupOp, GroupReply, decode_group_request, decode_group_response, encode_group_request,
     encode_group_response,
@@ -35,7 +35,10 @@ pub fn cases() -> Vec<Case> {
     let rollback =
         TxnRollback { txn, start_ts, primary: "p".into(), cause: RollbackCause::Asked, role: KeyRole::Primary };
     let status = ReadOp::TxnStatus { id: txn.id, primary: "k".into(), role: KeyRole::Claimed };
+    let request = RefreshRequest { id: txn.id, start_ts, commit_ts: Timestamp::from_raw(6), reads: Default::default() };
+    let refresh = ReadOp::Refresh { request, primary: Some("p".into()) };
     vec![
+        call("GroupRequest/txn_refresh with primary", GroupOp::Read { op: refresh, observed_version: None }),
         call("GroupRequest/txn_resolve with primary", write(TxnWrite::Resolve(resolve))),
         call("GroupRequest/txn_rollback of primary", write(TxnWrite::Rollback(rollback))),
         call("GroupRequest/txn_status of claimed key", GroupOp::Read { op: status, observed_version: None }),
