@@ -110,15 +110,16 @@ impl Round<'_> {
         let replies = redis::pipeline(root, "SET n 1 PXAT 4000000000000; INCR n; PEXPIRETIME n").await;
         assert_eq!(replies, "OK; 2; 4000000000000");
 
-        // The leader checks the grants of a forwarded script.
+        // The leader checks the grants of a forwarded script. It hands a denied one back, so only the other counts.
         let count = async || forwarded(self.cluster, self.node.id().0, "ran").await;
         let before = count().await;
-        let is_denied_by_leader = async || {
+        let is_run_by_leader = async || {
             let reply = redis::text(app, "EVAL return(redis.call('get','n')) 1 app").await;
             assert!(reply.starts_with("NOPERM"), "{reply}");
+            assert_eq!(redis::text(root, "EVAL return(redis.call('get','n')) 1 n").await, "2");
             (self.node.id() == leader || count().await > before).then_some(()).ok_or("it was not forwarded")
         };
-        wait_until("the leader to run a script", TIMEOUT, is_denied_by_leader).await.unwrap();
+        wait_until("the leader to run a script", TIMEOUT, is_run_by_leader).await.unwrap();
 
         // This needs the large transaction, which postpones the expiry of the lock.
         redis::pipeline(root, "DEL list; SET lock mine EX 500").await;

@@ -4,6 +4,7 @@
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version};
+use drover_testkit::wait::wait_until;
 use tokio::process::Command;
 
 use super::{finish_move, start_at, unpack};
@@ -110,6 +111,12 @@ async fn the_data_directory_of_release_0_4_takes_no_format_of_0_5_while_frozen()
     site.run("compat unfreeze").await;
     cluster_version(&native, OWN_VERSION).await;
     set_quota().await.unwrap();
+    // A port remembers the former version for a moment.
+    let has_groups = async || {
+        let reply = redis::text(client, "XGROUP CREATE stream first 0").await;
+        (reply == "OK").then_some(()).ok_or(reply)
+    };
+    wait_until("the port to learn the version", TIMEOUT, has_groups).await.unwrap();
     assert_eq!(redis::pipeline(client, &commands).await, "1; 0; OK");
 }
 
