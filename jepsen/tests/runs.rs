@@ -106,6 +106,22 @@ fn over_loopback_the_proxies_cut_nodes_from_each_other() {
     assert!((1..=3).map(elections).sum::<usize>() > 0, "no leader was replaced; nothing was cut");
 }
 
+/// openraft keeps these promises itself, so the self-test has no guard to disable for them.
+#[test]
+#[ignore = "deep tier"]
+fn a_deposed_leader_gets_no_lease_from_restarted_voters_or_late_responses() {
+    for probe in [
+        "old-leader --time 25 --set raft.election_max_ms=4s --set raft.lease_margin_ms=400ms",
+        // Proxies deliver held data as soon as the link heals, without waiting for a retransmission.
+        "late-answers --time 45 --set raft.election_max_ms=1200ms --net loopback",
+    ] {
+        let store = tempfile::tempdir().unwrap();
+        let more = format!("--workload register --nemesis probe --set raft.election_min_ms=200ms --probe {probe}");
+        let (output, _) = run(store.path(), &more.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{probe}: {}", text(&output));
+    }
+}
+
 /// Lists the interfaces and namespaces that a harness process created.
 fn made_by(pid: u32) -> String {
     let listed = |arguments: &[&str]| {

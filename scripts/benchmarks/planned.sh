@@ -56,7 +56,7 @@ leader_of() {
     query ".groups[] | select(.group == $1).leader" group list
 }
 
-# Prints a row of the table of marks. CONDITION is an awk expression of the figure x.
+# Prints a row of the table of targets. CONDITION is an awk expression of the figure x.
 #   print_mark LABEL FIGURE CONDITION
 print_mark() {
     awk -v label="$1" -v x="$2" -v mark="${3#x }" "BEGIN { met = x == x + 0 && $3 }"'
@@ -64,5 +64,5 @@ print_mark() {
 }
 
 print_marks_header() {
-    printf '\n| Figure | Measured | Mark | |\n|---|---:|---:|---|\n'
+    printf '\n| Figure | Measured | Target | |\n|---|---:|---:|---|\n'
 }

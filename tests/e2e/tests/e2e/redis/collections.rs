@@ -81,7 +81,7 @@ async fn split_move_merge_and_restore(source: &Redis, count: usize) -> Redis {
     let home = churn.split(&first).await.unwrap();
     churn.split(&middle).await.unwrap();
     assert_members(client, "big", count).await;
-    // The first half now lies apart from both the head and the second half.
+    // The first half now lies apart from both the metadata row and the second half.
     churn.place(&first, *churn.groups.iter().find(|group| **group != home).unwrap()).await.unwrap();
     for command in ["SREM", "SADD"] {
         assert_eq!(text(client, &format!("{command} big {} {}", member(0), member(count - 1))).await, "2");
@@ -158,7 +158,7 @@ async fn the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_b
     assert_members(client, "recreated", 200).await;
     let rows: Vec<_> = native.scan(ScanQuery::new(rows_of("restored"))).into_stream().try_collect().await.unwrap();
 
-    // The sweeper is told of a dead generation, which then comes back with its head last.
+    // The sweeper is told of a dead generation, which then comes back with its metadata row last.
     assert_eq!(text(client, "DEL restored").await, "1");
     native.detach_keyspace("redis", "test").await.unwrap();
     for rows in rows[1..].chunks(100).chain([&rows[..1]]) {

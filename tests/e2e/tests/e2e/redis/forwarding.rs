@@ -67,7 +67,7 @@ async fn scripts_transactions_and_waiting_pops_commit_on_the_leader() {
     }
     assert!(pipeline(&mut client, "LPOP jobs; RPUSH jobs c; INCR jobs").await.starts_with("b; 1; WRONGTYPE"));
 
-    // These need several requests. The pop's reply does not fit a receipt, and the commands behind it must wait for it.
+    // These need several requests. The pop's reply exceeds a reply record, and later commands must wait for it.
     let pushes = vec![format!("RPUSH jobs {}", "v".repeat(200_000)); 12].join(";");
     assert!(pipeline(&mut client, &pushes).await.ends_with("12; 13"));
     origin.arm(None, None).unwrap();

@@ -15,7 +15,7 @@ use crate::port::seed;
 use generate::Generator;
 use servers::Servers;
 
-/// Stored keys that separate these heads from their elements.
+/// Stored keys that separate these metadata rows from their elements.
 fn splits() -> [Vec<u8>; 5] {
     ["h1", "l1", "t1", "x1", "z1"].map(|name| [&head_key(name)[..], b"\0"].concat())
 }

@@ -13,7 +13,7 @@ use crate::redis::{Redis, head_key};
 /// `library` turns the arguments of the producer or of a worker into its command.
 async fn run(library: impl Fn(&str) -> Command, [producer, worker]: [&str; 2], nodes: &[u64]) -> Vec<usize> {
     let redis = Redis::start(Cluster::builder().data_groups(2)).await;
-    // The second key separates the stream's head from its other rows.
+    // The second key separates the stream's metadata row from its other rows.
     let splits = [head_key("jobs").to_vec(), [&head_key("jobs")[..], &[0]].concat()];
     let churn = redis.churn().await.start_paced(&splits, Duration::from_millis(300));
     jobs::run(&redis, churn, library(producer), |_| library(worker), nodes).await

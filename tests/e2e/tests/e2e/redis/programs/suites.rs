@@ -22,7 +22,7 @@ async fn run(mut suite: Command, database: u8, splits: &[&str]) {
     drop(client);
     let keyspace = if database == 0 { "redis".to_owned() } else { format!("redis-{database}") };
     let client = redis.native().await.keyspace(&keyspace).await.unwrap();
-    // These keys separate the head of a large collection from its elements.
+    // These keys separate the metadata row of a large collection from its elements.
     let splits: Vec<_> = splits.iter().map(|name| [&head_key(name)[..], &[0]].concat()).collect();
     let churn = Churn { client, groups: redis.cluster.data_groups() }.start_paced(&splits, Duration::from_secs(1));
 
