@@ -658,6 +658,7 @@ mod tests {
         Guard::TxnPrimaryCompared,
         Guard::TxnPrimaryFollowed,
         Guard::TxnAbortMarker,
+        Guard::TxnRollbackKept,
         Guard::TxnRolesWaitForVersion,
         Guard::FailedJobRolledBack,
         Guard::JobWritesAuthorized,

@@ -442,6 +442,10 @@ guards! {
     TxnAbortMarker:
         "drover-coordinator::integration" "wrong_primary::an_abort_that_overtakes_the_prepare_of_a_secondary_key_stops_the_commit",
         "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
+    /// H98: a transaction that reuses an id would commit without the locks that the old record had let a resolver remove.
+    TxnRollbackKept:
+        "drover-coordinator::integration" "wrong_primary::a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot",
+        "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
     /// H98: a replica of release 0.5 would ignore the role of a rollback's key, and diverge.
     TxnRolesWaitForVersion:
         "drover-coordinator::integration" "wrong_primary::nothing_new_is_stored_below_cluster_version_0_6";

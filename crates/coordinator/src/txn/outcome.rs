@@ -39,7 +39,7 @@ impl Coordinator {
         primary: &Bytes,
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
-        // Only a lock depends on the key's role. A decided transaction can thus be resolved without the default group.
+        // Only a lock depends on the key's role. A commit can thus be resolved without the default group.
         if self.known_key_roles().is_none() {
             let (status, _) =
                 Box::pin(self.find_txn_as(Scope::RouteKeys, id, primary, KeyRole::Unchecked, deadline)).await?;

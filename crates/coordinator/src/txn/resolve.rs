@@ -66,44 +66,57 @@ impl Coordinator {
     ) -> BoxFuture<'_, Result<Resolution, Error>> {
         async move {
             let Held { lock, keys } = &held;
-            loop {
-                let verdict = match lock_step(lock, &self.stored_status(lock.txn.id, &lock.primary, deadline).await?) {
-                    LockStep::Resolve(verdict) => verdict,
-                    LockStep::RollBackAfter(at) => {
-                        // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
-                        let cause = match self.next_timestamp(deadline).await? >= at {
-                            true => RollbackCause::Expired { seen: lock.expire_at },
-                            false if force => RollbackCause::Asked,
-                            false => return Ok(Resolution::Pending(at)),
-                        };
-                        let (txn, start_ts, primary) = (lock.txn, lock.start_ts, lock.primary.clone());
-                        let rollback = TxnRollback { txn, start_ts, primary, cause, role: KeyRole::Primary };
-                        match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {
-                            Ok(Outcome::TxnRolledBack) => Verdict::RolledBack,
-                            // Read the status again to learn which attempt committed.
-                            Ok(Outcome::TxnCommitted { .. }) => continue,
-                            Ok(other) => return Err(unexpected_response(&other)),
-                            // A heartbeat has just extended the lock.
-                            Err(error) if error.reason == Reason::FailedPrecondition => {
-                                return Ok(Resolution::Pending(lock.expire_at));
-                            }
-                            Err(error) => return Err(error),
-                        }
-                    }
-                };
-                let (txn, start_ts) = (lock.txn, lock.start_ts);
-                let mut ended = Ok(Resolution::Resolved(verdict));
-                // Resolve each route separately, so that an error on a moving route does not fail the others.
-                for keys in partition_keys_by_route(&self.routes().current(), keys) {
-                    let resolve = TxnResolve { txn, start_ts, verdict, keys, primary: Some(lock.primary.clone()) };
-                    if let Err(error) = self.resolve_keys(resolve, deadline).await {
-                        ended = Err(error);
-                    }
+            let verdict = match self.settle_holder(lock, force, deadline).await? {
+                Resolution::Resolved(verdict) => verdict,
+                pending @ Resolution::Pending(_) => return Ok(pending),
+            };
+            let (txn, start_ts) = (lock.txn, lock.start_ts);
+            let mut ended = Ok(Resolution::Resolved(verdict));
+            // Resolve each route separately, so that an error on a moving route does not fail the others.
+            for keys in partition_keys_by_route(&self.routes().current(), keys) {
+                let resolve = TxnResolve { txn, start_ts, verdict, keys, primary: Some(lock.primary.clone()) };
+                if let Err(error) = self.resolve_keys(resolve, deadline).await {
+                    ended = Err(error);
                 }
-                return ended;
             }
+            ended
         }
         .boxed()
+    }
+
+    /// Returns the final outcome of the attempt that holds `lock`, unless it may still be running.
+    async fn settle_holder(&self, lock: &LockInfo, force: bool, deadline: Instant) -> Result<Resolution, Error> {
+        loop {
+            let status = self.stored_status(lock.txn.id, &lock.primary, deadline).await?;
+            let cause = match lock_step(lock, &status) {
+                // The status may be that of an older transaction with this id, whose record is about to be collected.
+                // A rollback keeps the record for as long as this attempt could prepare, and need not wait for expiry.
+                LockStep::Resolve(Verdict::RolledBack) if self.has_key_roles(deadline).await? => {
+                    RollbackCause::Expired { seen: lock.start_ts }
+                }
+                LockStep::Resolve(verdict) => return Ok(Resolution::Resolved(verdict)),
+                // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
+                LockStep::RollBackAfter(at) => match self.next_timestamp(deadline).await? >= at {
+                    true => RollbackCause::Expired { seen: lock.expire_at },
+                    false if force => RollbackCause::Asked,
+                    false => return Ok(Resolution::Pending(at)),
+                },
+            };
+            let (txn, start_ts, primary) = (lock.txn, lock.start_ts, lock.primary.clone());
+            let rollback = TxnRollback { txn, start_ts, primary, cause, role: KeyRole::Primary };
+            let is_other_attempt = |at| matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at);
+            return match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {
+                // Read the status again to learn which attempt committed.
+                Ok(Outcome::TxnCommitted { commit_ts }) if !is_other_attempt(commit_ts) => continue,
+                Ok(Outcome::TxnRolledBack | Outcome::TxnCommitted { .. }) => {
+                    Ok(Resolution::Resolved(Verdict::RolledBack))
+                }
+                Ok(other) => Err(unexpected_response(&other)),
+                // A heartbeat has just extended the lock.
+                Err(error) if error.reason == Reason::FailedPrecondition => Ok(Resolution::Pending(lock.expire_at)),
+                Err(error) => Err(error),
+            };
+        }
     }
 
     /// Resolves a committed transaction's locks on its `remote` keys or spans, then marks its record as finished.

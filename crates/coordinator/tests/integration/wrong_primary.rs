@@ -2,7 +2,7 @@
 
 use drover_catalog::Version;
 use drover_hlc::Timestamp;
-use drover_kv::{Attempt, Reason, TxnId, TxnStatus};
+use drover_kv::{Attempt, Reason, TxnId, TxnPrepare, TxnRef, TxnStatus, TxnWrite, WriteKind};
 use drover_wire::CommitRequest;
 
 use crate::support::*;
@@ -82,6 +82,29 @@ async fn a_commit_that_reuses_an_id_leaves_the_locks_of_another_primary() {
     }
     fixture.decide(txn, start_ts, &["a"], fixture.now().await).await;
     assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
+}
+
+/// Without the record, the holder could still prepare its primary and commit, although "z" has lost its lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
+    for has_committed in [true, false] {
+        let (fixture, first_use) = begin().await;
+        match has_committed {
+            true => _ = fixture.commit(request(7, first_use, vec![set("a", "1")], &[])).await.unwrap(),
+            false => _ = fixture.coordinator.abort(ID, "a".into(), first_use, soon()).await.unwrap(),
+        }
+        let (between, start_ts) = (fixture.now().await, fixture.now().await);
+        let txn = TxnRef { id: ID, attempt: Attempt { number: 1, coordinator: 1 } };
+        let (primary, mutations) = ("a".into(), vec![set("z", "2")]);
+        let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 60_000, supersedes: false, mutations };
+        write(&fixture.group("z"), WriteKind::Txn(Box::new(TxnWrite::Prepare(lock)))).await.unwrap();
+        assert_eq!(fixture.coordinator_value("z", fixture.now().await).await, None);
+        let is_collected = |horizon| {
+            let expired = fixture.group("a").fsm().expired_txn_records(None, horizon, 10).unwrap();
+            expired.names.iter().any(|name| !name.marker)
+        };
+        assert_eq!([between, start_ts].map(is_collected), [false, true], "committed: {has_committed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

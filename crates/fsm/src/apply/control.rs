@@ -86,8 +86,8 @@ impl Prepared<'_> {
             let removable = match kind {
                 RecordKind::TxnMarker => TxnMarker::decode(bytes)?.start_ts <= horizon,
                 _ => {
-                    let record = TxnRecord::decode(bytes)?;
-                    record.start_ts <= horizon && record.is_finished()
+                    let (record, kept_until) = TxnRecord::decode_kept(bytes)?;
+                    record.start_ts.max(kept_until) <= horizon && record.is_finished()
                 }
             };
             if removable || !guards::on(Guard::TxnRecordsKept) {

@@ -3,7 +3,8 @@
 //! For a one-phase commit, the entry's timestamp is the commit timestamp. For a prepare, a heartbeat and a rollback it
 //! is the current time. The other steps must not use it, because the leader gives them an old one.
 //!
-//! If the transaction's outcome is already recorded, the step returns that outcome and changes nothing.
+//! If the transaction's outcome is already recorded, the step returns that outcome. It changes nothing, except that a
+//! rollback may make the record stay longer.
 
 use std::ops::ControlFlow;
 
@@ -37,7 +38,7 @@ pub(super) fn run(
     write: &TimedWrite,
 ) -> Result<(Outcome, StateDelta), Stop> {
     let (observed, now) = (write.op.observed_version, write.commit_ts);
-    let mut work = Work { batch, state, now, delta: StateDelta::default() };
+    let mut work = Work { batch, state, now, kept_until: Timestamp::ZERO, delta: StateDelta::default() };
     let footprint = Footprint::check(state, step)?;
     if let Some(recorded) = work.recorded(step, &footprint)? {
         return Ok((recorded, work.delta));
@@ -99,12 +100,14 @@ struct Work<'a, 's> {
     batch: &'a mut Batch<'s>,
     state: &'a GroupState,
     now: Timestamp,
+    /// The [`TxnRows::kept_until`] of the step's record. Reading the record sets it, and writing the record stores it.
+    kept_until: Timestamp,
     delta: StateDelta,
 }
 
 impl Work<'_, '_> {
     /// Returns the recorded outcome that applies to this step, if any.
-    fn recorded(&self, step: &TxnWrite, footprint: &Footprint<'_>) -> Result<Option<Outcome>, Stop> {
+    fn recorded(&mut self, step: &TxnWrite, footprint: &Footprint<'_>) -> Result<Option<Outcome>, Stop> {
         let shard = footprint.shard();
         let committed = match step {
             TxnWrite::Commit(commit) => {
@@ -120,7 +123,9 @@ impl Work<'_, '_> {
                 };
                 match gate::outcome(record.as_ref(), attempt, Some(prepare.fingerprint))? {
                     None => match self.marker(shard, step.first_key(), id)? {
-                        Some(marker) => marker.check_prepare(attempt, &prepare.primary, prepare.fingerprint)?,
+                        Some(marker) => {
+                            marker.check_prepare(step.first_key(), attempt, &prepare.primary, prepare.fingerprint)?
+                        }
                         None => None,
                     },
                     committed => committed,
@@ -133,11 +138,10 @@ impl Work<'_, '_> {
             TxnWrite::Heartbeat(TxnHeartbeat { txn, primary, .. }) => {
                 gate::outcome(self.record(shard, primary, txn.id)?.as_ref(), txn.attempt, None)?
             }
-            TxnWrite::Rollback(TxnRollback { txn, primary, role, .. }) => {
+            TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, role, .. }) => {
                 let rows = self.rows(shard, primary, txn.id)?;
-                let outcome = rows.rollback_outcome(*role);
-                let is_rolled_back = gate::outcome(rows.record.as_ref(), txn.attempt, None).is_err();
-                return Ok((is_rolled_back || matches!(outcome, Outcome::TxnCommitted { .. })).then_some(outcome));
+                let is_kept = rows.record.is_none() || rows.kept_after_rollback(*role, *start_ts) == rows.kept_until;
+                return Ok((is_kept && rows.is_decided(*role, txn.attempt)).then(|| rows.rollback_outcome(*role)));
             }
             TxnWrite::Resolve(_) | TxnWrite::Finish(_) => None,
         };
@@ -348,6 +352,13 @@ impl Work<'_, '_> {
         let (TxnRollback { txn, start_ts, primary, cause, role }, shard) = (rollback, footprint.shard());
         let rows = self.rows(shard, primary, txn.id)?;
         let outcome = rows.rollback_outcome(*role);
+        self.kept_until = rows.kept_after_rollback(*role, *start_ts);
+        if rows.is_decided(*role, txn.attempt)
+            && let Some(record) = rows.record
+        {
+            self.put_record(shard, primary, txn.id, record)?;
+            return Ok(outcome);
+        }
         let lock = rows.primary_lock(*role).filter(|lock| lock.txn.attempt <= txn.attempt);
         gate::may_roll_back(*cause, lock.map(|lock| lock.expire_at), self.now)?;
         if lock.is_none() {
@@ -362,7 +373,7 @@ impl Work<'_, '_> {
                 (Err(_), RollbackCause::Expired { .. }) => return Ok(Outcome::TxnRolledBack),
             }
         }
-        let start_ts = lock.map_or(rows.kept_until(rollback, self.now), |lock| lock.start_ts);
+        let start_ts = lock.map_or(rows.rollback_start_ts(rollback, self.now), |lock| lock.start_ts);
         if lock.is_some() {
             self.unlock(shard, primary.clone())?;
         }
@@ -436,22 +447,27 @@ impl Work<'_, '_> {
         Ok(self.batch.newest(owned.shard, &LogicalKey::plain(key.clone()))?)
     }
 
-    fn rows(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<TxnRows, Stop> {
+    fn rows(&mut self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<TxnRows, Stop> {
         let lock = self.lock(shard, key)?.filter(|lock| lock.txn.id == id);
+        let record = self.record(shard, key, id)?;
         Ok(TxnRows {
             key: key.clone(),
-            record: self.record(shard, key, id)?,
+            record,
+            kept_until: self.kept_until,
             lock,
             marker: self.marker(shard, key, id)?,
         })
     }
 
-    fn record(&self, shard: ShardId, primary: &Bytes, id: TxnId) -> Result<Option<TxnRecord>, ApplyError> {
-        self.batch.record(shard, primary, RecordKind::TxnOutcome, &id.0)?.map(TxnRecord::decode).transpose()
+    fn record(&mut self, shard: ShardId, primary: &Bytes, id: TxnId) -> Result<Option<TxnRecord>, ApplyError> {
+        let Some(bytes) = self.batch.record(shard, primary, RecordKind::TxnOutcome, &id.0)? else { return Ok(None) };
+        let (record, kept_until) = TxnRecord::decode_kept(bytes)?;
+        self.kept_until = kept_until;
+        Ok(Some(record))
     }
 
     fn put_record(&mut self, shard: ShardId, primary: &Bytes, id: TxnId, record: TxnRecord) -> Result<(), StoreError> {
-        self.batch.put_record(shard, primary, RecordKind::TxnOutcome, &id.0, record.encode())
+        self.batch.put_record(shard, primary, RecordKind::TxnOutcome, &id.0, record.encode_kept(self.kept_until))
     }
 
     fn marker(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Result<Option<Marker>, ApplyError> {

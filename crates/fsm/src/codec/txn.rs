@@ -15,7 +15,7 @@ pub use crate::released::stored::Lock;
 /// A transaction's outcome, as recorded by the group that owns its primary.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TxnRecord {
-    /// The transaction's snapshot timestamp. The record may be removed once the horizon reaches it.
+    /// The transaction's snapshot timestamp. The record stays at least until the horizon reaches it.
     pub start_ts: Timestamp,
     /// The recorded outcome.
     pub state: TxnState,
@@ -59,6 +59,11 @@ pub(super) fn corrupt(what: &'static str) -> impl Fn(String) -> ApplyError {
 impl TxnRecord {
     /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
+        self.encode_kept(Timestamp::ZERO)
+    }
+
+    /// Encodes the record with its [`kept_until`](crate::node::TxnRows::kept_until).
+    pub(crate) fn encode_kept(&self, kept_until: Timestamp) -> Bytes {
         let state = match &self.state {
             TxnState::Committed { attempt, commit_ts, fingerprint, remote } => {
                 pb::txn_record::State::Committed(pb::TxnCommittedState {
@@ -70,7 +75,9 @@ impl TxnRecord {
             }
             TxnState::RolledBack { through } => pb::txn_record::State::RolledBack(encode_attempt(*through)),
         };
-        pb::TxnRecord { start_ts: self.start_ts.raw(), state: Some(state) }.encode_to_vec().into()
+        pb::TxnRecord { start_ts: self.start_ts.raw(), state: Some(state), kept_until: kept_until.raw() }
+            .encode_to_vec()
+            .into()
     }
 
     /// Decodes a stored record.
@@ -78,6 +85,11 @@ impl TxnRecord {
     /// # Errors
     /// [`ApplyError::Corrupt`] if the bytes are not a valid record.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
+        Self::decode_kept(bytes).map(|(record, _)| record)
+    }
+
+    /// Decodes a stored record and its [`kept_until`](crate::node::TxnRows::kept_until).
+    pub(crate) fn decode_kept(bytes: Bytes) -> Result<(Self, Timestamp), ApplyError> {
         let corrupt = corrupt("transaction record");
         let record = pb::TxnRecord::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
         let attempt = |attempt| decode_attempt(attempt).map_err(|e| corrupt(e.to_string()));
@@ -90,7 +102,7 @@ impl TxnRecord {
             },
             pb::txn_record::State::RolledBack(through) => TxnState::RolledBack { through: attempt(Some(through))? },
         };
-        Ok(Self { start_ts: Timestamp::from_raw(record.start_ts), state })
+        Ok((Self { start_ts: Timestamp::from_raw(record.start_ts), state }, Timestamp::from_raw(record.kept_until)))
     }
 
     /// Whether the record lists no remote locks that still need resolving.
@@ -165,7 +177,10 @@ mod tests {
         ];
         for (record, golden) in table {
             assert_eq!(record.encode(), golden, "{record:?}");
+            let kept = [&golden[..], &[32, 8]].concat();
             assert_eq!(TxnRecord::decode(golden.into()).unwrap(), record);
+            assert_eq!(record.encode_kept(ts(8)), kept);
+            assert_eq!(TxnRecord::decode_kept(kept.into()).unwrap(), (record, ts(8)));
         }
 
         let head = [&[8, 5, 18][..], &GOLDEN_ATTEMPT].concat();

@@ -22,6 +22,9 @@ pub struct TxnRows {
     pub key: Bytes,
     /// The outcome of the transaction whose primary is this key.
     pub record: Option<TxnRecord>,
+    /// The latest snapshot of a transaction that a rollback has stopped with this record, or zero. The record stays
+    /// until the horizon refuses that snapshot, even if it belongs to an older transaction with the same id.
+    pub kept_until: Timestamp,
     /// The key's lock, if it has the id.
     pub lock: Option<Lock>,
     /// The marker under the key.
@@ -76,9 +79,24 @@ impl TxnRows {
         }
     }
 
+    /// Whether the rows already rule out a new commit by `attempt`.
+    pub fn is_decided(&self, role: KeyRole, attempt: Attempt) -> bool {
+        txn::outcome(self.record.as_ref(), attempt, None).is_err()
+            || matches!(self.status(role), TxnStatus::Committed { .. })
+    }
+
+    /// The record's [`kept_until`](Self::kept_until) after a rollback of the transaction that began at `start_ts`.
+    pub fn kept_after_rollback(&self, role: KeyRole, start_ts: Timestamp) -> Timestamp {
+        // Only a commit is final. An older transaction may replace a rollback record, and its snapshot with it.
+        let outlasts =
+            |record: &TxnRecord| matches!(record.state, TxnState::Committed { .. }) && record.start_ts >= start_ts;
+        let is_needed = role != KeyRole::Unchecked && !self.record.as_ref().is_some_and(outlasts);
+        if is_needed && guards::on(Guard::TxnRollbackKept) { self.kept_until.max(start_ts) } else { self.kept_until }
+    }
+
     /// The timestamp that the horizon must reach before the rows of a rollback are removed, if it found no primary
     /// lock. An abort may name too early a snapshot, and its record would then be gone while a prepare can still arrive.
-    pub(crate) fn kept_until(&self, rollback: &TxnRollback, now: Timestamp) -> Timestamp {
+    pub(crate) fn rollback_start_ts(&self, rollback: &TxnRollback, now: Timestamp) -> Timestamp {
         match rollback.role != KeyRole::Unchecked && rollback.txn.attempt == Attempt::MAX {
             true => rollback.start_ts.max(self.lock.as_ref().map_or(now, |lock| lock.start_ts)),
             false => rollback.start_ts,
@@ -98,19 +116,22 @@ fn may_be_secondary(role: KeyRole) -> bool {
 }
 
 impl Marker {
-    /// Checks a prepare as [`txn::marker`] does. It also compares the primary, because the marker of a repeated
-    /// resolution has no fingerprint.
+    /// Checks a prepare that starts at `key`, as [`txn::marker`] does. It also compares the primary, because the
+    /// marker of a repeated resolution has no fingerprint.
     ///
     /// # Errors
     /// As [`txn::marker`].
     pub fn check_prepare(
         &self,
+        key: &Bytes,
         attempt: Attempt,
         primary: &Bytes,
         fingerprint: u64,
     ) -> Result<Option<Timestamp>, Refusal> {
         match txn::marker(Some(&self.resolved), attempt, fingerprint)? {
             Some(_) if self.primary.as_ref().is_some_and(|own| own != primary) => Err(Refusal::TxnReused),
+            // The record has been collected, so this is another transaction or one that the horizon refuses.
+            Some(_) if self.primary.as_ref() == Some(key) => Ok(None),
             committed => Ok(committed),
         }
     }

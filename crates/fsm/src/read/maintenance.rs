@@ -246,9 +246,9 @@ impl FsmHandle {
                         found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker });
                     }
                 }
-                RecordKind::TxnOutcome => match TxnRecord::decode(row.value.clone())? {
-                    record if record.start_ts > horizon => {}
-                    TxnRecord { start_ts, state: TxnState::Committed { attempt, commit_ts, remote, .. } }
+                RecordKind::TxnOutcome => match TxnRecord::decode_kept(row.value.clone())? {
+                    (record, _) if record.start_ts > horizon => {}
+                    (TxnRecord { start_ts, state: TxnState::Committed { attempt, commit_ts, remote, .. } }, _)
                         if !remote.is_empty() && are_kept =>
                     {
                         let txn = TxnRef { id: id()?, attempt };
@@ -260,7 +260,7 @@ impl FsmHandle {
                             remote,
                         });
                     }
-                    _ if pinned => {}
+                    (_, kept_until) if pinned || kept_until > horizon => {}
                     _ => found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker }),
                 },
             }

@@ -70,9 +70,11 @@ impl FsmHandle {
         let shard = Admitted::check(&view, &interval, observed, None)?.owned[0].shard;
         let stored = |kind| view.snapshot.record(shard, key, kind, &id.0);
         let lock = view.snapshot.lock(shard, &LogicalKey::plain(key.clone()))?.map(Lock::decode).transpose()?;
+        let (record, kept_until) = stored(RecordKind::TxnOutcome)?.map(TxnRecord::decode_kept).transpose()?.unzip();
         Ok(TxnRows {
             key: key.clone(),
-            record: stored(RecordKind::TxnOutcome)?.map(TxnRecord::decode).transpose()?,
+            record,
+            kept_until: kept_until.unwrap_or_default(),
             lock: lock.filter(|lock| lock.txn.id == id),
             marker: stored(RecordKind::TxnMarker)?.map(Marker::decode).transpose()?,
         })

@@ -2,6 +2,7 @@
 
 use drover_fsm::codec::txn::TxnRecord;
 use drover_fsm::node::{Command, DecodedEntry, Reply, TimedWrite, apply_batch};
+use drover_fsm::{ControlReply, TxnRecordName};
 use drover_keys::ShardId;
 use drover_kv::node::{KeyRole, OpResult, Outcome, TxnResolve, TxnRollback, TxnWrite, WriteKind, WriteOp};
 use drover_kv::{Attempt, Refusal, RollbackCause, TxnRef, Verdict};
@@ -97,5 +98,30 @@ fn the_record_of_an_abort_outlasts_every_snapshot_that_was_taken_before_it() {
         run(replica, abort(role)).unwrap();
         let record = replica.store.snapshot().record(ShardId(2), b"z", RecordKind::TxnOutcome, &[1; 16]);
         assert_eq!(TxnRecord::decode(record.unwrap().unwrap()).unwrap().start_ts, ts(kept_until), "{role:?}");
+    }
+}
+
+#[test]
+fn a_marker_that_has_outlived_its_record_acknowledges_no_prepare_of_the_primary() {
+    let dir = tempfile::tempdir().unwrap();
+    let (replica, verdict) = (&mut Replica::bootstrapped(dir.path()), Verdict::Committed { commit_ts: ts(5) });
+    let old =
+        TxnResolve { txn: txn(1, 1), start_ts: ts(4), verdict, keys: vec!["a".into()], primary: Some("a".into()) };
+    run(replica, TxnWrite::Resolve(old)).unwrap();
+    assert!(matches!(run(replica, lock("a", &[("a", "v")])), Ok(Outcome::TxnLocked { .. })));
+}
+
+#[test]
+fn an_older_transaction_with_the_same_id_does_not_shorten_the_life_of_a_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let replica = &mut Replica::bootstrapped(dir.path());
+    let (cause, role) = (RollbackCause::Asked, KeyRole::Primary);
+    let rollback = TxnRollback { txn: txn(1, 1), start_ts: ts(START), primary: "a".into(), cause, role };
+    run(replica, TxnWrite::Rollback(rollback)).unwrap();
+    run(replica, prepare(txn(1, 2), START - 1, "a", puts(&[("a", "v")])).into_node()).unwrap();
+    for (horizon, reply) in [(START - 1, ControlReply::AlreadyDone), (START, ControlReply::Done)] {
+        replica.control(drover_fsm::Command::AdvanceTxnHorizon(ts(horizon)));
+        let name = TxnRecordName { route_key: "a".into(), id: txn(1, 1).id, marker: false };
+        assert_eq!(replica.control(drover_fsm::Command::RemoveTxnRecords(vec![name])), reply);
     }
 }

@@ -408,7 +408,8 @@ fn txn_row_seeds() -> Vec<Vec<u8>> {
         stored::txn_record::State::Committed(committed),
         stored::txn_record::State::RolledBack(attempt().expect("the attempt is set")),
     ];
-    let records = states.map(|state| stored::TxnRecord { start_ts: 5, state: Some(state) }.encode_to_vec());
+    let records =
+        states.map(|state| stored::TxnRecord { start_ts: 5, state: Some(state), kept_until: 0 }.encode_to_vec());
     [lock.encode_to_vec(), marker.encode_to_vec()].into_iter().chain(records).collect()
 }
 

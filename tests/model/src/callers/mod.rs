@@ -7,10 +7,12 @@
 //! | `Status`, `Heartbeat` | Their common lookup is checked in every state, for every id and key |
 //! | `Resolve` | Any lock is resolved by force, as it is after its expiry. The resolution may be late |
 //!
-//! `Begin` and `ListPrepared` name no transaction.
+//! `Begin` and `ListPrepared` name no transaction. If the two commits have different snapshots, the horizon may pass the
+//! earlier one at any time, and its rows are then collected.
 
 mod store;
 
+use drover_hlc::Timestamp;
 use drover_kv::node::{KeyRole, Outcome};
 use drover_kv::{Attempt, TxnId, TxnRef, TxnStatus};
 use stateright::{Model, Property};
@@ -22,11 +24,14 @@ type Key = &'static str;
 /// No transaction writes the last key.
 const KEYS: [Key; 3] = ["a", "z", "other"];
 const IDS: [TxnId; 2] = [TxnId([1; 16]), TxnId([2; 16])];
+const EARLY: Timestamp = Timestamp::ZERO;
+const LATE: Timestamp = Timestamp::MAX;
 
 /// One attempt to commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Commit {
     txn: TxnRef,
+    start_ts: Timestamp,
     keys: [Key; 2],
     fingerprint: u64,
     /// Whether the secondary key is the first in its group. Otherwise the marker is under a key outside the model.
@@ -90,11 +95,13 @@ pub enum Step {
     /// A resolver settles the holder of this key's lock.
     Settle(Key),
     Resolve,
+    /// The horizon passes the earlier snapshot.
+    Collect,
 }
 
 impl World {
     fn abort_under(&mut self, key: Key, id: TxnId, role: KeyRole) -> Answer {
-        match self.store.roll_back(key, TxnRef { id, attempt: Attempt::MAX }, role) {
+        match self.store.roll_back(key, TxnRef { id, attempt: Attempt::MAX }, LATE, role) {
             Outcome::TxnOtherPrimary { primary } => Answer::Pending { primary: key_of(&primary) },
             Outcome::TxnCommitted { .. } => Answer::Committed,
             _ => Answer::RolledBack,
@@ -104,9 +111,8 @@ impl World {
     /// Returns whether `holder` has committed, and otherwise ensures that it never will.
     fn settle(&mut self, holder: Commit) -> bool {
         match self.store.rows(holder.primary(), holder.txn.id).status(KeyRole::Primary) {
-            TxnStatus::Committed { attempt, .. } => return attempt == holder.txn.attempt,
-            TxnStatus::Prepared { attempt, .. } if attempt > holder.txn.attempt => {}
-            _ => _ = self.store.roll_back(holder.primary(), holder.txn, KeyRole::Primary),
+            TxnStatus::Committed { attempt, .. } if attempt == holder.txn.attempt => return true,
+            _ => _ = self.store.roll_back(holder.primary(), holder.txn, holder.start_ts, KeyRole::Primary),
         }
         false
     }
@@ -134,7 +140,7 @@ impl CallersModel {
         for is_secondary_first in [true, false] {
             let commit = |id, (number, coordinator), (keys, fingerprint)| {
                 let txn = TxnRef { id, attempt: Attempt { number, coordinator } };
-                Commit { txn, keys, fingerprint, is_secondary_first }
+                Commit { txn, start_ts: LATE, keys, fingerprint, is_secondary_first }
             };
             let [same, changed, reversed] = [(["a", "z"], 1), (["a", "z"], 2), (["z", "a"], 3)];
             let first = commit(IDS[0], (1, 1), same);
@@ -143,6 +149,8 @@ impl CallersModel {
                 models.extend(
                     [same, changed, reversed].map(|writes| Self { commits: [first, commit(IDS[0], attempt, writes)] }),
                 );
+                let (second, early) = (commit(IDS[0], attempt, changed), |commit| Commit { start_ts: EARLY, ..commit });
+                models.extend([[early(first), second], [first, early(second)]].map(|commits| Self { commits }));
             }
         }
         models
@@ -175,7 +183,7 @@ impl CallersModel {
         world.abort.is_none_or(|Abort { id, covers, answer }| match answer {
             Answer::Pending { .. } => true,
             Answer::Committed => self.has_committed(world, id),
-            Answer::RolledBack => !(0..2).any(|n| covers[n] && world.store.has_committed(&self.commits[n])),
+            Answer::RolledBack => !(0..2).any(|n| covers[n] && world.store.must_report(&self.commits[n])),
         })
     }
 
@@ -186,7 +194,7 @@ impl CallersModel {
             _ => !self
                 .commits
                 .iter()
-                .any(|commit| world.store.has_committed(commit) && self.covers(world, commit, key, id)),
+                .any(|commit| world.store.must_report(commit) && self.covers(world, commit, key, id)),
         };
         KEYS.into_iter().all(|key| IDS.into_iter().all(|id| is_true(key, id)))
     }
@@ -208,6 +216,7 @@ impl Model for CallersModel {
             actions.extend((primary && secondary).then_some(Step::Decide(n)));
             actions.push(Step::GiveUp(n));
         }
+        actions.extend(self.commits.iter().any(|commit| commit.start_ts == EARLY).then_some(Step::Collect));
         match world.abort {
             None => actions.extend(IDS.into_iter().flat_map(|id| KEYS.map(|key| Step::Abort(id, key)))),
             Some(_) => actions.push(Step::AbortAtPrimary),
@@ -231,7 +240,8 @@ impl Model for CallersModel {
                 next.coordinators[n] = ENDED;
             }
             Step::GiveUp(n) => {
-                next.store.roll_back(self.commits[n].primary(), self.commits[n].txn, KeyRole::Primary);
+                let commit = self.commits[n];
+                next.store.roll_back(commit.primary(), commit.txn, commit.start_ts, KeyRole::Primary);
                 next.coordinators[n] = ENDED;
             }
             Step::Abort(id, key) => {
@@ -247,6 +257,7 @@ impl Model for CallersModel {
                 let holder = world.store.locks[key];
                 next.resolution = Some((key, holder, next.settle(holder)));
             }
+            Step::Collect => next.store.collect(EARLY),
             Step::Resolve => {
                 let (key, holder, is_committed) = next.resolution.take()?;
                 next.store.resolve(key, holder, is_committed);

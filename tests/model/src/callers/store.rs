@@ -11,14 +11,16 @@ use drover_kv::{Attempt, TxnId, TxnRef};
 
 use super::{Commit, KEYS, Key};
 
-/// Time plays no part: any lock may be rolled back, and no record is removed.
+/// Expiries and commit timestamps play no part: any lock may be rolled back.
 const TS: Timestamp = Timestamp::ZERO;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Store {
     pub locks: BTreeMap<Key, Commit>,
     pub written: BTreeSet<(Key, Attempt)>,
-    records: BTreeMap<(Key, TxnId), TxnRecord>,
+    horizon: Option<Timestamp>,
+    /// Each record with its `kept_until`.
+    records: BTreeMap<(Key, TxnId), (TxnRecord, Timestamp)>,
     markers: BTreeMap<(Key, TxnId), Marker>,
 }
 
@@ -30,25 +32,42 @@ impl Store {
     fn lock(&self, key: Key) -> Option<Lock> {
         let holder = self.locks.get(key)?;
         let (txn, primary, fingerprint) = (holder.txn, holder.primary().into(), holder.fingerprint);
-        Some(Lock { txn, primary, start_ts: TS, expire_at: TS, fingerprint, update: TxnUpdate::Delete })
+        Some(Lock { txn, primary, start_ts: holder.start_ts, expire_at: TS, fingerprint, update: TxnUpdate::Delete })
     }
 
     pub fn rows(&self, key: Key, id: TxnId) -> TxnRows {
-        let (record, marker) = (self.records.get(&(key, id)).cloned(), self.markers.get(&(key, id)).cloned());
-        TxnRows { key: key.into(), record, lock: self.lock(key).filter(|lock| lock.txn.id == id), marker }
+        let (record, kept_until) = self.records.get(&(key, id)).cloned().unzip();
+        let (kept_until, marker) = (kept_until.unwrap_or_default(), self.markers.get(&(key, id)).cloned());
+        TxnRows { key: key.into(), record, kept_until, lock: self.lock(key).filter(|lock| lock.txn.id == id), marker }
     }
 
     pub fn has_committed(&self, commit: &Commit) -> bool {
-        let state = self.records.get(&(commit.primary(), commit.txn.id)).map(|record| &record.state);
-        matches!(state, Some(TxnState::Committed { attempt, .. }) if *attempt == commit.txn.attempt)
+        self.written.contains(&(commit.primary(), commit.txn.attempt))
     }
 
-    fn is_undecided(&self, commit: &Commit) -> bool {
-        gate::outcome(self.records.get(&(commit.primary(), commit.txn.id)), commit.txn.attempt, None) == Ok(None)
+    /// Whether `commit` has committed, and is too young to be forgotten.
+    pub fn must_report(&self, commit: &Commit) -> bool {
+        self.has_committed(commit) && Some(commit.start_ts) > self.horizon
     }
 
-    fn record(&mut self, key: Key, id: TxnId, state: TxnState) {
-        self.records.insert((key, id), TxnRecord { start_ts: TS, state });
+    fn may_commit(&self, commit: &Commit) -> bool {
+        let rows = self.rows(commit.primary(), commit.txn.id);
+        Some(commit.start_ts) > self.horizon && !rows.is_decided(KeyRole::Primary, commit.txn.attempt)
+    }
+
+    fn record(&mut self, key: Key, id: TxnId, start_ts: Timestamp, state: TxnState) {
+        self.records.insert((key, id), (TxnRecord { start_ts, state }, self.rows(key, id).kept_until));
+    }
+
+    /// Removes the rows at or below `horizon`, except the record of a commit that still has a lock.
+    pub fn collect(&mut self, horizon: Timestamp) {
+        self.horizon = Some(horizon);
+        let has_lock = |attempt| self.locks.values().any(|holder| holder.txn.attempt == attempt);
+        self.records.retain(|_, (record, kept_until)| {
+            record.start_ts.max(*kept_until) > horizon
+                || matches!(record.state, TxnState::Committed { attempt, .. } if has_lock(attempt))
+        });
+        self.markers.retain(|_, marker| marker.resolved.start_ts > horizon);
     }
 
     fn mark(&mut self, key: Key, id: TxnId, marker: Marker) {
@@ -62,14 +81,15 @@ impl Store {
         let Commit { txn, fingerprint, .. } = commit;
         let (is_primary, supersedes) = (key == commit.primary(), commit.is_retry());
         let marker = self.markers.get(&(key, txn.id)).filter(|_| commit.starts_at(key));
-        let stops =
-            |marker: &Marker| marker.check_prepare(txn.attempt, &commit.primary().into(), fingerprint) != Ok(None);
-        if (is_primary && !self.is_undecided(&commit)) || marker.is_some_and(stops) {
+        let stops = |marker: &Marker| {
+            marker.check_prepare(&key.into(), txn.attempt, &commit.primary().into(), fingerprint) != Ok(None)
+        };
+        if (is_primary && !self.may_commit(&commit)) || marker.is_some_and(stops) {
             return None;
         }
         gate::check_lock(&key.into(), self.lock(key).as_ref(), Requester { txn, fingerprint, supersedes }).ok()?;
         if is_primary && supersedes {
-            self.record(key, txn.id, TxnState::RolledBack { through: txn.attempt.before() });
+            self.record(key, txn.id, commit.start_ts, TxnState::RolledBack { through: txn.attempt.before() });
         }
         self.locks.insert(key, commit);
         Some(())
@@ -78,12 +98,13 @@ impl Store {
     /// Returns `None` unless it commits.
     pub fn decide(&mut self, commit: Commit) -> Option<()> {
         let (key, attempt, fingerprint) = (commit.primary(), commit.txn.attempt, commit.fingerprint);
-        (self.is_undecided(&commit) && self.locks.get(key) == Some(&commit)).then(|| {
+        (self.may_commit(&commit) && self.locks.get(key) == Some(&commit)).then(|| {
             self.locks.remove(key);
             self.written.insert((key, attempt));
             self.record(
                 key,
                 commit.txn.id,
+                commit.start_ts,
                 TxnState::Committed { attempt, commit_ts: TS, fingerprint, remote: Vec::new() },
             );
         })
@@ -96,26 +117,28 @@ impl Store {
             self.written.extend(is_committed.then_some((key, attempt)));
         }
         if commit.starts_at(key) {
-            let resolved = TxnMarker { start_ts: TS, attempt, commit_ts: is_committed.then_some(TS), fingerprint };
+            let resolved =
+                TxnMarker { start_ts: commit.start_ts, attempt, commit_ts: is_committed.then_some(TS), fingerprint };
             self.mark(key, id, Marker { resolved, primary: Some(commit.primary().into()) });
         }
     }
 
-    pub fn roll_back(&mut self, key: Key, txn: TxnRef, role: KeyRole) -> Outcome {
+    pub fn roll_back(&mut self, key: Key, txn: TxnRef, start_ts: Timestamp, role: KeyRole) -> Outcome {
         let rows = self.rows(key, txn.id);
-        let outcome = rows.rollback_outcome(role);
-        if matches!(outcome, Outcome::TxnCommitted { .. })
-            || gate::outcome(rows.record.as_ref(), txn.attempt, None).is_err()
-        {
-            return outcome;
+        if !rows.is_decided(role, txn.attempt) {
+            let lock = rows.primary_lock(role).filter(|lock| lock.txn.attempt <= txn.attempt);
+            if lock.is_some() {
+                self.locks.remove(key);
+            }
+            let start_ts = lock.map_or(start_ts, |lock| lock.start_ts);
+            self.record(key, txn.id, start_ts, TxnState::RolledBack { through: txn.attempt });
+            if let Some(marker) = rows.abort_marker(role, start_ts) {
+                self.mark(key, txn.id, marker);
+            }
         }
-        if rows.primary_lock(role).is_some_and(|lock| lock.txn.attempt <= txn.attempt) {
-            self.locks.remove(key);
+        if let Some((_, kept_until)) = self.records.get_mut(&(key, txn.id)) {
+            *kept_until = rows.kept_after_rollback(role, start_ts);
         }
-        self.record(key, txn.id, TxnState::RolledBack { through: txn.attempt });
-        if let Some(marker) = rows.abort_marker(role, TS) {
-            self.mark(key, txn.id, marker);
-        }
-        outcome
+        rows.rollback_outcome(role)
     }
 }
