@@ -14,7 +14,7 @@ use drover_rafttypes::ControlReply;
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
 use crate::group::Group;
-use crate::proposer::propose_command;
+use crate::proposal::propose_command;
 use crate::read::read_store;
 use crate::step::reached;
 

@@ -26,7 +26,8 @@ use crate::incomplete;
 use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
-use crate::proposer::{self, Proposer, ProposerParts};
+use crate::proposal;
+use crate::proposer::{Proposer, ProposerParts};
 use crate::shared_proof::SharedProof;
 use crate::stats::GroupStats;
 use crate::step::reached;
@@ -317,7 +318,7 @@ impl Group {
                     let linearizer = linearizer.await.map_err(|error| self.unproven(&error))?;
                     let linearizer = linearizer.map_err(|error| self.unproven(&error))?;
                     let term = *linearizer.read_log_id().committed_leader_id();
-                    if term != proposer::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
+                    if term != proposal::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
                         return Err(self.not_leader());
                     }
                     linearizer.await_ready(&self.raft).await.map_err(|error| {
@@ -357,7 +358,7 @@ impl Group {
         command: CommandBytes,
         deadline: Instant,
     ) -> Result<ControlReply, Error> {
-        Ok(proposer::propose_control(self, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)?)
+        Ok(proposal::propose_control(self, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)?)
     }
 
     /// Waits for this replica's digest at log index `index`, and returns the index, the hash and the row count. On the
@@ -388,7 +389,7 @@ impl Group {
     async fn take_digest(&self, deadline: Instant) -> Result<u64, Error> {
         let leadership = self.leadership()?;
         let command = Command::TakeDigest { request_id: 0 }.encode(leadership.term)?;
-        let (index, _) = proposer::propose_control(self, &leadership, command, deadline, || ()).await?;
+        let (index, _) = proposal::propose_control(self, &leadership, command, deadline, || ()).await?;
         Ok(index)
     }
 

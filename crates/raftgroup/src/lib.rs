@@ -47,6 +47,7 @@ mod network;
 mod options;
 mod pace;
 mod pending;
+mod proposal;
 mod proposer;
 mod proven;
 mod read;

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::chunk_order::Turn;
 use crate::group::Group;
 use crate::leadership::Leadership;
-use crate::proposer::propose_control;
+use crate::proposal::propose_control;
 use crate::step::reached;
 
 /// Cap on the row bytes in one chunk, regardless of the request. Each chunk becomes one log entry.

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::group::Group;
 use crate::leadership::Leadership;
-use crate::proposer::enqueue_unadmitted;
+use crate::proposal::enqueue_unadmitted;
 
 /// A service on a leader that passes state to its successor through the log.
 pub trait Handover: Send + Sync {
