@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::Large;
+use drover_front::{Large, pause};
 use drover_keys::Interval;
 use drover_kv::node::Error;
 use drover_kv::{Reason, Reservation, TxnId};
@@ -179,6 +179,7 @@ impl Batch {
         };
         let mut woken = Woken::new(&self.store);
         let (job_count, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
+        pause::caught_up().await;
         if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn)
             || woken.is_withdrawn()
             || self.needs_large != txn.is_large()

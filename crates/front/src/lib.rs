@@ -41,6 +41,8 @@ mod front;
 pub mod fuzzing;
 mod ingress;
 mod memory;
+#[doc(hidden)]
+pub mod pause;
 mod port;
 mod released;
 mod served;

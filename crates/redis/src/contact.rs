@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::registry::Entry;
 use crate::{Error, Node, Result};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The node counts as cut off after this many failed probes in a row, which take longer than an election. Counting
 /// probes instead of time keeps a pause of the process from triggering it.
 const MAX_FAILURES: u32 = 5;
+/// After this many, the node drops the commands of clients that have left. A busy machine may fail a single probe.
+const SUSPECT_FAILURES: u32 = 2;
 const CUT_OFF: Error = Error::fixed("TRYAGAIN this node cannot reach its cluster; use another node");
 
 /// The probes that have failed in a row.
@@ -21,6 +24,12 @@ pub(crate) struct Contact(AtomicU32);
 impl Contact {
     pub fn check(&self) -> Result<()> {
         if self.0.load(Ordering::Relaxed) < MAX_FAILURES { Ok(()) } else { Err(CUT_OFF) }
+    }
+
+    /// Whether the cluster seems out of reach, and the client's latest command began at least one probe ago.
+    pub fn delays(&self, client: &Entry) -> bool {
+        self.0.load(Ordering::Relaxed) >= SUSPECT_FAILURES
+            && client.status.lock().command.is_some_and(|(_, began)| began.elapsed() >= PROBE_INTERVAL)
     }
 
     /// Probes the catalog, and disconnects blocked clients and subscribers while it is out of reach. Never returns.

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
+use drover_front::pause::Hold;
 use futures::future::BoxFuture;
 
 /// Counts the calls of one connection that have no response yet, as weak references. Clones share the count.
@@ -18,11 +19,12 @@ pub(super) struct Calls(Arc<()>);
 pub(super) struct Call<T> {
     response: BoxFuture<'static, T>,
     counted: Option<Weak<()>>,
+    hold: Hold,
 }
 
 impl Calls {
     pub(super) fn track<T>(&self, response: BoxFuture<'static, T>) -> Call<T> {
-        Call { response, counted: Some(Arc::downgrade(&self.0)) }
+        Call { response, counted: Some(Arc::downgrade(&self.0)), hold: Hold::default() }
     }
 
     /// Runs `connection`. While several calls are in flight, it yields once after each wake-up, so that the ready calls
@@ -44,6 +46,8 @@ impl<T> Future for Call<T> {
     type Output = Result<T, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // hyper checks for a reset stream only after it has polled the call. After a pause, that reset may also be unread.
+        std::task::ready!(self.hold.poll(cx));
         let response = std::task::ready!(self.response.as_mut().poll(cx));
         self.counted = None;
         Poll::Ready(Ok(response))

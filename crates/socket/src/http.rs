@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::calls::{Call, Calls};
 use crate::cork::Cork;
-use crate::{AnyAuthority, Outbound};
+use crate::{AnyAuthority, Outbound, ReadAhead};
 
 /// The bytes that open every HTTP/2 connection.
 pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -120,15 +120,20 @@ pub fn serve_http(
     service: Box<dyn Service>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
-    let (cork, calls) = (Cork::new(stream), Calls::default());
+    let calls = Calls::default();
     let service = Adapter { service, calls: calls.clone() };
     match version {
         Version::Http1 | Version::Http1LowerCase => {
+            let stream = ReadAhead::for_http(stream);
+            let cork = Cork::new(stream.clone());
             let (mut http1, io) = (http1::Builder::new(), TokioIo::new(cork.clone()));
             http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(matches!(version, Version::Http1));
-            drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed()
+            let mut connection =
+                drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed();
+            async move { stream.supervise(Pin::new(&mut connection)).await.unwrap_or(Ok(())) }.boxed()
         }
         Version::Http2(http2) => {
+            let cork = Cork::new(stream);
             let io = TokioIo::new(AnyAuthority::new(cork.clone()));
             let connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();

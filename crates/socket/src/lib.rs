@@ -10,6 +10,7 @@
 //!
 //! - A request is charged from the moment its length is known, and a response until the socket has taken it.
 //! - A slow client is refused or disconnected only while others need its memory.
+//! - After a pause of the process, a connection reads its backlog before it starts any request in it.
 //! - Services and streams are boxed, so hyper's servers are compiled once for all ports.
 //! - Nothing here knows a method, or how a protocol reports an error.
 
@@ -23,6 +24,7 @@ mod http;
 mod inbound;
 mod listener;
 mod outbound;
+mod read_ahead;
 mod released;
 mod tcp;
 
@@ -36,4 +38,5 @@ pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};
 pub use inbound::{Inbound, ReadError};
 pub use listener::{Bound, Listener};
 pub use outbound::{Chunk, Outbound};
+pub use read_ahead::ReadAhead;
 pub use tcp::accept;

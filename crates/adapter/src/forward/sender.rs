@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::pause;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -68,6 +69,7 @@ async fn run(store: Arc<Store>, anchor: Bytes, mut arrivals: UnboundedReceiver<P
 /// Sends one request and answers its pipelines. Returns those that did not fit the request or its transaction, and the
 /// round-trip time.
 async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) -> (Vec<Pipeline>, Duration) {
+    pause::caught_up().await;
     let started = Instant::now();
     pipelines.extract_if(.., |pipeline| is_abandoned(pipeline)).for_each(|pipeline| store.run_here(pipeline));
     let mut commands: Vec<_> = pipelines.iter().map(outgoing).collect();

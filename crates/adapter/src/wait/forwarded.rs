@@ -8,6 +8,7 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drover_front::pause;
 use drover_hlc::Timestamp;
 
 use super::{Attempt, WaiterId};
@@ -23,6 +24,7 @@ const MAX_WAITERS: usize = 256;
 pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
     let (mut place, mut count) = (WaiterId::default(), FIRST_WAITERS);
     loop {
+        pause::caught_up().await;
         let (mut attempts, row) = (Attempts { store: Arc::clone(store), claimed: Vec::new() }, row.clone());
         attempts.claim(&row, place, count);
         if attempts.claimed.is_empty() {

@@ -1,18 +1,22 @@
 //! Sets up an accepted socket: TLS, admission and certificate authentication. A refused client gets an error reply.
 
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use drover_front::Connection as Slot;
 use drover_socket::ConnectionInfo;
-use drover_tls::{Protocol, Stream};
+use drover_tls::Protocol;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::socket::Socket;
-use super::{End, Server};
+use super::{End, Server, Stream};
 use crate::{Client, Error};
 
 /// How long a connection waits for a starting node.
@@ -43,13 +47,31 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
         None => return,
     };
     let _counted = (!opened.info.is_tls).then(|| server.metrics.tls.plaintext());
-    let mut socket = Socket::new(stream, slot.memory(), server);
-    let Err(end) = match admit(server, slot, opened).await {
-        Ok(client) => Connection::new(client, &mut socket, server.limits).run().await,
-        Err(end) => Err(end),
+    let mut socket = Socket::new(stream.clone(), slot.memory(), server);
+    let Err(end) = {
+        let serving =
+            pin!(async { serve_client(server, admit(server, slot, opened).await?, &mut socket, &stream).await });
+        stream.supervise(serving).await.unwrap_or(Err(End::Cut("paused")))
     };
     count(slot, &end);
     socket.close(end).await;
+}
+
+/// Runs a client's commands. Drops them if it leaves while they wait for the cluster, or they would run after the outage.
+async fn serve_client(
+    server: &Server,
+    client: Client,
+    socket: &mut Socket,
+    stream: &Stream,
+) -> Result<Infallible, End> {
+    let (node, entry) = (Arc::clone(&client.node), Arc::clone(&client.entry));
+    // The condition needs no timer, because `Socket::drive_io` wakes the task when the client leaves, and then regularly.
+    let abandoned = poll_fn(|cx| if node.contact.delays(&entry) { stream.poll_end(cx) } else { Poll::Pending });
+    tokio::select! {
+        biased;
+        ended = Connection::new(client, socket, server.limits).run() => ended,
+        () = abandoned => Err(End::Cut("cut_off")),
+    }
 }
 
 fn count(slot: &Slot, end: &End) {
@@ -69,7 +91,7 @@ async fn open(server: &Server, tcp: TcpStream) -> Result<(Stream, Opened), End> 
     let local = tcp.local_addr()?;
     let accepted = timeout(server.limits.handshake_timeout, server.acceptor.accept(tcp, Protocol::Resp)).await;
     let (stream, info) = accepted.map_err(|_| End::Cut("handshake_timeout"))??;
-    Ok((stream, Opened { info, local, wants_tls: first == [HANDSHAKE_RECORD] }))
+    Ok((Stream::for_pipelines(stream), Opened { info, local, wants_tls: first == [HANDSHAKE_RECORD] }))
 }
 
 async fn admit(server: &Server, slot: &Arc<Slot>, Opened { info, local, wants_tls }: Opened) -> Result<Client, End> {

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 
 use bytes::{BufMut, Bytes};
 use drover_resp::{Limit, Parser, ProtocolError};
-use drover_tls::Stream;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::time::{Instant, timeout_at};
@@ -13,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::budget::InputBudget;
 use super::progress::ProgressTimer;
-use super::{End, Limits, SLOW_CLIENT};
+use super::{End, Limits, SLOW_CLIENT, Stream};
 use crate::Error;
 
 const READ_BYTES: usize = 16 << 10;

@@ -31,7 +31,7 @@ use drover_config::node::Config;
 use drover_front::{Port, ServedKeyspace};
 use drover_keys::NodeId;
 use drover_metrics::Metrics;
-use drover_socket::{Acceptor, Listener};
+use drover_socket::{Acceptor, Listener, ReadAhead};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SetOnce};
@@ -45,6 +45,8 @@ pub const PROTOCOL: &str = drover_protocols::REDIS.name;
 const OVERHEAD_BYTES: usize = 1 << 20;
 /// How long a stopping node waits for its connections to close.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Stream = ReadAhead<drover_tls::Stream>;
 
 /// The Redis port of a node.
 pub struct Server {

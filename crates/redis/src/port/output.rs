@@ -6,10 +6,10 @@ use std::time::Duration;
 use drover_front::Memory;
 use drover_front::budget::{Charge, SMALL_BYTES};
 use drover_resp::{Encoder, Protocol};
-use drover_tls::Stream;
 use futures::TryFutureExt;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 
+use super::Stream;
 use super::progress::ProgressTimer;
 use crate::Reply;
 

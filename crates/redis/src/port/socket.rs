@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use drover_front::Memory;
 use drover_resp::Protocol;
-use drover_tls::Stream;
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -14,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::budget::InputBudget;
 use super::input::Input;
 use super::output::Output;
-use super::{End, SLOW_CLIENT, Server};
+use super::{End, SLOW_CLIENT, Server, Stream};
 use crate::registry::Entry;
 
 /// How long a connection must stall before its input is read ahead. Until then, TCP holds the client back at no cost.

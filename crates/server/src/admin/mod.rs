@@ -42,7 +42,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use drover_front::{Authority, Connection, Ingress};
 use drover_metrics::Metrics;
-use drover_socket::{Chunk, Flow, accept};
+use drover_socket::{Chunk, Flow, ReadAhead, accept};
 use drover_tls::Protocol;
 use http_body_util::BodyExt;
 use hyper::Request;
@@ -181,7 +181,8 @@ async fn serve_connection(
     let mut builder = http1::Builder::new();
     // Without vectored writes, hyper would copy a body and drop its charge.
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).writev(true);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let stream = ReadAhead::for_http(stream);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream.clone()), service));
     let evicted = async {
         match &flow {
             Some(flow) => flow.supervise(&slot, std::future::pending()).await,
@@ -189,14 +190,14 @@ async fn serve_connection(
         }
     };
     let ended = tokio::select! {
-        ended = &mut connection => ended,
-        () = evicted => Ok(()),
+        ended = stream.supervise(connection.as_mut()) => ended,
+        () = evicted => None,
         () = stopping.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            connection.await
+            stream.supervise(connection).await
         }
     };
-    if let Err(error) = ended {
+    if let Some(Err(error)) = ended {
         tracing::debug!(%error, "an admin connection failed");
     }
 }

@@ -216,6 +216,12 @@ impl NodeService for PeerService {
     }
 
     async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
+        use v1::group_request::Body;
+        if matches!(request.body, Some(Body::Write(_) | Body::Catalog(_)))
+            && let Err(error) = drover_front::pause::check()
+        {
+            return (encode_group_response(Err(error)), None);
+        }
         match forwarded::serve(self, &self.budget, request).await {
             Ok((response, charge)) => (response, Some(Box::new(charge) as Held)),
             Err(error) => (encode_group_response(Err(error.into())), None),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use drover_coordinator::node::Answer;
 use drover_front::budget::Charge;
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
-use drover_front::{Front, Operation, Received, Session};
+use drover_front::{Front, Operation, Received, Session, pause};
 use drover_kv::node::Error;
 use drover_wire::node::{Request, error_to_status, error_to_status_bytes};
 use drover_wire::proto::v1::{self, session_answer, session_call::Call};
@@ -165,6 +165,9 @@ async fn execute(
     let mut command = Command::start(session.memory(), NATIVE, "");
     let work = pin!(async {
         trace::identify(&session);
+        if !matches!(kind, Kind::Get | Kind::BatchGet | Kind::Scan | Kind::LatestCommitTs | Kind::Settle) {
+            pause::check()?;
+        }
         session.run_received(request?, left, memory).await
     });
     let result = command.run(work).await;

@@ -53,6 +53,7 @@ mod move_tables;
 mod moves;
 mod moves_serializable;
 mod names;
+mod paused;
 mod port;
 mod port_health;
 mod programs;
