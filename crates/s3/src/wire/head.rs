@@ -96,7 +96,8 @@ impl RequestHead {
         let source = self.header(COPY_SOURCE).unwrap_or_default();
         let (path, version) = source.split_once("?versionId=").unwrap_or((source, "null"));
         check_version(Some(version))?;
-        let path = decode(path)?;
+        // AWS reads a `+` here as a space, and clients such as s5cmd rely on that.
+        let path = decode(&path.replace('+', " "))?;
         let names = path.strip_prefix('/').unwrap_or(&path).split_once('/').filter(|(_, key)| !key.is_empty());
         let (bucket, key) = names.ok_or_else(|| Error::argument("x-amz-copy-source must be BUCKET/KEY"))?;
         Ok(Path::new(bucket, key)?)

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{InQuery, Key, limit};
+use super::kv::fields::QueryKey;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
 
@@ -22,7 +23,8 @@ use crate::admin::error::Reply;
 #[serde(deny_unknown_fields)]
 pub struct RoutesQuery {
     /// `next` of the previous page.
-    start: Option<Key>,
+    #[param(value_type = Option<Key>)]
+    start: Option<QueryKey>,
     /// `version` of the previous page. The request fails with 409 if the routes have changed since.
     #[param(format = "uint64", maximum = 18446744073709551615u64)]
     version: Option<u64>,

@@ -47,6 +47,7 @@ async fn refuses_bad_input(http: &Http, start: &str) {
         ("GET /v1/jobs/-1", 400, "job_id"),
         ("GET /v1/audit?limit=0", 400, "from 1 to 10000"),
         ("GET /v1/jobs?stat=live", 400, "unknown field"),
+        ("GET /v1/routes?start=%FF", 400, "not UTF-8"),
         ("GET /v1/routes?version=99", 409, "read the routes again"),
         (&start.replace("xff", "q"), 400, "unknown escape"),
         (&start.replace(r#""end":"b","#, ""), 400, "missing field `end`"),

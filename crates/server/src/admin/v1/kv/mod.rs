@@ -11,7 +11,7 @@
 //! - A handler that makes several requests charges its partial result as a request, because it must not wait for the
 //!   response pool while it holds part of that.
 
-mod fields;
+pub(super) mod fields;
 pub(crate) mod grants;
 pub(crate) mod history;
 pub(crate) mod list;
