@@ -84,6 +84,7 @@ impl<'a> Body<'a> {
         // Count the transfer as blocked time, because its duration depends on the size and the client, not on the
         // port's health.
         let _transfer = trace::span(Phase::Blocked);
+        writer.reserve(0).await?;
         self.read(Sink::Store(writer)).await
     }
 
@@ -105,7 +106,7 @@ impl<'a> Body<'a> {
     async fn read(mut self, mut sink: Sink<'_>) -> Result<Digests> {
         let (mut hasher, mut unread) = (Hasher::new(self.algorithm), Bytes::new());
         let mut sha256 = matches!(self.payload, Payload::Sha256(_)).then(|| Context::new(&SHA256));
-        while let Some(data) = self.next(&mut unread).await? {
+        while let Some(data) = self.next(&mut unread, &sink).await? {
             hasher.update(&data);
             if let Some(sha256) = &mut sha256 {
                 sha256.update(&data);
@@ -122,13 +123,14 @@ impl<'a> Body<'a> {
         Ok(digests)
     }
 
-    async fn next(&mut self, unread: &mut Bytes) -> Result<Option<Bytes>> {
-        let Some(decoder) = &mut self.decoder else { return Ok(self.inbound.next_part().await?) };
+    async fn next(&mut self, unread: &mut Bytes, sink: &Sink<'_>) -> Result<Option<Bytes>> {
+        let blocks_others = || matches!(sink, Sink::Store(writer) if writer.blocks_others());
+        let Some(decoder) = &mut self.decoder else { return Ok(self.inbound.next_part_with(blocks_others).await?) };
         loop {
             if let Some(data) = decoder.next(unread)? {
                 return Ok(Some(data));
             }
-            let Some(part) = self.inbound.next_part().await? else { return Ok(None) };
+            let Some(part) = self.inbound.next_part_with(blocks_others).await? else { return Ok(None) };
             *unread = part;
         }
     }

@@ -174,6 +174,14 @@ impl Inbound {
     /// # Errors
     /// The body is then unusable.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, ReadError> {
+        self.next_part_with(|| false).await
+    }
+
+    /// Like [`Inbound::next_part`], but also refuses a slow client if `is_needed` reports that others wait for its buffer.
+    ///
+    /// # Errors
+    /// The body is then unusable.
+    pub async fn next_part_with(&mut self, is_needed: impl Fn() -> bool) -> Result<Option<Bytes>, ReadError> {
         // Measure only the time spent waiting here, so that the server's own delays do not make the client look slow.
         let mut pace = self.pace.filter(|(bytes, _)| *bytes < MIN_PROGRESS_BYTES);
         loop {
@@ -185,7 +193,7 @@ impl Inbound {
                         std::mem::take(&mut self.unread)
                     }));
                 }
-                Err(_) if self.flow.memory.backlog().is_exhausted() => return Err(too_slow()),
+                Err(_) if is_needed() || self.flow.memory.backlog().is_exhausted() => return Err(too_slow()),
                 Err(_) => self.tolerate_slowness()?,
             }
         }

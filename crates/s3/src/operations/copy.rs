@@ -17,6 +17,8 @@ use crate::wire::{conditions, metadata, range};
 /// A copy of up to this size sends its status only when it is done. A larger one may send 200 early, to keep the client
 /// waiting.
 const SHORT_BYTES: u64 = CHUNK_BYTES as u64;
+/// The chunks that a copy reads beside the next one, if memory is spare.
+const AHEAD: usize = 2;
 
 pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     let Call { head, user, storage, .. } = call;
@@ -104,13 +106,20 @@ async fn transfer(
     algorithm: Option<Algorithm>,
 ) -> Result<Digests> {
     let _transfer = trace::span(Phase::Blocked);
-    let (mut chunks, mut hasher) = (from.read(range.clone()).await?, Hasher::new(algorithm));
     if range.end - range.start > SHORT_BYTES {
         call.accepted.notify_one();
     }
-    while let Some(data) = chunks.try_next().await? {
-        hasher.update(&data);
-        to.write(&data).await?;
+    let (mut start, mut hasher) = (range.start, Hasher::new(algorithm));
+    while start < range.end {
+        // Read only what the writer has memory for. If a copy waited for that while it held a chunk of its source,
+        // copies could deadlock.
+        let end = range.start + to.reserve(AHEAD).await?;
+        let mut chunks = from.read(start..end, call.user.memory())?;
+        while let Some(data) = chunks.try_next().await? {
+            hasher.update(&data);
+            to.write(&data).await?;
+        }
+        start = end;
     }
     Ok(hasher.finish())
 }

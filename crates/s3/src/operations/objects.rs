@@ -45,7 +45,7 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     let mut reply = describe(reply, head, object)?.header("content-length", (range.end - range.start).to_string());
     if head.parts.method == Method::GET {
         // Read the first chunk before sending the status, so that an early failure gets a proper error response.
-        let mut data = found.read(range).await?.fuse();
+        let mut data = found.read(range, user.memory())?.fuse();
         reply.content = Content::Data(stream::iter(data.try_next().await?).map(Ok).chain(data.err_into()).boxed());
     }
     Ok(reply)

@@ -44,7 +44,7 @@ struct Connection {
 pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot, stop: CancellationToken) {
     let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
     let shared = Arc::clone(&server);
-    let is_full = || shared.storage.cached().is_some_and(|(_, storage)| storage.are_downloads_full());
+    let is_needed = || shared.storage.cached().is_some_and(|(_, storage)| storage.downloads.is_starved());
     let serving = pin!(async {
         let opening = timeout(server.http.handshake_timeout, server.acceptor.accept(socket, Protocol::Http));
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
@@ -56,7 +56,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot, st
     });
     tokio::select! {
         () = flow.supervise(&slot, serving) => {}
-        () = flow.stalls_while(is_full) => slot.record_close("slow_client"),
+        () = flow.stalls_while(is_needed) => slot.record_close("slow_client"),
     }
 }
 
@@ -158,7 +158,7 @@ impl Connection {
             Content::Data(data) => {
                 let slot = Arc::clone(&self.slot);
                 BodyExt::boxed_unsync(StreamBody::new(data.map(move |bytes| match bytes {
-                    Ok(bytes) => Ok(Frame::data(flow.charge(bytes, None))),
+                    Ok(bytes) => Ok(Frame::data(flow.chunk(bytes, Vec::new()))),
                     // The status is sent, so only a broken connection can tell the client.
                     Err(error) => {
                         slot.record_close("failed_download");

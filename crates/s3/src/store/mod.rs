@@ -33,6 +33,7 @@ pub(crate) mod reader;
 pub(crate) mod records;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod uploads;
 mod writer;
 
@@ -53,7 +54,7 @@ use parking_lot::Mutex;
 pub(crate) use reader::ObjectReader;
 use records::Bucket;
 pub(crate) use records::{Checksum, Digests, Metadata, Object, Part, Upload};
-use tokio::sync::Semaphore;
+use turns::Turns;
 pub(crate) use uploads::{Completion, MAX_PARTS};
 pub(crate) use writer::Writer;
 
@@ -65,15 +66,16 @@ pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 pub(crate) struct Storage {
     store: Arc<Store>,
     leases: Arc<Mutex<HashMap<String, buckets::Lease>>>,
-    /// The memory that downloads may hold, with one permit per byte. They can last long, so they get only half of the
-    /// pool for requests.
-    downloads: Arc<Semaphore>,
+    pub uploads: Arc<Turns>,
+    pub downloads: Arc<Turns>,
 }
 
 impl Storage {
     pub fn new(store: Arc<Store>) -> Self {
-        let bytes = (store.attachment().background().memory().request_capacity() / 2).max(CHUNK_BYTES);
-        Self { store, leases: Arc::default(), downloads: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))) }
+        // Downloads get half of the space for large requests, which leaves the rest for storing chunks. Uploads get as
+        // much of the backlog pool.
+        let bytes = store.attachment().background().memory().request_capacity() / 2;
+        Self { store, leases: Arc::default(), uploads: Turns::new(bytes), downloads: Turns::new(bytes) }
     }
 
     /// Runs `function` in a transaction that prefetches `rows`. It queues behind this node's other writers of the first

@@ -39,6 +39,7 @@ impl Conditions {
 }
 
 /// The object that a write names.
+#[derive(Clone)]
 pub(super) struct Target {
     pub path: Path,
     pub lease: Lease,

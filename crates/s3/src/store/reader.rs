@@ -4,18 +4,20 @@
 //! snapshot has been garbage collected, they are read from the latest state, which is safe because a chunk never
 //! changes.
 
+use std::collections::VecDeque;
+use std::iter::Peekable;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_front::Session;
+use drover_front::{Memory, Received, Session};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::time::timeout;
+use tokio::task::JoinHandle;
 
 use super::records::Blob;
+use super::turns::Transfer;
 use super::{CHUNK_BYTES, Error, Object, Path, Result, Storage, keys};
 
 /// The chunks that a download fetches at once, unless there are many downloads.
@@ -38,11 +40,6 @@ struct Source {
 }
 
 impl Storage {
-    /// Whether a further download would have to wait.
-    pub fn are_downloads_full(&self) -> bool {
-        self.downloads.available_permits() < CHUNK_BYTES
-    }
-
     pub async fn get(&self, user: &Session, path: &Path) -> Result<ObjectReader> {
         // Try a read without a snapshot first, which is cheaper and suffices for an object with inline data.
         let latest = self.store.get(user, path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?;
@@ -60,31 +57,66 @@ impl Storage {
 }
 
 impl ObjectReader {
-    /// Streams exactly the bytes of `range`, or ends with an error. It first waits for memory if many downloads are
-    /// running.
-    pub async fn read(&self, range: Range<u64>) -> Result<BoxStream<'static, Result<Bytes>>> {
+    /// Streams exactly the bytes of `range`, or ends with an error. Each item is charged to `memory` until it is
+    /// dropped, and the next one may have to wait for that.
+    pub fn read(&self, range: Range<u64>, memory: &Memory) -> Result<BoxStream<'static, Result<Bytes>>> {
         assert!(range.start <= range.end && range.end <= self.object.size, "the range lies within the object");
         let Some(source) = self.source.clone() else {
-            return Ok(stream::iter([Ok(self.object.inline.slice(range.start as usize..range.end as usize))]).boxed());
+            let data = self.object.inline.slice(range.start as usize..range.end as usize);
+            let charged = Charged { _charge: memory.charge_response(data.len()), data };
+            return Ok(stream::iter([Ok(Bytes::from_owner(charged))]).boxed());
         };
-        let pieces = pieces(self.object.blobs.clone(), range);
-        let (memory, downloads) = (source.session.memory(), Arc::clone(&source.storage.downloads));
-        let has_spare = downloads.available_permits() > memory.request_capacity() / 4 + WINDOW * CHUNK_BYTES;
-        let window = if has_spare { WINDOW } else { 1 };
-        let largest = self.object.blobs.iter().map(|blob| blob.size.min(CHUNK_BYTES as u64)).max().unwrap_or(0);
-        let window_bytes = pieces.clone().take(window).count() * largest as usize;
-        let permit = downloads.acquire_many_owned(window_bytes as u32);
-        let Ok(Ok(permit)) = timeout(source.storage.store.attachment().default_timeout(), permit).await else {
-            let message = "this node serves too many downloads; nothing was changed; try again";
-            return Err(drover_kv::node::Error::definite(Reason::Overloaded, message).into());
-        };
-        let charge = (Arc::new(permit), memory.receive(window_bytes + self.object.blobs.len() * BLOB_BYTES)?);
-        // Each read is a task, or it would time out while a slow client keeps the stream from being polled.
-        let reads = stream::iter(pieces).map(move |piece| {
-            let (source, charge) = (source.clone(), charge.clone());
-            tokio::spawn(async move { (source.fetch(piece).await, charge) })
-        });
-        Ok(reads.buffered(window).map(|joined| joined.map_or(Err(Error::Collected), |(data, _)| data)).boxed())
+        let transfer = source.storage.downloads.admit(range.end - range.start)?;
+        let blobs = memory.receive(self.object.blobs.len() * BLOB_BYTES)?;
+        let pieces: Pieces = Box::new(pieces(self.object.blobs.clone(), range));
+        let download = Download { source, transfer, pieces: pieces.peekable(), reads: VecDeque::new(), _blobs: blobs };
+        Ok(stream::try_unfold(download, Download::advance).boxed())
+    }
+}
+
+type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
+
+struct Download {
+    source: Source,
+    transfer: Transfer,
+    pieces: Peekable<Pieces>,
+    /// Each read is a task, or it would time out while a slow client keeps the stream from being polled.
+    reads: VecDeque<JoinHandle<Result<Bytes>>>,
+    _blobs: Received,
+}
+
+impl Download {
+    async fn advance(mut self) -> Result<Option<(Bytes, Self)>> {
+        let memory = self.source.session.memory();
+        while self.reads.len() < WINDOW {
+            let Some(bytes) = self.pieces.peek().map(|piece| piece.chunk_bytes) else { break };
+            // Never wait while holding chunks that only this stream can pass on.
+            let turn = if self.reads.is_empty() {
+                let charge = move |bytes| async move { memory.receive_or_wait(bytes, 0).await.ok() };
+                Some(self.transfer.turn(bytes, charge).await?)
+            } else {
+                self.transfer.spare_turn(bytes, |bytes| memory.receive(bytes).ok())
+            };
+            let Some(turn) = turn else { break };
+            let (source, piece) = (self.source.clone(), self.pieces.next().expect("it was peeked"));
+            self.reads.push_back(tokio::spawn(async move {
+                source.fetch(piece).await.map(|data| Bytes::from_owner(Charged { data, _charge: turn }))
+            }));
+        }
+        let Some(read) = self.reads.pop_front() else { return Ok(None) };
+        Ok(Some((read.await.unwrap_or(Err(Error::Collected))?, self)))
+    }
+}
+
+/// Data that keeps its memory charged.
+struct Charged<C> {
+    data: Bytes,
+    _charge: C,
+}
+
+impl<C> AsRef<[u8]> for Charged<C> {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! The transaction that publishes the body also writes its last chunk, so a body of one chunk needs no GC marker.
 
+use std::collections::VecDeque;
 use std::mem;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,15 +14,17 @@ use drover_front::Session;
 use drover_front::budget::Charge;
 use drover_guards::{self as guards, Guard};
 use drover_kv::Reason;
+use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::keys::{self, UploadKeys};
 use super::objects::Target;
 use super::records::{Blob, GcMarker};
+use super::turns::{Transfer, Turn};
 use super::{
-    CHUNK_BYTES, Conditions, Digests, Error, Metadata, Object, Part, Path, Result, Storage, Upload, garbage, timestamp,
-    uploads,
+    CHUNK_BYTES, Conditions, Digests, Error, Function, Metadata, Object, Part, Path, Result, Storage, Upload, garbage,
+    timestamp, uploads,
 };
 
 const INLINE_BYTES: u64 = 64 << 10;
@@ -39,18 +44,18 @@ pub(crate) struct Writer {
     upload: Option<(UploadKeys, Upload)>,
     /// The blob that is being written, with the size that the request has declared.
     blob: Blob,
-    /// [`WINDOW`], or one chunk if there were many uploads already.
-    window: usize,
+    transfer: Arc<Transfer>,
+    /// The memory of the chunk in `buffer`, and of any later ones that were reserved with it.
+    turns: VecDeque<Turn<Charge>>,
     sent_chunks: u64,
     buffer: Vec<u8>,
     in_flight: JoinSet<Result<()>>,
     /// The pending marker's deadline, and when it was set.
     marker: Option<(u64, Instant)>,
-    _charge: Charge,
 }
 
 impl Storage {
-    /// Checks the grant, the bucket, the quota and a part's upload, and waits for the memory of a body of `size` bytes.
+    /// Checks the grant, the bucket, the quota and a part's upload, and admits a body of `size` bytes.
     pub async fn writer(&self, user: &Session, path: &Path, upload_id: Option<&str>, size: u64) -> Result<Writer> {
         self.target(user, path, Conditions::default()).await?;
         user.check_quota(self.store.attachment().id())?;
@@ -58,22 +63,16 @@ impl Storage {
             Some(id) => Some(Box::pin(self.find_upload(user, path, id)).await?),
             None => None,
         };
-        // Charge the buffers to the backlog pool. In the pool for requests, they could starve the transactions that
-        // writers need to finish.
-        let pool = user.memory().backlog();
-        let window = if pool.used_bytes() < user.memory().request_capacity() / 4 { WINDOW } else { 1 };
-        let bytes = size.min((window * CHUNK_BYTES) as u64) as usize;
-        let charge = timeout(self.store.attachment().default_timeout(), pool.charge(bytes)).await;
         Ok(Writer {
-            _charge: charge.ok().flatten().ok_or_else(|| pool.refuse())?,
             storage: self.clone(),
             user: user.clone(),
             path: path.clone(),
             blob: Blob { id: upload.as_ref().map_or_else(keys::new_area, |(keys, _)| keys.new_blob()), size },
             upload,
-            window,
+            transfer: Arc::new(self.uploads.admit(size)?),
+            turns: VecDeque::new(),
             sent_chunks: 0,
-            buffer: Vec::with_capacity(bytes.min(CHUNK_BYTES)),
+            buffer: Vec::new(),
             in_flight: JoinSet::new(),
             marker: None,
         })
@@ -108,36 +107,75 @@ impl Writer {
         self.upload.as_ref().map(|(_, upload)| upload)
     }
 
+    /// Whether other uploads need the memory that a stalled client would keep.
+    pub fn blocks_others(&self) -> bool {
+        self.storage.uploads.is_starved()
+    }
+
+    /// Waits for the memory of the next chunk, and takes that of up to `ahead` more if it is spare. Returns the offset
+    /// in the body up to which writing needs no further memory.
+    pub async fn reserve(&mut self, ahead: usize) -> Result<u64> {
+        let memory = self.user.memory().clone();
+        // Charge the buffers to the backlog pool. In the pool for requests, they could starve the transactions that
+        // writers need to finish.
+        let (pool, bytes) = (memory.backlog(), self.unsent_bytes().min(CHUNK_BYTES as u64) as usize);
+        if self.turns.is_empty() {
+            let transfer = Arc::clone(&self.transfer);
+            let mut waiting = pin!(transfer.turn(bytes, |bytes| pool.charge(bytes)));
+            while self.turns.is_empty() {
+                match timeout(RENEW, &mut waiting).await {
+                    Ok(turn) => self.turns.push_back(turn?),
+                    Err(_) => self.keep_pending().await?,
+                }
+            }
+        }
+        while self.turns.len() <= ahead
+            && self.unsent_bytes() > (self.turns.len() * CHUNK_BYTES) as u64
+            && let Some(turn) = self.transfer.spare_turn(bytes, |bytes| pool.try_charge(bytes))
+        {
+            self.turns.push_back(turn);
+        }
+        self.buffer.reserve_exact(bytes - self.buffer.len());
+        Ok(self.blob.size.min((self.sent_chunks + self.turns.len() as u64) * CHUNK_BYTES as u64))
+    }
+
+    fn unsent_bytes(&self) -> u64 {
+        self.blob.size - self.sent_chunks * CHUNK_BYTES as u64
+    }
+
     /// Appends data to the body. After an error, the writer can only be dropped.
     pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
-        if self.sent_chunks * CHUNK_BYTES as u64 + (self.buffer.len() + data.len()) as u64 > self.blob.size {
+        if (self.buffer.len() + data.len()) as u64 > self.unsent_bytes() {
             return Err(wrong_size());
         }
-        if self.marker.is_some() {
-            self.renew().await?;
-        }
-        while let Some(last) = data.split_off(..CHUNK_BYTES - self.buffer.len()) {
-            self.buffer.extend_from_slice(last);
-            if data.is_empty() {
-                break;
+        self.keep_pending().await?;
+        while !data.is_empty() {
+            self.reserve(0).await?;
+            let (fitting, rest) = data.split_at(data.len().min(CHUNK_BYTES - self.buffer.len()));
+            self.buffer.extend_from_slice(fitting);
+            data = rest;
+            if self.buffer.len() == CHUNK_BYTES && self.unsent_bytes() > CHUNK_BYTES as u64 {
+                self.send_chunk().await?;
             }
-            let (deadline_ms, key) = (self.renew().await?, keys::chunk(&self.blob.id, self.sent_chunks));
-            let chunk = mem::take(&mut self.buffer).into();
-            self.in_flight.spawn(self.storage.clone().put_chunk(self.user.clone(), key, chunk, deadline_ms));
-            self.sent_chunks += 1;
-            self.drain(self.window - 1).await?;
-            let left = self.blob.size - self.sent_chunks * CHUNK_BYTES as u64;
-            self.buffer.reserve_exact(left.min(CHUNK_BYTES as u64) as usize);
         }
-        self.buffer.extend_from_slice(data);
         Ok(())
+    }
+
+    /// Starts to store the full buffer, whose turn ends with that write.
+    async fn send_chunk(&mut self) -> Result<()> {
+        let (deadline_ms, key) = (self.renew().await?, keys::chunk(&self.blob.id, self.sent_chunks));
+        let (chunk, turn) = (mem::take(&mut self.buffer).into(), self.turns.pop_front());
+        let put = self.storage.clone().put_chunk(self.user.clone(), key, chunk, deadline_ms);
+        self.in_flight.spawn(put.inspect(move |_| drop(turn)));
+        self.sent_chunks += 1;
+        self.drain(WINDOW - 1).await
     }
 
     pub async fn put(mut self, digests: Digests, metadata: Metadata, conditions: Conditions) -> Result<Object> {
         assert!(self.upload.is_none(), "a part's blob belongs to its upload");
         let (body, object) = (self.finish().await?, Object { digests, metadata, ..Object::default() });
         let (rows, target) = (vec![self.path.row()], self.storage.target(&self.user, &self.path, conditions).await?);
-        let put = self.storage.run(&self.user, rows, (body, target, object), |txn, (body, target, object)| {
+        let put = self.run(rows, (body, target, object), |txn, (body, target, object)| {
             Box::pin(body.put(txn, target, object.clone()))
         });
         put.await.inspect(|_| self.marker = None)
@@ -147,10 +185,32 @@ impl Writer {
         let (upload, _) = self.upload.take().expect("the writer of a part has an upload");
         let (rows, arguments) = (vec![upload.part(number), upload.row.clone()], (upload, number, digests));
         let body = self.finish().await?;
-        let put = self.storage.run(&self.user, rows, (body, arguments), |txn, (body, (upload, number, digests))| {
+        let put = self.run(rows, (body, arguments), |txn, (body, (upload, number, digests))| {
             Box::pin(uploads::put_part(txn, upload, *number, body, digests.clone()))
         });
         put.await.inspect(|_| self.marker = None)
+    }
+
+    /// Runs a transaction. For a body of several chunks, retries while the node is overloaded, because the client
+    /// would have to send it all again.
+    async fn run<A, T>(&self, rows: Vec<Bytes>, arguments: A, function: Function<A, T>) -> Result<T>
+    where
+        A: Clone + Send + Sync + 'static,
+        T: Send + Sync + 'static,
+    {
+        let started = Instant::now();
+        while self.blob.size > CHUNK_BYTES as u64 && started.elapsed() < CHUNK_TIMEOUT {
+            match self.storage.run(&self.user, rows.clone(), arguments.clone(), function).await {
+                Err(Error::Cluster(error)) if error.reason == Reason::Overloaded && !error.is_unknown() => {}
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        self.storage.run(&self.user, rows, arguments, function).await
+    }
+
+    async fn keep_pending(&mut self) -> Result<()> {
+        if self.marker.is_some() { Box::pin(self.renew()).await.map(drop) } else { Ok(()) }
     }
 
     /// Creates the pending marker, or renews it if that is due. Returns its deadline.
@@ -160,7 +220,7 @@ impl Writer {
         }
         let new = self.marker.is_none().then(|| GcMarker { object: Some(self.path.row()), ..GcMarker::default() });
         let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), new));
-        let renewed = self.storage.run(&self.user, rows, arguments, |txn, (id, new)| {
+        let renewed = self.run(rows, arguments, |txn, (id, new)| {
             Box::pin(async move {
                 let marker = if let Some(new) = new { new.clone() } else { garbage::read_pending(txn, id).await? };
                 garbage::write_pending(txn, id, marker)
@@ -199,6 +259,7 @@ impl Drop for Writer {
 }
 
 /// A fully received body that is ready to be published.
+#[derive(Clone)]
 pub(super) struct Body {
     pub blob: Blob,
     /// How many chunks are already stored, under a pending marker. `tail` is the rest of the data.

@@ -23,7 +23,7 @@ pub(crate) struct Reply {
 
 pub(crate) enum Content {
     Text(String),
-    /// A streamed body. An error breaks the connection.
+    /// A streamed body, whose source charges its memory. An error breaks the connection.
     Data(BoxStream<'static, Result<Bytes>>),
 }
 

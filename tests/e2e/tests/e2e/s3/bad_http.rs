@@ -18,7 +18,7 @@ const STREAMING: (&str, &str) = ("x-amz-content-sha256", "STREAMING-UNSIGNED-PAY
 const DECODED: &str = "x-amz-decoded-content-length";
 
 /// One node with the bucket `box`.
-async fn start(builder: ClusterBuilder) -> (S3, Client) {
+pub(super) async fn start(builder: ClusterBuilder) -> (S3, Client) {
     let s3 = S3::start(builder.nodes(1).data_groups(1)).await;
     let client = s3.client(1);
     client.put("/box", "").await;
@@ -52,7 +52,7 @@ async fn chunk_rows(s3: &S3) -> Vec<Bytes> {
         .unwrap()
 }
 
-async fn wait_for(s3: &S3, series: &str, holds: fn(u64) -> bool) {
+pub(super) async fn wait_for(s3: &S3, series: &str, holds: fn(u64) -> bool) {
     wait_metric(&s3.cluster.node(NodeId(1)).admin_address(), series, holds).await;
 }
 
@@ -181,7 +181,9 @@ async fn no_key_changes_on_its_way() {
         ["../a/./", "../a/./", "../a/./"],
         ["/a//b", "/a//b", "/a//b"],
         ["%3C&%3F", "%3C%26%3F", "&lt;&amp;?"],
+        ["a%20b", "a%20b", "a b"],
         ["a+b", "a%2Bb", "a+b"],
+        ["a%3FversionId=1%23", "a%3FversionId%3D1%23", "a?versionId=1#"],
         ["%c3%a9", "%C3%A9", "é"],
     ];
     for [path, encoded, _] in keys {
@@ -189,6 +191,20 @@ async fn no_key_changes_on_its_way() {
         client.ok("PUT", "/box/%00", &[("x-amz-copy-source", &format!("/box/{encoded}"))], "").await;
         assert_eq!(client.get("/box/%00").await.text(), path);
         assert_eq!(client.get(&format!("/box?encoding-type=url&prefix={encoded}")).await.all("Key"), [encoded]);
+    }
+    // Go's clients encode a space as `+` in a copy's source and in a query.
+    let mut marker = "%00".to_owned();
+    for [path, encoded, escaped] in keys {
+        let form = encoded.replace("%20", "+");
+        client.ok("PUT", "/box/%00", &[("x-amz-copy-source", &format!("box%2F{form}?versionId=null"))], "").await;
+        assert_eq!(client.get("/box/%00").await.text(), path);
+        let upload = client.start_upload(&format!("/box/{path}"), &[]).await;
+        assert_eq!(client.get(&upload).await.all("Key"), [escaped]);
+        for after in ["marker", "list-type=2&start-after", "versions&key-marker", "uploads&key-marker"] {
+            let page = client.get(&format!("/box?encoding-type=url&{after}={marker}")).await;
+            assert_eq!(page.all("Key")[0], encoded, "{after}");
+        }
+        marker = form;
     }
     let escaped = keys.map(|forms| forms[2]);
     assert_eq!(client.get("/box").await.all("Key")[1..], escaped);
@@ -235,7 +251,6 @@ async fn a_chunk_may_exceed_the_memory_budget_and_stalled_clients_lose_their_sha
     let mut stalled = Vec::new();
     for _ in 0..6 {
         stalled.push(send_head(&s3, "PUT /box/k", "Content-Length: 8000000\r\nExpect: 100-continue").await);
-        expect(stalled.last_mut().unwrap(), "100 Continue").await;
     }
     wait_for(&s3, r#"drover_protocol_errors_total{code="SlowDown""#, |refused| refused > 0).await;
     stalled.clear();

@@ -6,6 +6,7 @@ mod failures;
 mod operations;
 mod programs;
 mod storage;
+mod transfers;
 
 use std::error::Error;
 
