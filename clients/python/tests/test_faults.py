@@ -60,7 +60,8 @@ def balanced(fault, stack, directory):
 
 
 def many_watches(limit, stack, directory):
-    yield stack.enter_context(Cluster(directory, server_http2_max_streams=limit)), {"watches": limit + 1}
+    cluster = Cluster(directory, server_http2_max_streams=limit, server_http2_shared_streams=0)
+    yield stack.enter_context(cluster), {"watches": limit + 1}
 
 
 def renew_token(cluster, file):

@@ -52,9 +52,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Larger calls get a dedicated session. A server rejects an oversized message by closing the session after it has
 /// responded to all earlier calls, and other calls must not wait for that.
 pub(crate) const LARGE_CALL_BYTES: usize = 1 << 20;
-/// Receive windows: large enough that flow control does not bound throughput on a fast network.
+/// A receive window large enough that flow control does not bound throughput on a fast network.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// `h2` closes a connection that has more than one small unread frame per 512 bytes of this window. It is so large that
+/// the streams' windows fill first, which only makes the node wait.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// How a client presents itself to every node.
 #[derive(Debug, Clone, Default)]
@@ -178,6 +180,8 @@ impl Node {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(PROBE_AFTER)
             .keep_alive_timeout(PROBE_TIMEOUT)
+            // `h2` counts each late response to a cancelled call, and would close the connection after 1,024.
+            .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         Ok(Arc::new(Node {

@@ -465,8 +465,11 @@ group = 3
         "http2_keepalive_interval_ms" => http2_keepalive_interval: Duration, default "1s", range 100..=60 * MINUTE;
         /// Time to wait for a ping response before closing the connection.
         "http2_keepalive_timeout_ms" => http2_keepalive_timeout: Duration, default "2s", range 100..=60 * MINUTE;
-        /// Maximum concurrent requests per connection.
+        /// Maximum requests that one connection runs at once, and the streams that it may always keep open.
         "http2_max_streams" => http2_max_streams: u64, default "1024", range 1..=1_000_000;
+        /// Further streams, such as watches and waiting requests, that the connections of one port may keep open in
+        /// total. Beyond that, calls fail with `OVERLOADED`.
+        "http2_shared_streams" => http2_shared_streams: u64, default "65536", range 0..=1_000_000;
         /// Flow control window per stream.
         "http2_stream_window_bytes" => http2_stream_window_bytes: ByteSize, default "2MiB", range 64 * KIB..=2 * GIB - MIB;
         /// Flow control window per connection.

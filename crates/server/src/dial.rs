@@ -28,7 +28,8 @@ pub(crate) async fn all_addresses(dialer: &Dialer, seeds: &[String]) -> Vec<(Dia
 /// # Errors
 /// If the address is invalid.
 pub fn peer_endpoint(address: &str) -> Result<Endpoint, Error> {
-    Endpoint::from_shared(format!("http://{address}"))?.user_agent(NODE_AGENT)
+    // `h2` counts each late response to a cancelled call, and would close the connection after 1,024.
+    Endpoint::from_shared(format!("http://{address}"))?.http2_max_local_error_reset_streams(None).user_agent(NODE_AGENT)
 }
 
 /// Connects to a [`peer_endpoint`].

@@ -10,8 +10,9 @@ use drover_front::{Connection, Memory, Received};
 use drover_kv::Error;
 use tokio::sync::Semaphore;
 
+use crate::burst::Bodies;
 use crate::outbound::Progress;
-use crate::{Chunk, HttpSettings};
+use crate::{Chunk, HttpSettings, Streams};
 
 /// A client is slow if it transfers less than this per `server.slow_client_timeout_ms`.
 pub const MIN_PROGRESS_BYTES: usize = 256 << 10;
@@ -29,6 +30,9 @@ pub struct Flow {
     reads_ahead: bool,
     progress: Arc<Progress>,
     waiting_streams: Semaphore,
+    streams: Streams,
+    pub(super) bodies: Bodies,
+    pub(super) round_frames: usize,
 }
 
 impl Flow {
@@ -41,7 +45,15 @@ impl Flow {
             reads_ahead: settings.reads_ahead,
             progress: Arc::default(),
             waiting_streams: Semaphore::new(WAITING_STREAMS),
+            streams: settings.streams.connect(),
+            bodies: Bodies::new(settings.stream_window_bytes),
+            round_frames: settings.round_frames,
         })
+    }
+
+    /// The limits on the connection's concurrent requests.
+    pub fn streams(&self) -> &Streams {
+        &self.streams
     }
 
     /// Wraps response bytes that `charges` cover.

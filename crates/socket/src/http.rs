@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_config::node::Server;
@@ -16,9 +17,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
+use crate::burst::{MAX_ROUND_FRAMES, Round, round_frames};
 use crate::calls::{Call, Calls};
 use crate::cork::Cork;
-use crate::{AnyAuthority, Outbound, ReadAhead};
+use crate::streams::StreamLimits;
+use crate::{AnyAuthority, Flow, Outbound, ReadAhead};
 
 /// The bytes that open every HTTP/2 connection.
 pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -34,6 +37,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 pub trait Service: Send + 'static {
     /// Starts a request. The future is dropped if the client cancels it.
     fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>>;
+
+    /// The flow of the connection's bodies. An HTTP/2 connection needs it to outlast a burst of small frames.
+    fn flow(&self) -> Option<Arc<Flow>> {
+        None
+    }
 }
 
 struct Adapter {
@@ -62,19 +70,22 @@ pub struct HttpSettings {
     pub reads_ahead: bool,
     pub(super) slow_client_timeout: Duration,
     pub(super) stream_window_bytes: usize,
+    pub(super) streams: StreamLimits,
+    pub(super) round_frames: usize,
 }
 
 impl HttpSettings {
     /// Reads the settings. The port chooses the `stream_window`, because peers need a larger one than clients.
     pub fn of(server: &Server, stream_window: u32) -> Self {
-        let clamp = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-        let window = clamp(server.http2_connection_window_bytes.0);
+        let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
+        let (window, streams) = (window.max(stream_window.saturating_mul(4)), StreamLimits::of(server));
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .initial_stream_window_size(stream_window)
-            .initial_connection_window_size(window.max(stream_window.saturating_mul(4)))
-            .max_concurrent_streams(clamp(server.http2_max_streams))
-            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+            .initial_connection_window_size(window)
+            .max_concurrent_streams(streams.advertised)
+            // A cancelled request takes two frames, so no round reaches this.
+            .max_pending_accept_reset_streams(MAX_PENDING_RESETS.max(MAX_ROUND_FRAMES))
             // No limit, because `h2` also counts data that was still in flight when its request was refused.
             .max_local_error_reset_streams(None);
         Self {
@@ -83,6 +94,8 @@ impl HttpSettings {
             reads_ahead: false,
             slow_client_timeout: server.slow_client_timeout,
             stream_window_bytes: stream_window as usize,
+            streams,
+            round_frames: round_frames(window),
         }
     }
 }
@@ -134,9 +147,13 @@ pub fn serve_http(
         }
         Version::Http2(http2) => {
             let cork = Cork::new(stream);
-            let io = TokioIo::new(AnyAuthority::new(cork.clone()));
-            let connection =
+            let (flow, round) = (service.service.flow(), Round::default());
+            let io = TokioIo::new(AnyAuthority::in_rounds(cork.clone(), flow.is_some().then(|| round.clone())));
+            let mut connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
+            if let Some(flow) = flow {
+                connection = round.repeat(flow, connection).boxed();
+            }
             calls.run_last(connection).boxed()
         }
     }

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Flow;
+use crate::burst::BufferedBody;
 use crate::flow::MIN_PROGRESS_BYTES;
 use crate::grpc::HEADER_BYTES;
 
@@ -45,7 +46,7 @@ pub enum ReadError {
 pub struct Inbound {
     flow: Arc<Flow>,
     /// `None` after its end.
-    body: Option<Incoming>,
+    body: Option<BufferedBody>,
     /// Received bytes that are not part of a message yet.
     unread: Bytes,
     may_wait: bool,
@@ -56,8 +57,10 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    /// Wraps a body without reading it.
+    /// Wraps a body without reading it. On HTTP/2, call it before waiting for anything, so that the connection can
+    /// buffer what arrives meanwhile.
     pub fn new(flow: Arc<Flow>, body: Incoming) -> Self {
+        let body = flow.bodies.add(body);
         Self { flow, body: Some(body), unread: Bytes::new(), may_wait: false, lingers: false, pace: None }
     }
 

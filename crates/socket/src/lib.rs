@@ -16,6 +16,7 @@
 
 mod acceptor;
 mod authority;
+mod burst;
 mod calls;
 mod cork;
 mod flow;
@@ -26,6 +27,7 @@ mod listener;
 mod outbound;
 mod read_ahead;
 mod released;
+mod streams;
 mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};
@@ -39,4 +41,5 @@ pub use inbound::{Inbound, ReadError};
 pub use listener::{Bound, Listener};
 pub use outbound::{Chunk, Outbound};
 pub use read_ahead::ReadAhead;
+pub use streams::Streams;
 pub use tcp::accept;

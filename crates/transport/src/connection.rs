@@ -207,6 +207,8 @@ fn endpoint(address: &str, tuning: &Tuning) -> Result<Endpoint, tonic::transport
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .initial_stream_window_size(tuning.stream_window_bytes)
         .initial_connection_window_size(tuning.stream_window_bytes.saturating_mul(4))
+        // `h2` counts each late response to a cancelled call, and would close the connection after 1,024.
+        .http2_max_local_error_reset_streams(None)
         .http2_keep_alive_interval(Duration::from_millis(tuning.keep_alive_interval_ms))
         .keep_alive_timeout(Duration::from_millis(tuning.keep_alive_timeout_ms))
         .keep_alive_while_idle(true))

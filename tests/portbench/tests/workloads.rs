@@ -1,9 +1,12 @@
-//! Runs each workload briefly against a real etcd, Valkey or MinIO, and the relay.
+//! Runs each workload briefly against a real etcd, Valkey or MinIO, and the relay. The leases also run against a
+//! paused Drover node.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use drover_etcdtypes::{Client, pb};
 use drover_minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
+use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::valkey::ReferenceValkey;
@@ -11,6 +14,8 @@ use drover_testkit::wait::wait_until;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+use tonic::transport::Endpoint;
 
 /// Returns the number of measured requests, or the error message.
 fn run(program: &str, address: &str, arguments: &str) -> Result<u64, String> {
@@ -50,6 +55,34 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
     assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
     assert_eq!(count("leases --keys 7"), Ok(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn one_client_keeps_ten_thousand_leases_while_its_node_pauses() {
+    let cluster = Cluster::builder().nodes(1).etcd().start().await.unwrap();
+    let (node, program) = (&cluster.nodes()[0], env!("CARGO_BIN_EXE_drover-etcd-bench"));
+    let count = |arguments| run(program, &node.etcd_address(), arguments);
+    wait_until("the etcd port", TIMEOUT, async || count("fill --keys 1")).await.unwrap();
+    let mut command = tokio::process::Command::new(program);
+    command.args(["leases", "--keys=10000", "--value-bytes=1", "--seconds=25", "--endpoints", &node.etcd_address()]);
+    let pause = async {
+        let channel = Endpoint::from_shared(format!("http://{}", node.etcd_address())).unwrap().connect_lazy();
+        let (client, key, range_end) = (Client::new(channel), "\0".into(), "\0".into());
+        let all = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
+        let granted = async || match client.call(all.clone()).await.unwrap().count {
+            10_001 => Ok(()),
+            keys => Err(keys),
+        };
+        wait_until("the leases", TIMEOUT, granted).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        node.stop().unwrap();
+        sleep(Duration::from_secs(3)).await;
+        node.resume().unwrap();
+    };
+    let output = tokio::join!(command.kill_on_drop(true).output(), pause).0.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["lost"], 0);
 }
 
 #[test]

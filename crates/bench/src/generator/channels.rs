@@ -18,6 +18,8 @@ impl Channels {
             let channel = Endpoint::from_shared(address)?
                 .connect_timeout(timeout)
                 .tcp_nodelay(true)
+                // `h2` counts each late response to a cancelled call, and would close the connection after 1,024.
+                .http2_max_local_error_reset_streams(None)
                 .connect()
                 .await
                 .with_context(|| format!("cannot connect to {endpoint}"))?;

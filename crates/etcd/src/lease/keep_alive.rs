@@ -1,14 +1,18 @@
 //! `LeaseKeepAlive`.
 
 use std::pin::pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use drover_etcdtypes::row::{Lease, renewal_key};
+use drover_front::budget::Charge;
 use drover_front::trace::{self, Command, RequestResult};
 use drover_kv::Expectation;
-use futures::{FutureExt, StreamExt};
+use futures::{StreamExt, stream};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::queue::{Queue, Slot};
 use super::{finish_revocation, read_latest, swap};
 use crate::{Call, Error, PROTOCOL, Requests, Responses, Result, pb};
 
@@ -17,21 +21,74 @@ const CONCURRENT_RENEWALS: usize = 256;
 /// The memory that a renewal is charged while it runs or waits for a retry.
 const RENEWAL_BYTES: usize = 2 << 10;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A stream's queue is charged in blocks of this size. The first is free, so that renewals continue without memory.
+const BLOCK_BYTES: usize = 32 << 10;
+/// 8 MiB hold 10,000 leases with 40 requests each. A stream with a full queue reads no further requests.
+const MAX_BLOCKS: usize = 256;
 
-/// Responds in the order of the requests, and ends after the last response.
+type Response = Result<pb::LeaseKeepAliveResponse>;
+
+/// Responds to every request in order, and ends after the last response.
 pub(crate) fn keep_alive(
     call: Call,
     requests: Requests<pb::LeaseKeepAliveRequest>,
 ) -> Responses<pb::LeaseKeepAliveResponse> {
-    let renewals = requests.map(move |request| {
-        let call = call.renewed();
-        // Spawn the renewal, so that it finishes and frees its admission slot even if the client stops reading
-        // responses.
-        let (task, response) = async move { traced(&call, request?.id).await }.remote_handle();
-        tokio::spawn(task);
-        response
-    });
-    renewals.buffered(CONCURRENT_RENEWALS).boxed()
+    let (charges, running) = Default::default();
+    let mut driver = Driver { call, requests: Some(requests), failure: None, queue: Queue::new(), charges, running };
+    stream::poll_fn(move |cx| driver.poll_response(cx)).boxed()
+}
+
+struct Driver {
+    call: Call,
+    /// `None` after their end.
+    requests: Option<Requests<pb::LeaseKeepAliveRequest>>,
+    /// The error that ended the requests. It follows the last response.
+    failure: Option<Error>,
+    queue: Queue<Response>,
+    charges: Vec<Charge>,
+    /// Renewals are tasks, so that they finish and free their admission slots even if the client stops reading.
+    running: JoinSet<(Slot<Response>, Response)>,
+}
+
+impl Driver {
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response>> {
+        // Read first, so that each renewal serves as many requests as possible.
+        while self.has_space()
+            && let Some(requests) = &mut self.requests
+            && let Poll::Ready(next) = requests.poll_next_unpin(cx)
+        {
+            match next {
+                Some(Ok(request)) => self.queue.push(request.id),
+                end => (self.requests, self.failure) = (None, end.and_then(Result::err)),
+            }
+        }
+        loop {
+            while self.running.len() < CONCURRENT_RENEWALS
+                && let Some((id, slot)) = self.queue.start()
+            {
+                let call = self.call.renewed();
+                self.running.spawn(async move { (slot, traced(&call, id).await) });
+            }
+            let Poll::Ready(Some(finished)) = self.running.poll_join_next(cx) else { break };
+            let (slot, response) = finished.map_err(|_| Error::STOPPED)?;
+            slot.get_or_init(|| response);
+        }
+        match self.queue.pop() {
+            Some(response) => Poll::Ready(Some(response)),
+            None if self.requests.is_none() && self.queue.is_empty() => Poll::Ready(self.failure.take().map(Err)),
+            None => Poll::Pending,
+        }
+    }
+
+    /// Adjusts the charges to the size of the queue, and returns whether they cover another request.
+    fn has_space(&mut self) -> bool {
+        let blocks = self.queue.bytes() / BLOCK_BYTES;
+        self.charges.truncate(blocks);
+        if self.charges.len() < blocks.min(MAX_BLOCKS) {
+            self.charges.extend(self.call.session.memory().backlog().try_charge(BLOCK_BYTES));
+        }
+        self.charges.len() == blocks
+    }
 }
 
 /// Renews a lease, and records that as a separate command in traces and metrics.

@@ -29,6 +29,7 @@ mod inspect;
 mod keep_alive;
 mod legacy;
 mod pace;
+mod queue;
 mod reap;
 mod reaper;
 mod renewal;

@@ -64,13 +64,19 @@ impl Service for Router {
         }
         let (connection, (head, body)) = (Arc::clone(&self.0), request.into_parts());
         let body = Inbound::new(Arc::clone(&connection.flow), body);
-        match is_grpc {
-            true => async move { grpc::respond(&connection.flow, connection.grpc(&head, body).await) }.boxed(),
-            false => async move {
-                connection.http(&head, body).await.unwrap_or_else(|error| gateway::refuse(&connection.flow, &error))
-            }
-            .boxed(),
+        let flow = &self.0.flow;
+        if is_grpc {
+            let response = async move { grpc::respond(&connection.flow, connection.grpc(&head, body).await) };
+            return flow.streams().admit(response, |error| grpc::status(error.into()).into_http());
         }
+        let response = async move {
+            connection.http(&head, body).await.unwrap_or_else(|error| gateway::refuse(&connection.flow, &error))
+        };
+        flow.streams().admit(response, |error| gateway::refuse(flow, &error.into()))
+    }
+
+    fn flow(&self) -> Option<Arc<Flow>> {
+        Some(Arc::clone(&self.0.flow))
     }
 }
 

@@ -68,6 +68,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             let running = pin!(async {
                 let call = head.admit(timeout).await?;
                 let (request, _charge) = read(body, server.message_bytes).await?;
+                let _turn = connection.flow.streams().turn().await;
                 let message = handler(head.node, &call, request)?.await?;
                 let deferred = call.held.lock().deferred.take().unwrap_or_default();
                 if deferred.is_empty() {

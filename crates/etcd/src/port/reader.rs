@@ -17,6 +17,9 @@ pub(super) const PUBLIC_BYTES: usize = 1 << 10;
 /// The largest request in a stream. It can be small, since such a request has at most two keys, and must be, since its
 /// memory is not charged once the handler has it.
 const STREAMED_BYTES: usize = 256 << 10;
+/// After this many requests, a stream may have thousands more in flight when the node ends it. They are then read and
+/// discarded, because `h2` would count them as unread forever, and end the connection.
+const LINGER_AFTER_REQUESTS: u64 = 256;
 
 /// The unread body of a call.
 pub(super) enum Reader {
@@ -43,13 +46,16 @@ impl Reader {
 
     /// The requests of a stream.
     pub fn into_stream(self, schema: &'static Schema) -> Requests<Bytes> {
-        stream::try_unfold(self, move |mut reader| async move {
+        stream::try_unfold((self, 0), move |(mut reader, count)| async move {
             let Some((message, _charge)) = reader.next(schema, STREAMED_BYTES).await? else { return Ok(None) };
             schema.measure(&message)?;
             if let Self::Grpc(body) = &mut reader {
                 body.allow_waiting();
+                if count == LINGER_AFTER_REQUESTS {
+                    body.linger();
+                }
             }
-            Ok(Some((message, reader)))
+            Ok(Some((message, (reader, count + 1))))
         })
         .boxed()
     }

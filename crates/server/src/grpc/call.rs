@@ -8,7 +8,6 @@ use drover_kv::node::Error;
 use drover_socket::{Outbound, grpc};
 use drover_wire::node::{error_to_status, status_to_error};
 use drover_wire::proto::v1::{GetRequest, PutRequest};
-use hyper::body::Incoming;
 use hyper::header::USER_AGENT;
 use hyper::{Request, Response};
 use tonic::Status;
@@ -18,15 +17,14 @@ use tower::ServiceExt;
 
 use super::connection::{Connection, Slot};
 use super::direct::DirectCall;
-use super::inbound::Messages;
+use super::inbound::{Messages, RequestBody};
 use super::outbound;
-use super::peer::is_internal;
 use crate::access::{admit, command_name};
 use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     slot: Arc<Slot>,
 ) -> Response<Outbound> {
     if let Some(refusal) = grpc::protocol_refusal(&request, unread::malformed) {
@@ -46,7 +44,7 @@ pub(super) async fn serve(
 
 async fn within_deadline(
     connection: &Arc<Connection>,
-    mut request: Request<Incoming>,
+    mut request: Request<RequestBody>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let mut head = tonic::Request::new(());
@@ -66,17 +64,20 @@ async fn within_deadline(
 
 async fn route(
     connection: &Arc<Connection>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
-    let is_internal = is_internal(&request);
     let (mut head, body) = request.into_parts();
     let admitted = admit(slot, &head).await?;
-    if is_internal {
-        // Links charge each forwarded operation, and replication has its own limits.
-        return Ok(generated(connection, Request::from_parts(head, Body::new(body))).await.map(outbound::uncharged));
-    }
-    let messages = Messages::new(connection, body, &admitted);
+    let body = match body {
+        RequestBody::Client(body) => body,
+        RequestBody::Internal(body) => {
+            let response = generated(connection, Request::from_parts(head, Body::new(body))).await;
+            return Ok(response.map(outbound::uncharged));
+        }
+    };
+    let turn = Arc::default();
+    let messages = Messages::new(connection, body, &admitted, &turn);
     if let Some(session) = &admitted.session {
         let direct = |headers, messages| DirectCall {
             connection,

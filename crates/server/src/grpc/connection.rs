@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use drover_seams::net;
-use drover_socket::{Duplex, Flow, Outbound, Service, Version, serve_http, sniff_http2};
+use drover_socket::{Duplex, Flow, Inbound, Outbound, Service, Version, serve_http, sniff_http2};
 use drover_tls::Protocol;
 use drover_wire::node::error_to_status;
 use futures::FutureExt;
@@ -15,7 +15,8 @@ use hyper::{Request, Response};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use super::peer::{PingTimer, is_from_peer};
+use super::inbound::RequestBody;
+use super::peer::{PingTimer, is_from_peer, is_internal};
 use super::{GrpcServer, call};
 use crate::tls::{ConnectionInfo, NodeTls};
 
@@ -52,7 +53,17 @@ impl Service for Calls {
             self.slot.keep_as_peer();
             self.pings.start();
         }
-        call::serve(Arc::clone(&self.connection), request, Arc::clone(&self.slot)).boxed()
+        let flow = &self.connection.flow;
+        let request = match is_internal(&request) {
+            true => request.map(RequestBody::Internal),
+            false => request.map(|body| RequestBody::Client(Inbound::new(Arc::clone(flow), body))),
+        };
+        let response = call::serve(Arc::clone(&self.connection), request, Arc::clone(&self.slot));
+        flow.streams().admit(response, |error| error_to_status(&error.into()).into_http())
+    }
+
+    fn flow(&self) -> Option<Arc<Flow>> {
+        Some(Arc::clone(&self.connection.flow))
     }
 }
 

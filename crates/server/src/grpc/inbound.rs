@@ -1,11 +1,11 @@
 //! Decodes a call's messages, and stamps them with the caller's name.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use drover_front::Received;
 use drover_socket::grpc::HEADER_BYTES;
-use drover_socket::{Inbound, ReadError};
+use drover_socket::{Flow, Inbound, ReadError};
 use drover_wire::node::error_to_status;
 use drover_wire::proto::v1::SessionRequest;
 use futures::stream::BoxStream;
@@ -13,6 +13,7 @@ use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use prost::Message;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -23,17 +24,30 @@ use crate::services::{Call, multiplex, unread};
 /// The largest request from a caller without credentials.
 const PROBE_BYTES: usize = 1 << 10;
 
+/// A call's place among those that its connection runs at once, from its first message until its response headers.
+type Turn = OnceLock<OwnedSemaphorePermit>;
+
+/// The unread body of a call.
+pub(super) enum RequestBody {
+    Client(Inbound),
+    /// Not charged, because links charge each forwarded operation, and replication has its own limits.
+    Internal(Incoming),
+}
+
 /// The request messages of one call.
 pub(super) struct Messages {
     body: Inbound,
     limit: usize,
     actor: Option<ActorStamp>,
+    flow: Arc<Flow>,
+    turn: Weak<Turn>,
 }
 
 impl Messages {
-    pub(super) fn new(connection: &Connection, body: Incoming, admitted: &Admitted) -> Self {
+    pub(super) fn new(connection: &Connection, body: Inbound, admitted: &Admitted, turn: &Arc<Turn>) -> Self {
         let limit = if admitted.session.is_none() { PROBE_BYTES } else { connection.server.message_bytes };
-        Self { body: Inbound::new(Arc::clone(&connection.flow), body), limit, actor: admitted.actor_stamp() }
+        let (flow, turn) = (Arc::clone(&connection.flow), Arc::downgrade(turn));
+        Self { body, limit, actor: admitted.actor_stamp(), flow, turn }
     }
 
     /// The body for a generated service. `call` keeps the charge of the request.
@@ -82,6 +96,10 @@ impl Messages {
         let Some((mut message, charge)) = self.body.next_grpc(self.limit).await.map_err(refusal)? else {
             return Ok(None);
         };
+        if let Some(turn) = std::mem::take(&mut self.turn).upgrade() {
+            let permit = self.flow.streams().turn().await;
+            turn.get_or_init(|| permit);
+        }
         if let Some(actor) = &self.actor {
             message.extend(actor.suffix(&message[HEADER_BYTES..]).map_err(unread::malformed)?);
             let length = u32::try_from(message.len() - HEADER_BYTES).expect("the limit is far below 4 GiB");

@@ -29,6 +29,7 @@ use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+pub(crate) use outbound::uncharged;
 pub use peer::is_from_peer;
 
 use crate::connections::ConnectionLimits;

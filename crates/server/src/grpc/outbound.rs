@@ -13,7 +13,7 @@ use tonic::body::Body;
 
 use super::connection::Connection;
 
-pub(super) fn uncharged(body: Body) -> Outbound {
+pub(crate) fn uncharged(body: Body) -> Outbound {
     body.map_frame(|frame| frame.map_data(Chunk::uncharged)).boxed_unsync()
 }
 

@@ -204,7 +204,7 @@ async fn claim(
     ports.readiness.set(waiting.clone());
     let outcome = tokio::select! {
         outcome = waiting.outcome(config) => outcome?,
-        never = port::serve(ports, &waiting) => match never {},
+        never = port::serve(config, ports, &waiting) => match never {},
     };
     let (cluster, node) = match outcome {
         Outcome::Joined(cluster, node) => (cluster, node),

@@ -22,6 +22,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::burst::Round;
 use crate::http::PREFACE;
 use fields::Fields;
 
@@ -36,12 +37,18 @@ const PRIORITY_BYTES: usize = 5;
 pub struct AnyAuthority<S> {
     stream: S,
     frames: Frames,
+    round: Option<Round>,
 }
 
 impl<S> AnyAuthority<S> {
     /// Wraps a stream whose next bytes are the client's preface.
     pub fn new(stream: S) -> Self {
-        Self { stream, frames: Frames::new() }
+        Self::in_rounds(stream, None)
+    }
+
+    /// Also counts the frames for `round`, and reads nothing while that is over.
+    pub(super) fn in_rounds(stream: S, round: Option<Round>) -> Self {
+        Self { stream, frames: Frames::new(), round }
     }
 }
 
@@ -58,6 +65,8 @@ struct Frames {
     /// The next byte is the length of the padding.
     awaits_padding: bool,
     fields: Fields,
+    /// The frames that began in the current read.
+    begun: usize,
 }
 
 impl Frames {
@@ -80,6 +89,7 @@ impl Frames {
             let [high, middle, low, kind, flags, ..] = self.header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
             (self.header_bytes, self.unread) = (0, 0..length);
+            self.begun += 1;
             self.awaits_padding = kind == HEADERS && flags & PADDED != 0;
             self.block = match kind {
                 HEADERS => {
@@ -107,9 +117,14 @@ impl Frames {
 
 impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.round.as_ref().is_some_and(Round::is_over) {
+            return Poll::Pending;
+        }
         let start = into.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, into))?;
         self.frames.rewrite(&mut into.filled_mut()[start..]);
+        let frames = std::mem::take(&mut self.frames.begun);
+        self.round.iter().for_each(|round| round.count(frames));
         Poll::Ready(Ok(()))
     }
 }

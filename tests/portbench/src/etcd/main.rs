@@ -47,7 +47,7 @@ struct Options {
     /// The nodes, as HOST:PORT; each gets one connection
     #[arg(long, required = true, value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// Concurrent requests, or streams of watches or keep-alives
+    /// Concurrent requests, or streams of watches
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u64).range(1..))]
     clients: u64,
     /// The number of keys

@@ -19,12 +19,17 @@ use crate::cli::importing::tls_config;
 
 /// How long to wait for the alert with which a TLS 1.3 server refuses a certificate after the handshake.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The watch is not read while the import writes. `h2` closes a connection that has more than one small unread frame
+/// per 512 bytes of this window, so it is large enough that the watch's own window of 2 MiB fills first.
+const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
 
 /// A channel that connects on first use, and again after a failure.
 pub fn channel(args: &SourceArgs) -> Result<Channel> {
     let address = address(&args.url, args.etcd_cacert.is_some());
     let address = address.map_err(|why| UsageError(format!("{why}; nothing was sent")))?;
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_max_local_error_reset_streams(None);
     let Some(ca) = &args.etcd_cacert else { return Ok(endpoint.connect_lazy()) };
     let mut config = tls_config(ca, args.etcd_cert.as_deref().zip(args.etcd_key.as_deref()))?;
     config.alpn_protocols = vec![b"h2".to_vec()];

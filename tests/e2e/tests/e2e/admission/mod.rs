@@ -4,6 +4,7 @@ mod connections;
 mod horizon;
 mod memory;
 mod stock_clients;
+mod streams;
 
 use drover_keys::NodeId;
 use drover_testkit::Cluster;

@@ -1,6 +1,7 @@
 //! The etcd v3 front, and what its tests share.
 
 mod bad_input;
+mod bursts;
 mod concurrency;
 mod differential;
 mod expiry;

@@ -4,6 +4,7 @@ mod history;
 mod limits;
 mod order;
 mod protocol;
+mod streams;
 
 use bytes::Bytes;
 use drover_etcdtypes::pb::watch_request::RequestUnion;
