@@ -186,8 +186,12 @@ impl Caller {
 
     /// Completes when the caller may no longer run `operation`.
     pub async fn until_revoked(&self, operation: Operation) -> Error {
-        if !self.is_revocable() && self.binding.is_none() {
-            return std::future::pending().await;
+        // Avoid a timer for each idle stream if only the end of the attachment can change the result.
+        if !self.is_revocable() {
+            let Some(binding) = &self.binding else { return std::future::pending().await };
+            if self.confine(Footprint::Operation(operation)).is_ok() {
+                binding.attachment.ended().await;
+            }
         }
         loop {
             tokio::time::sleep(STREAM_INTERVAL).await;

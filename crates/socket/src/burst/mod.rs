@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
+use drover_front::pause;
 use futures::future::BoxFuture;
 
 use crate::Flow;
@@ -55,7 +56,8 @@ impl Round {
                 // Handlers that keep up read their data themselves, which saves the copy.
                 tokio::task::yield_now().await;
                 for _ in 0..MAX_DELAYS {
-                    if flow.bodies.buffer_unread(flow.memory.backlog()) {
+                    // After a pause, the node must read on to see which requests were cancelled.
+                    if flow.bodies.buffer_unread(flow.memory.backlog()) || pause::check().is_err() {
                         break;
                     }
                     tokio::time::sleep(DELAY).await;

@@ -40,7 +40,7 @@ async fn fifty_thousand_streams_work_in_bounded_memory_and_the_next_watch_is_ref
     let refusal = client.stream(stream::iter([create])).await.unwrap().message().await.unwrap().unwrap();
     assert!(refusal.canceled && refusal.cancel_reason.contains("watch.max_watchers"), "{refusal:?}");
     let resident = etcd.cluster.nodes()[0].peak_resident_bytes().unwrap();
-    assert!(resident < 2 << 30, "{resident}");
+    assert!(resident < 1_280 << 20, "{resident}");
     drop(streams);
     wait_watches(&etcd, 0).await;
 }
