@@ -155,7 +155,7 @@ impl Command<Attempt> for FirstRun {
             self.admission.begin(&self.context);
             let mut db = Db::new(txn, &self.context);
             let reply = dispatch::call(&mut db, &self.command).await.or_else(Error::into_reply)?;
-            self.admission.end(&self.context, db.txn, Some(&reply));
+            self.admission.end(&self.context, db.txn, Some(&reply)).await?;
             Ok((reply, db.blocked))
         })
     }
@@ -248,7 +248,7 @@ impl Command<Option<Reply>> for BlockedCommand {
             admission.begin(context);
             let reply =
                 self.retry.attempt(&mut Db::new(txn, context)).await.or_else(|error| error.into_reply().map(Some))?;
-            admission.end(context, txn, reply.as_ref());
+            admission.end(context, txn, reply.as_ref()).await?;
             Ok(reply)
         })
     }

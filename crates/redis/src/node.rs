@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 
 use crate::contact::Contact;
 use crate::databases::Databases;
+use crate::dispatch::Space;
 use crate::draws::SpareDraws;
 use crate::pubsub::{self, PubSub};
 use crate::registry::Registry;
@@ -66,6 +67,7 @@ pub(crate) struct Node {
     pub draws: SpareDraws,
     pub pubsub: PubSub,
     pub sentinel: Sentinel,
+    pub space: Space,
     pub key_counts: KeyCounts,
     pub clients: Registry,
     pub statistics: Statistics,
@@ -84,6 +86,7 @@ impl Node {
             draws: SpareDraws::default(),
             pubsub: PubSub::default(),
             sentinel: Sentinel::default(),
+            space: Space::default(),
             key_counts: KeyCounts::default(),
             clients: Registry::new(config.node.id),
             statistics: Statistics::new(metrics),

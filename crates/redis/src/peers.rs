@@ -11,6 +11,7 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 use prost::{Message, Oneof};
 
+use crate::dispatch::Claim;
 use crate::{Node, pubsub, script, sentinel};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,6 +37,9 @@ pub(crate) enum Question {
     /// The answer is the other node's report.
     #[prost(message, tag = "6")]
     Sentinel(sentinel::Report),
+    /// The answer is the number of bytes that were paid. Needs cluster version 0.6.
+    #[prost(message, tag = "7")]
+    Claim(Claim),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -54,7 +58,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7")]
     question: Option<Question>,
 }
 
@@ -77,6 +81,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Unblock(Unblock { id, with_error }) => node.clients.unblock(id, with_error).encode_to_vec(),
         Question::KillScript(()) => script::kill::here().encode_to_vec(),
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
+        Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
     }))
 }
 
@@ -101,6 +106,10 @@ mod tests {
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
             (Question::KillScript(()), b"\x2a\0"),
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
+            (
+                Question::Claim(Claim { keyspace: 1, ids: vec![2], bytes: 3, stores: true }),
+                b"\x3a\x10\x08\x01\x12\x08\x02\0\0\0\0\0\0\0\x18\x03\x20\x01",
+            ),
         ] {
             assert_eq!(Request { question: Some(question) }.encode_to_vec(), bytes);
         }

@@ -122,6 +122,8 @@ pub struct Txn {
     /// also conflict on rows that it did not read.
     written_hulls: Vec<Interval>,
     discarded: Vec<Interval>,
+    /// How many of those ranges the jobs before the running one have discarded.
+    discarded_before: usize,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
     purpose: Option<Purpose>,
     /// The rows that the running job has read and that expire soon. `None` until it calls [`Txn::postpone_expiries`].
@@ -218,11 +220,6 @@ impl Txn {
     /// Whether a row was written since `savepoint`, and not rolled back.
     pub fn has_written_since(&self, savepoint: &Savepoint) -> bool {
         self.written_since(savepoint).next().is_some()
-    }
-
-    /// The size of the rows that were written since `savepoint`.
-    pub fn bytes_written_since(&self, savepoint: &Savepoint) -> usize {
-        self.written_since(savepoint).map(|key| payload_bytes(key, self.writes.rows()[key].as_ref())).sum()
     }
 
     /// Returns a unique id. The ids of one transaction ascend.

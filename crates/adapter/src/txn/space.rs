@@ -1,7 +1,21 @@
 //! Admits the writes of one job on a full disk.
 
-use super::{ROW_BYTES, Txn};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::{ROW_BYTES, Row, Txn, payload_bytes};
 use crate::node::Result;
+
+/// What a quota counts for a row besides its key and value.
+const PREFIX_BYTES: usize = 22;
+/// The first request for the rows of a discarded range asks for this many.
+const DISCARDED_ROWS: usize = 64;
+
+fn live_bytes(key: &[u8], row: Option<&Row>) -> usize {
+    if row.is_some() { PREFIX_BYTES + payload_bytes(key, row) } else { 0 }
+}
 
 /// Why a job writes. As a disk fills into its reserved space, the purposes are refused in this order, so that consumers
 /// can still drain their queues.
@@ -30,11 +44,34 @@ impl Txn {
         self.check_space(purpose).is_ok()
     }
 
-    /// Whether the keyspace has kept growing since it exceeded its quota. The protocol should then admit additions only
-    /// from clients that it knows to be draining a queue.
-    pub fn is_quota_overrun(&self) -> bool {
-        let store = self.snapshot.as_ref().map(|snapshot| &snapshot.store);
-        store.is_some_and(|store| store.background.is_quota_overrun(store.attachment().id()))
+    /// By how much the running job grows the live rows, or 0 if it does not. The ranges that it has
+    /// [discarded](Txn::discard) count as removed. This may read the replaced rows, so call it only while space is short.
+    pub async fn grown_bytes(&mut self) -> Result<usize> {
+        let (mut added, mut removed, mut unread) = (0_usize, 0_usize, Vec::new());
+        for key in BTreeSet::from_iter(self.writes.since(0)) {
+            added += live_bytes(key, self.writes.rows()[key].as_ref());
+            match self.writes.before_job(key).or_else(|| self.cache.get(key)) {
+                Some(row) => removed += live_bytes(key, row),
+                None => unread.push(key.clone()),
+            }
+        }
+        while let Some(snapshot) = self.snapshot.as_ref().filter(|_| added > removed && !unread.is_empty()) {
+            let rows = snapshot.get(&unread, self.now).await?;
+            for (key, row) in unread.drain(..rows.len()).zip(rows) {
+                removed += live_bytes(&key, row.as_ref());
+            }
+        }
+        for index in self.discarded_before..self.discarded.len() {
+            if added <= removed {
+                break;
+            }
+            let visit = |key: &Bytes, row: &Row| {
+                removed += live_bytes(key, Some(row));
+                if added > removed { ControlFlow::Continue(0) } else { ControlFlow::Break(()) }
+            };
+            self.walk(self.discarded[index].clone(), false, DISCARDED_ROWS, visit).await?;
+        }
+        Ok(added.saturating_sub(removed))
     }
 
     pub(super) fn admit_job(&self) -> Result<()> {

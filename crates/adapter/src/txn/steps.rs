@@ -47,6 +47,7 @@ impl Txn {
     /// Starts a job: authorizes the following accesses with `session`, and resets what the previous job has declared.
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
+        self.discarded_before = self.discarded.len();
         (self.purpose, self.expiring) = (None, None);
     }
 

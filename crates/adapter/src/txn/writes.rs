@@ -47,6 +47,12 @@ impl Writes {
         all.into_iter().flat_map(BTreeMap::keys).chain(frames.iter().flatten().flat_map(BTreeMap::keys))
     }
 
+    /// What was buffered for a key before the running job, which has written it. `None` if nothing was.
+    pub fn before_job(&self, key: &Bytes) -> Option<Option<&Row>> {
+        self.undo.first()?.as_ref()?;
+        self.undo.iter().flatten().find_map(|frame| frame.get(key))?.as_ref().map(Option::as_ref)
+    }
+
     pub fn release(&mut self, depth: usize) {
         let ended = self.undo.split_off(depth);
         if let Some(Some(outer)) = self.undo.last_mut() {

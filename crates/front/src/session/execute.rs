@@ -76,13 +76,19 @@ impl Session {
     ) -> Result<Reply, Error> {
         let front = self.front()?;
         let deadline = front.deadline_of(&request, timeout);
-        let is_renewal = super::quota::is_renewal(&request);
+        let renewal = super::quota::renewal(&request);
         let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
         trace::request(name, keyspace, keys.first());
         let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         let renamed =
             id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
+        let is_renewal = match renewal.filter(|_| self.check_native_quota(keyspace, keys).is_err()) {
+            Some(renewal) => Box::pin(self.keeps_size(keyspace, renewal, deadline))
+                .await
+                .map_err(|error| self.caller.redact(error))?,
+            None => false,
+        };
 
         let _span = trace::span(if disk == DiskUse::Negligible { Phase::Reads } else { Phase::Commit });
         let timer = front.metrics().requests.start(name);

@@ -1,16 +1,23 @@
 //! Refuses new data for a keyspace that is over its quota. The route map says which ones are.
 
-use drover_catalog::keyspace::Keyspace;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::keyspace::{Keyspace, Quota};
+use drover_datadir::disk::DiskUse;
 use drover_keys::KeyspaceId;
 use drover_kv::node::{Detail, Error, TxnUpdate, WriteKind};
 use drover_kv::{Expectation, Reason, Update};
+use drover_wire::ReadOptions;
 
 use super::Session;
 use crate::describe::Keys;
-use crate::node::Request;
+use crate::node::{Answer, Request};
 
 /// The largest value with which a native lock is renewed in spite of a quota.
 const RENEWAL_BYTES: usize = 1 << 10;
+/// The longest fencing token in a lock's record.
+const TOKEN_BYTES: usize = 20;
 
 impl Session {
     /// Checks that a named keyspace is not over its quota.
@@ -21,11 +28,25 @@ impl Session {
         check(self.front()?.coordinator().routes().current().keyspaces().get(keyspace.0))
     }
 
-    /// Whether a keyspace has kept growing since it exceeded its quota.
-    pub fn is_quota_overrun(&self, keyspace: KeyspaceId) -> bool {
-        let Ok(front) = self.front() else { return false };
-        let quota = front.coordinator().routes().current().keyspaces().get(keyspace.0).and_then(|found| found.quota);
-        quota.is_some_and(|quota| quota.is_overrun)
+    /// The quota of a keyspace that is over it, and the latest count of its bytes that this node has received.
+    pub fn exceeded_quota(&self, keyspace: KeyspaceId) -> Option<(Quota, Option<u64>)> {
+        let front = self.front().ok()?;
+        let quota = front.coordinator().routes().current().keyspaces().get(keyspace.0)?.quota?;
+        quota.is_exceeded().then(|| (quota, front.quota_usage().get(&keyspace.0).copied()))
+    }
+
+    /// Whether a [`renewal`] leaves its key no larger, so that a quota need not refuse it.
+    pub(super) async fn keeps_size(
+        &self,
+        keyspace: KeyspaceId,
+        (key, value): (Bytes, Bytes),
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let get = (Request::Get { key, options: ReadOptions::default() }.in_keyspace(keyspace), None);
+        let answer = self.front()?.attempt(self.sender(), get, DiskUse::Negligible, deadline, &|_| Ok(()), ()).await?;
+        // Without a key the comparison fails, which tells the holder that it has lost the lock.
+        let Answer::Get { version: Some(current), .. } = answer else { return Ok(true) };
+        Ok(bytes_without_token(&value) <= bytes_without_token(&current.value))
     }
 
     /// Checks a native request that adds data. In `default`, a key under a keyspace's prefix belongs to that keyspace.
@@ -45,19 +66,25 @@ impl Session {
     }
 }
 
-/// Whether a request renews a lock or a leadership. It cannot add a key.
-pub(super) fn is_renewal(request: &Request) -> bool {
-    matches!(
-        request.inner(),
+/// The key and value of a request that may renew a lock or a leadership. It cannot add a key.
+pub(super) fn renewal(request: &Request) -> Option<(Bytes, Bytes)> {
+    match request.inner() {
         Request::Write {
-            kind: WriteKind::CompareAndSet {
-                expect: Expectation::Version(_),
-                update: Update::Put { value, ttl_ms: Some(_) },
-                ..
-            },
+            kind:
+                WriteKind::CompareAndSet {
+                    key,
+                    expect: Expectation::Version(_),
+                    update: Update::Put { value, ttl_ms: Some(_) },
+                },
             ..
-        } if value.len() <= RENEWAL_BYTES
-    )
+        } if value.len() <= RENEWAL_BYTES => Some((key.clone(), value.clone())),
+        _ => None,
+    }
+}
+
+/// The first renewal of a lock fills in its token, which is the third word of its record.
+fn bytes_without_token(record: &[u8]) -> usize {
+    record.len() - record.split(|byte| *byte == b' ').nth(2).map_or(0, |token| token.len().min(TOKEN_BYTES))
 }
 
 fn check(keyspace: Option<&Keyspace>) -> Result<(), Error> {

@@ -23,8 +23,7 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
                 // Record the write for admission on a full disk. A script is skipped, because each of its commands
                 // passes through here.
                 if spec.is_write() && !spec.has(Flag::Script) && db.txn.has_written_since(&savepoint) {
-                    let written_bytes = db.txn.bytes_written_since(&savepoint);
-                    super::space::record(db.context, spec.name, command, reply.memory_bytes(), written_bytes);
+                    super::space::record(db.context, spec.name, command, reply.memory_bytes());
                 }
                 db.txn.release(savepoint);
                 db.txn.hold(reply.memory_bytes())?;

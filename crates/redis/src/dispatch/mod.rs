@@ -9,12 +9,11 @@
 //! | Any other | In a `pipeline` with those that follow it |
 //!
 //! `work` runs data commands in the client's database, and `call` runs one of them in a transaction. `space` decides
-//! what a full disk admits.
+//! what a full disk or quota admits.
 
 mod call;
 mod pipeline;
 mod space;
-mod taken;
 pub(crate) mod work;
 
 use std::collections::VecDeque;
@@ -26,7 +25,7 @@ use drover_adapter::node::Txn;
 use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
-pub(crate) use space::{Admission, take_changes};
+pub(crate) use space::{Admission, Claim, Space, admit_script, take_changes};
 
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};

@@ -85,7 +85,7 @@ impl<W: Work> Command<Reply> for InContext<W> {
             }
             admission.begin(context);
             let reply = work.run(&mut Db::new(txn, context)).await.or_else(Error::into_reply)?;
-            admission.end(context, txn, Some(&reply));
+            admission.end(context, txn, Some(&reply)).await?;
             Ok(reply)
         })
     }

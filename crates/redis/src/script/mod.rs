@@ -121,6 +121,12 @@ async fn load(client: &Client, source: &Bytes) -> Result<Reply> {
     let (name, store, session) = (sha1_hex(source), store(client).await?, client.session()?);
     let key = row_key(name.as_bytes());
     if store.get(session, key.clone()).await?.is_none() {
+        let keyspace = store.attachment().id();
+        if let Err(error) = session.check_space(keyspace, std::iter::once(&key), 0)
+            && !crate::dispatch::admit_script(&client.node, session, keyspace, key.len() + source.len())
+        {
+            return Err(error.into());
+        }
         store.put(session, key, source.clone(), None).await?;
     }
     Ok(Reply::bulk(name))

@@ -1,7 +1,5 @@
 //! A keyspace over its quota refuses producers on every port, and no other keyspace does.
 
-use std::time::Duration;
-
 use drover_client::{Client, Expectation, GroupId, NodeId, Quota, Reason, Update};
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
@@ -15,7 +13,7 @@ use crate::aws::{self, create_table, dynamodb, sqs, table};
 use crate::cli::Cli;
 use crate::etcd;
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::redis::{Redis, dial, pipeline, text};
+use crate::redis::{dial, pipeline, text};
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
 /// A row of [`fill`] in a keyspace without a prefix.
@@ -145,9 +143,16 @@ async fn a_quota_covers_a_prefix_and_its_adoption_and_operators_see_it() {
         cli.text("keyspace adopt app --wait --timeout 1m").await;
     }
 
-    // A lock's renewal passes, and then expires.
+    // A lock's renewal passes unless it grows, and then expires.
     let version = Expectation::Version(app.get("large").await.unwrap().unwrap().commit_ts);
-    app.compare_and_set("large", version, Update::Put { value: "v".into(), ttl_ms: Some(500) }).await.unwrap();
+    let put = |value: &'static str, ttl_ms| Update::Put { value: value.into(), ttl_ms: Some(ttl_ms) };
+    app.compare_and_set("large", version, put("lock owner 0 v", 600_000)).await.unwrap();
+    client.set_keyspace_quota("app", Some(35_000), "test").await.unwrap();
+    wait_used(&client, "app", 9 * (ROW_BYTES + 22) + 5 + 22 + 14).await;
+    let version = app.get("large").await.unwrap().unwrap().commit_ts;
+    let renew = async |value| app.compare_and_set("large", Expectation::Version(version), put(value, 500)).await;
+    assert_eq!(renew("lock owner 0 longer").await.unwrap_err().reason, Reason::DiskFull);
+    renew("lock owner 65537 v").await.unwrap();
     app.delete("00000").await.unwrap();
     wait_used(&client, "app", 8 * (ROW_BYTES + 22)).await;
     assert_eq!(cli.json("keyspace quota app --remove").await["quota"], Value::Null);
@@ -186,22 +191,4 @@ async fn the_count_is_exact_through_moves_and_the_refusal_outlasts_restarts() {
     app.delete("00001").await.unwrap();
     wait_used(&client, "app", bytes + 1 - ROW_BYTES - 22).await;
     wait_until("a put", TIMEOUT, async || app.put("k", "v").await).await.unwrap();
-}
-
-/// Each connection may update a little on a full disk, as a worker's heartbeat does.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_redis_producer_cannot_pass_for_a_worker_by_reconnecting() {
-    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let client = connect(&redis.cluster).await;
-    client.set_keyspace_quota("redis", Some(1 << 20), "test").await.unwrap();
-    let mut number = 0;
-    while text(&mut redis.client(1).await, &format!("SETEX k{number} 3600 {}", "v".repeat(100_000))).await == "OK" {
-        number += 1;
-        assert!(number < 1_000);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert!(text(&mut redis.client(1).await, "SETEX k 1 v").await.starts_with("OOM"));
-    assert_eq!(text(&mut redis.client(1).await, "FLUSHALL").await, "OK");
-    wait_quota(&client, "redis", |quota| !quota.exceeded).await;
 }

@@ -1,5 +1,6 @@
 //! On a full disk the ports refuse producers and admit consumers, and the space comes back by itself.
 
+mod allowance;
 mod commands;
 mod space;
 mod workers;

@@ -1,4 +1,5 @@
-//! Stock workers start on a full disk, and run every job of a backlog, including delayed and failing ones.
+//! Stock workers start on a full disk or over a quota, after a producer has used up the allowance. They run every job
+//! of a backlog, including delayed, failing and large ones.
 //!
 //! `redis/programs/backlog/run.rs` describes the scripts' roles and files.
 
@@ -11,10 +12,13 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
-use super::{FULL_MEGABYTES, Small};
+use super::Small;
+use super::allowance::{exceed_quota, use_up_allowance};
 use crate::programs::{Process, confined, program, script};
 
 const JOBS: usize = 300;
+/// A quarter of it holds the log and the old versions that the producer and the large jobs leave.
+const RESERVE_MEGABYTES: u64 = 400;
 
 fn python(id: &str, name: &str) -> Command {
     let mut python = program(id);
@@ -23,7 +27,13 @@ fn python(id: &str, name: &str) -> Command {
 }
 
 async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
-    let small = Small::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    for has_quota in [false, true] {
+        drain_once(&library, roles, has_quota).await;
+    }
+}
+
+async fn drain_once(library: impl Fn(&str) -> Command, roles: &[&str], has_quota: bool) {
+    let small = Small::with_reserve(Cluster::builder().nodes(1).data_groups(1), RESERVE_MEGABYTES).await;
     let (dir, address) = (small.cluster.dir().join("jobs"), small.cluster.node(NodeId(1)).redis_address());
     let start = |role: &str| {
         let mut program = library(role);
@@ -31,7 +41,8 @@ async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
         program.env("RQ_REDIS_URL", format!("redis://{address}"));
         Process::start(program, dir.join(format!("{role}.log")))
     };
-    let lines: Vec<_> = (0..JOBS).map(|number| format!("{} {number}\n", "x".repeat(number * 10 + 1))).collect();
+    let bytes = |number: usize| if number.is_multiple_of(21) { 200_000 } else { number * 10 + 1 };
+    let lines: Vec<_> = (0..JOBS).map(|number| format!("{} {number}\n", "x".repeat(bytes(number)))).collect();
     let (delayed, immediate) = lines.split_at(JOBS / 10);
     fs::create_dir_all(dir.join("failing")).unwrap();
     let failing = (0..JOBS).step_by(7).map(|number| (format!("failing/{number}"), String::new()));
@@ -42,8 +53,13 @@ async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
     }
     start("enqueue").succeeds(10 * TIMEOUT).await;
 
-    small.leave_free(1, FULL_MEGABYTES).await;
-    small.wait_reply(1, "LPUSH q x", "OOM").await;
+    if has_quota {
+        exceed_quota(&small.cluster).await;
+    } else {
+        small.leave_free(1, RESERVE_MEGABYTES - 2).await;
+        small.wait_reply(1, "LPUSH q x", "OOM").await;
+    }
+    use_up_allowance(&small.cluster).await;
     let mut workers: Vec<_> = roles.iter().map(|role| start(role)).collect();
     let done = || fs::read_to_string(dir.join("done")).unwrap();
     let is_done = async || {
@@ -56,9 +72,11 @@ async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
     assert_eq!(done().lines().count(), JOBS);
     assert!(BTreeSet::from_iter(done().split_inclusive('\n')) == lines.iter().map(String::as_str).collect());
     for log in workers.iter().map(Process::log) {
-        assert!(!log.contains("is full"), "{log}");
+        // Sidekiq's heartbeat copies the running jobs, and is skipped while they are large.
+        let refusal = log.lines().find(|line| line.contains("nothing was changed") && !line.contains("heartbeat: "));
+        assert_eq!(refusal, None);
     }
-    assert!(small.cluster.node_status(NodeId(1)).await.unwrap().disk_full);
+    assert!(has_quota || small.cluster.node_status(NodeId(1)).await.unwrap().disk_full);
 }
 
 #[test]

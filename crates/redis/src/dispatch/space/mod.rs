@@ -1,0 +1,221 @@
+//! Decides which writes a *full* database admits: one that is over its quota, or whose disks are in their reserve. The
+//! producers of job queues are refused, while workers can still drain them. Here, a *job* is an entry of such a queue.
+//!
+//! # Model
+//!
+//! A *unit* is a command, an `EXEC` or a script. Only those of its commands that changed something count.
+//!
+//! | The unit | is admitted as |
+//! |---|---|
+//! | pops, or moves many jobs | [`Purpose::Takes`], which is refused early, so that the jobs in flight can still finish |
+//! | only removes, sets expiries, or stores a cursor | [`Purpose::Frees`] |
+//! | adds, with or without removing | [`Purpose::Finishes`] |
+//!
+//! A unit that adds must also pay for the bytes by which it grows the stored rows, or it is refused as
+//! [`Purpose::Adds`]. A worker writes on any connection of its pool and through any node, so these pay in turn:
+//!
+//! 1. the credit of the `taken` jobs whose ids it contains, on this node;
+//! 2. the `balance` that its connection has earned by removals;
+//! 3. the credit of those jobs on the other nodes;
+//! 4. a pool of the `allowance`. *Updates*, such as `HSET`, have one that is open to every client. *Stores*, such as
+//!    pushes, do not.
+//!
+//! # Invariants
+//!
+//! - No key or value earns credit or exempts a write. Looking like one of the `libraries` only selects a pool.
+//! - Credit is always honoured, because a refused retry can lose its job. Workers that grow the database too far are
+//!   stopped at their next pop instead.
+
+mod allowance;
+mod balance;
+mod libraries;
+mod shared;
+mod taken;
+mod tally;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use allowance::{Growth, Pool};
+use balance::Balance;
+use bytes::Bytes;
+use drover_adapter::node::{Result, Txn};
+use drover_adapter::{Purpose, Version};
+use drover_front::Session;
+use drover_keys::KeyspaceId;
+use parking_lot::{Mutex, MutexGuard};
+pub(crate) use shared::{Space, admit_script};
+pub(crate) use taken::Claim;
+use tally::{COMMAND_BYTES, Tally};
+
+use crate::forward::Changes;
+use crate::{Context, Node, Reply};
+
+/// The version from which nodes answer a [`Claim`].
+const CLAIMS_SINCE: Version = Version::new(0, 6);
+/// A unit that removes something and adds more than this is taken to move jobs in bulk. Refusing it loses no job.
+const BULK_BYTES: usize = 4 << 20;
+/// An update up to this size is free if it only overwrites. A larger one is not, because old versions fill a disk too.
+const OVERWRITE_BYTES: usize = 4 << 10;
+
+/// A connection's credit, and the changes of the unit that it is running.
+#[derive(Default)]
+struct Account {
+    tally: Tally,
+    balance: Balance,
+}
+
+fn account(session: &Session) -> MutexGuard<'_, Account> {
+    session.state::<Mutex<Account>>().lock()
+}
+
+fn take_tally(context: &Context) -> Tally {
+    context.session.as_ref().map(|session| std::mem::take(&mut account(session).tally)).unwrap_or_default()
+}
+
+/// Counts a write command that has changed rows towards the running unit.
+pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+    if let Some(session) = &context.session {
+        account(session).tally.add(name, command, reply_bytes);
+    }
+}
+
+/// Takes the changes of a forwarded unit on its executor, to send them to the origin.
+pub(crate) fn take_changes(context: &Context) -> Changes {
+    let Tally { pops, unschedules, removed_bytes, added_bytes, .. } = take_tally(context);
+    Changes { pops, unschedules, removed_bytes: removed_bytes as u64, added_bytes: added_bytes as u64 }
+}
+
+/// Decides the [`Purpose`] of one unit. The unit earns or spends credit only once, even if it runs again after a
+/// conflict.
+#[derive(Default)]
+pub(crate) struct Admission {
+    is_settled: AtomicBool,
+}
+
+impl Admission {
+    pub fn begin(&self, context: &Context) {
+        take_tally(context);
+    }
+
+    /// Tells `txn` how to admit what the unit has written since [`Admission::begin`].
+    pub async fn end(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) -> Result<()> {
+        let tally = take_tally(context);
+        let purpose = match tally.added_bytes {
+            added if tally.pops || tally.removed_bytes > 0 && added > BULK_BYTES => Purpose::Takes,
+            0 => Purpose::Frees,
+            // Not `Adds` even while there is space: if the disk fills before the adapter checks it, the unit would be
+            // refused without having tried its credit.
+            _ => Purpose::Finishes,
+        };
+        txn.admit_as(purpose);
+        let keyspace = txn.keyspace().filter(|_| !tally.commands.is_empty());
+        let (Some(node), Some(session), Some(keyspace)) = (&context.node, &context.session, keyspace) else {
+            return Ok(());
+        };
+        let is_full = !txn.has_space(Purpose::Adds);
+        if !is_full {
+            node.space.reset(session, keyspace);
+            self.settle_with_space(session, &tally);
+        } else if !self.is_settled.load(Ordering::Relaxed) {
+            let unit = Unit { node, session, keyspace, tally: &tally };
+            if !txn.has_space(purpose) {
+                return Ok(());
+            }
+            if !Box::pin(unit.settle(txn)).await? {
+                txn.admit_as(Purpose::Adds);
+                return Ok(());
+            }
+            self.is_settled.store(true, Ordering::Relaxed);
+        }
+        // Remember popped jobs even while there is space, because the database may fill before the worker finishes.
+        if let Some(reply) = reply.filter(|_| tally.pops) {
+            node.space.taken.lock().remember(reply, is_full);
+        } else if let Some(job) = tally.unscheduled.filter(|_| is_full && purpose == Purpose::Frees) {
+            node.space.taken.lock().remember_unscheduled(&job);
+        }
+        Ok(())
+    }
+
+    /// Updates the credit for a unit that ran on another node. Nothing is spent, because an executor commits only while
+    /// there is space.
+    pub fn end_forwarded(&self, context: &Context, changes: &Changes, reply: &Reply) {
+        let (Some(node), Some(session)) = (&context.node, &context.session) else { return };
+        let Changes { pops, unschedules, .. } = *changes;
+        let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
+        self.settle_with_space(session, &Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
+        if pops {
+            node.space.taken.lock().remember(reply, false);
+        }
+    }
+
+    fn settle_with_space(&self, session: &Session, tally: &Tally) {
+        let balance = &mut account(session).balance;
+        balance.is_producer = false;
+        if tally.removed_bytes > 0 && !self.is_settled.swap(true, Ordering::Relaxed) {
+            balance.earn(tally);
+        }
+    }
+}
+
+/// A unit that has written to a full database.
+struct Unit<'a> {
+    node: &'a Node,
+    session: &'a Session,
+    keyspace: KeyspaceId,
+    tally: &'a Tally,
+}
+
+impl Unit<'_> {
+    /// Earns and spends credit, and returns whether the unit is admitted. A refused unit earns nothing.
+    async fn settle(&self, txn: &mut Txn) -> Result<bool> {
+        let Self { node, session, keyspace, tally } = *self;
+        let (growth, adds) = (shared::observe(node, session, keyspace), tally.added_bytes > 0);
+        let stops_at = if adds { Growth::Excessive } else { Growth::Runaway };
+        if tally.pops && growth >= stops_at {
+            return Ok(false);
+        }
+        let mut balance = account(session).balance;
+        if tally.pops || growth == Growth::Allowed {
+            balance.earn(tally);
+        }
+        let bytes = if adds || tally.pops { txn.grown_bytes().await? } else { 0 };
+        if adds && !self.pay(txn, &mut balance, bytes).await? {
+            if tally.stores {
+                account(session).balance.mark_producer();
+            }
+            return Ok(false);
+        }
+        account(session).balance = balance;
+        let removed_bytes = if adds || bytes > 0 { 0 } else { tally.removed_bytes };
+        node.space.allowance(keyspace, |allowance| allowance.record(bytes, removed_bytes));
+        Ok(true)
+    }
+
+    async fn pay(&self, txn: &Txn, balance: &mut Balance, grown_bytes: usize) -> Result<bool> {
+        let Self { node, keyspace, tally, .. } = *self;
+        let may_be_free = tally.removed_bytes > 0 || !tally.stores && tally.added_bytes <= OVERWRITE_BYTES;
+        let bytes = if may_be_free { grown_bytes } else { grown_bytes.max(COMMAND_BYTES) };
+        let mut claim = Claim::new(keyspace.0, &tally.words, bytes, tally.only_stores());
+        let mut owed = bytes - node.space.taken.lock().pay(&claim);
+        if balance.pay(tally, owed) {
+            return Ok(true);
+        }
+        let library = tally.library_pool(bytes);
+        let is_likely_retry = library == Some(Pool::Returns);
+        if !claim.ids.is_empty() {
+            claim.bytes = owed as u64;
+            if txn.has_version(CLAIMS_SINCE).await? {
+                owed -= shared::claim_elsewhere(node, &claim, is_likely_retry).await;
+            } else if is_likely_retry {
+                // Until the upgrade ends, the node that has the job's credit cannot be asked.
+                return Ok(true);
+            }
+        }
+        let is_worker = owed < bytes || balance.is_worker() && !tally.only_stores();
+        let owed = if is_worker || may_be_free { owed } else { owed.max(tally.added_bytes) };
+        // The open pool comes first, which keeps the others for the time when a producer has emptied it.
+        let pools = [(!tally.only_stores()).then_some(Pool::Updates), is_worker.then_some(Pool::Excess), library];
+        let spend = |pool| node.space.allowance(keyspace, |allowance| allowance.spend(pool, owed));
+        Ok(owed == 0 || pools.into_iter().flatten().any(spend))
+    }
+}

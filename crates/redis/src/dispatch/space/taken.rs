@@ -1,0 +1,173 @@
+//! Remembers the ids in the queue jobs that were recently popped through this node, for admission on a full disk.
+//!
+//! A worker retries a job, promotes it or enqueues its successor with the same commands as a producer, and may lose the
+//! job if they are refused. In any library, such a write contains the popped job's id, which tells it from a new job.
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+
+use super::libraries;
+use crate::Reply;
+
+/// How much of each end of a job is searched for ids. Libraries put their own fields before or after the arguments.
+const EDGE_BYTES: usize = 1024;
+/// How much is searched while the database is full, for an id that a library names. A stack trace may follow it.
+const WIDE_EDGE_BYTES: usize = 32 << 10;
+pub(super) const MIN_ID_BYTES: usize = 16;
+const MAX_CLAIMED_IDS: usize = 4096;
+/// An id that is in more different jobs than this earns no credit. It must name something that they share, such as a
+/// tenant.
+const MAX_JOBS: usize = 4;
+/// Extra bytes that a requeued job may have, such as a stack trace.
+const SLACK_BYTES: usize = 16 << 10;
+/// The stores that one pop pays for. They are few, because unrelated new jobs may contain the same id, such as a
+/// user's.
+const STORES_PER_TAKE: u8 = 2;
+const GENERATION_IDS: usize = 100_000;
+
+/// What the writes that repeat an id may still add.
+#[derive(Default)]
+struct Credit {
+    stores: u8,
+    bytes: usize,
+    jobs: usize,
+}
+
+/// Asks the jobs that a unit names to pay for it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Claim {
+    #[prost(uint32, tag = "1")]
+    pub keyspace: u32,
+    /// The FNV-1a hashes of the ids.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub ids: Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(bool, tag = "4")]
+    pub stores: bool,
+}
+
+impl Claim {
+    pub(super) fn new(keyspace: u32, words: &[Bytes], bytes: usize, stores: bool) -> Self {
+        let named = words.iter().flat_map(|word| named_ids(word, WIDE_EDGE_BYTES));
+        let all = named.chain(words.iter().flat_map(|word| random_ids(word)));
+        Self { keyspace, ids: all.take(MAX_CLAIMED_IDS).collect(), bytes: bytes as u64, stores }
+    }
+}
+
+/// The credit of recently popped jobs, by the hash of their ids. When the young generation is full, the old one is
+/// dropped.
+#[derive(Default)]
+pub(super) struct TakenJobs {
+    young: HashMap<u64, Credit>,
+    old: HashMap<u64, Credit>,
+}
+
+impl TakenJobs {
+    /// Remembers the jobs in the reply of a pop. Each may add twice its size, because a sorted set stores its members
+    /// twice, and some libraries keep a copy of a running job.
+    pub fn remember(&mut self, reply: &Reply, is_full: bool) {
+        match reply {
+            Reply::Array(items) | Reply::Set(items) => items.iter().for_each(|item| self.remember(item, is_full)),
+            Reply::Map(pairs) => pairs.iter().for_each(|(_, value)| self.remember(value, is_full)),
+            Reply::Bulk(job) => self.grant(&ids_of_job(job, is_full), 2 * job.len() + SLACK_BYTES),
+            _ => {}
+        }
+    }
+
+    /// Remembers a job that has left a sorted set. Such a removal is never refused, so it earns only what it has freed.
+    pub fn remember_unscheduled(&mut self, job: &[u8]) {
+        self.grant(ids_of_job(job, true).last().copied().as_slice(), 2 * job.len());
+    }
+
+    fn grant(&mut self, ids: &[u64], bytes: usize) {
+        if self.young.len() >= GENERATION_IDS {
+            self.old = std::mem::take(&mut self.young);
+        }
+        let is_new_job = ids.iter().any(|id| !self.young.contains_key(id) && !self.old.contains_key(id));
+        for id in ids {
+            let credit = self.young.entry(*id).or_insert_with(|| self.old.remove(id).unwrap_or_default());
+            credit.jobs += usize::from(is_new_job);
+            credit.bytes = if credit.jobs <= MAX_JOBS { bytes.max(credit.bytes) } else { 0 };
+            credit.stores = STORES_PER_TAKE;
+        }
+    }
+
+    /// Returns how many of the claimed bytes the jobs have paid.
+    pub fn pay(&mut self, claim: &Claim) -> usize {
+        let mut paid = 0;
+        for id in &claim.ids {
+            let Some(credit) = self.young.get_mut(id).or(self.old.get_mut(id)) else { continue };
+            let part = credit.bytes.min(claim.bytes as usize - paid);
+            if let Some(stores) = credit.stores.checked_sub(u8::from(claim.stores)).filter(|_| part > 0) {
+                (credit.stores, credit.bytes, paid) = (stores, credit.bytes - part, paid + part);
+            }
+        }
+        paid
+    }
+}
+
+fn ids_of_job(job: &[u8], is_full: bool) -> Vec<u64> {
+    let mut ids: Vec<_> = named_ids(job, if is_full { WIDE_EDGE_BYTES } else { EDGE_BYTES }).collect();
+    if ids.is_empty() {
+        ids.extend(random_ids(job));
+    }
+    // A job may repeat its id, and must still count as one job.
+    let mut seen = HashSet::new();
+    ids.retain(|id| seen.insert(*id));
+    ids
+}
+
+/// The hashes of the words that follow a library's name for a job's id.
+fn named_ids(text: &[u8], edge_bytes: usize) -> impl Iterator<Item = u64> {
+    let mut before: [&[u8]; 2] = [&[], &[]];
+    words(text, edge_bytes).filter_map(move |word| {
+        let is_id = libraries::precede_id(before) && word.iter().any(u8::is_ascii_digit);
+        before = [before[1], word];
+        is_id.then(|| hash(word))
+    })
+}
+
+/// The hashes of the words that look like a UUID or another random id.
+fn random_ids(text: &[u8]) -> impl Iterator<Item = u64> {
+    let is_mixed = |word: &[u8]| word.iter().any(u8::is_ascii_digit) && word.iter().any(u8::is_ascii_alphabetic);
+    words(text, EDGE_BYTES).filter(move |word| word.len() >= MIN_ID_BYTES && is_mixed(word)).map(hash)
+}
+
+fn words(text: &[u8], edge_bytes: usize) -> impl Iterator<Item = &[u8]> {
+    let (start, end) = if text.len() > 2 * edge_bytes { (edge_bytes, text.len() - edge_bytes) } else { (0, 0) };
+    let words = [&text[..start], &text[end..]].into_iter().flat_map(|edge| edge.split(|byte| !is_id_byte(*byte)));
+    words.filter(|word| !word.is_empty())
+}
+
+/// FNV-1a. Nodes of different releases compare these hashes, so the standard library's hasher would not do.
+fn hash(word: &[u8]) -> u64 {
+    word.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+fn is_id_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'-'
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(number: usize) -> String {
+        let arguments = "x".repeat(20_000);
+        format!(r#"{{"tenant":"0123456789abcdef","args":"{arguments}","id":"6f1c2a9e-77b0-4c1d-9d3e-{number:012}"}}"#)
+    }
+
+    #[test]
+    fn a_taken_job_pays_for_its_own_retry_but_for_no_new_job() {
+        let mut taken = TakenJobs::default();
+        taken.remember(&Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
+        taken.remember(&Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false);
+        let mut pay = |text: String, bytes| taken.pay(&Claim::new(1, &[text.into()], bytes, true));
+        assert_eq!([100, 7, 7, 7].map(|number| pay(job(number), 9)), [0, 9, 9, 0]);
+        assert_eq!(pay(job(8), 99_000), 2 * job(8).len() + SLACK_BYTES);
+        assert_eq!([8, 7].map(|id| pay(format!(r#"{{"user":"fedcba9876543210","jid":"{id}"}}"#), 9)), [0, 9]);
+        assert_eq!(hash(b"a"), 0xaf63_dc4c_8601_ec8c);
+    }
+}

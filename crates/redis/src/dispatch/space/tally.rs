@@ -1,0 +1,106 @@
+//! Sums up what the commands of a unit have changed.
+
+use bytes::Bytes;
+
+use super::allowance::Pool;
+use super::libraries;
+use super::taken::MIN_ID_BYTES;
+
+/// What a command costs besides its arguments.
+pub(super) const COMMAND_BYTES: usize = 128;
+/// How many of a unit's commands are compared with those of the libraries.
+const SEARCHED_COMMANDS: usize = 8;
+/// How many of its arguments are searched for ids. A stopping worker pushes all its jobs back with one command.
+const SEARCHED_WORDS: usize = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Effect {
+    Pops,
+    Removes,
+    Expires,
+    Updates,
+    Stores,
+}
+
+fn effect(name: &str, command: &[Bytes]) -> Effect {
+    let is_any = |word: &Bytes, options: &[&str]| options.iter().any(|one| word.eq_ignore_ascii_case(one.as_bytes()));
+    match name {
+        "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush" | "blpop" | "brpop" | "blmpop" | "blmove" | "brpoplpush"
+        | "spop" | "smove" | "zpopmin" | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => Effect::Pops,
+        "del" | "unlink" | "getdel" | "hdel" | "lrem" | "ltrim" | "srem" | "zrem" | "zremrangebyrank"
+        | "zremrangebyscore" | "zremrangebylex" | "xdel" | "xtrim" | "rename" => Effect::Removes,
+        "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => Effect::Expires,
+        "hset" | "hsetnx" | "hmset" | "hincrby" | "hincrbyfloat" | "sadd" | "zadd" | "zincrby" | "lset" | "xsetid"
+        | "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "setex" | "psetex" | "publish" => Effect::Updates,
+        "spublish" => Effect::Updates,
+        "setbit" | "bitfield" | "pfadd" => Effect::Updates,
+        "set" if command.iter().skip(3).any(|word| is_any(word, &["ex", "px", "exat", "pxat"])) => Effect::Updates,
+        "xreadgroup" | "xclaim" | "xautoclaim" => Effect::Pops,
+        "xack" => Effect::Removes,
+        "xgroup" if is_any(&command[1], &["destroy", "delconsumer"]) => Effect::Removes,
+        "xgroup" => Effect::Updates,
+        "rpush" if libraries::is_log(&command[1]) => Effect::Updates,
+        "xadd" if is_any(&command[2], &["maxlen", "minid"]) => Effect::Updates,
+        _ => Effect::Stores,
+    }
+}
+
+/// The changes of one unit. Its sizes are those of the arguments and replies.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub pops: bool,
+    pub stores: bool,
+    /// Whether it has removed a member by name, as a scheduler does before it pushes a job that is due.
+    pub unschedules: bool,
+    /// That member, if its command named no other.
+    pub unscheduled: Option<Bytes>,
+    pub removed_bytes: usize,
+    pub added_bytes: usize,
+    /// The name, key and longest argument of the first commands.
+    pub commands: Vec<(&'static str, Bytes, Bytes)>,
+    /// The added keys and values that may contain a job's id.
+    pub words: Vec<Bytes>,
+}
+
+impl Tally {
+    pub fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+        let bytes = COMMAND_BYTES + command.iter().map(Bytes::len).sum::<usize>();
+        let key = command.get(1).cloned().unwrap_or_default();
+        match effect(name, command) {
+            Effect::Expires => return,
+            effect @ (Effect::Pops | Effect::Removes) => {
+                self.pops |= effect == Effect::Pops;
+                self.unschedules |= name == "zrem";
+                if let ("zrem", [_, _, member]) = (name, command) {
+                    self.unscheduled = Some(member.clone());
+                }
+                self.removed_bytes += bytes + reply_bytes;
+            }
+            effect @ (Effect::Updates | Effect::Stores) => {
+                self.stores |= effect == Effect::Stores;
+                self.added_bytes += bytes;
+                if !(name == "hset" && libraries::is_report(&key)) {
+                    let words = command.iter().filter(|word| word.len() >= MIN_ID_BYTES);
+                    self.words.extend(words.take(SEARCHED_WORDS - self.words.len()).cloned());
+                }
+            }
+        }
+        // Each row of a collection repeats its name, so a longer name adds data.
+        self.added_bytes += if name == "rename" { bytes } else { 0 };
+        if self.commands.len() < SEARCHED_COMMANDS {
+            let longest = command.iter().skip(2).max_by_key(|word| word.len());
+            self.commands.push((name, key, longest.cloned().unwrap_or_default()));
+        }
+    }
+
+    /// Whether the unit stores without removing anything, as a producer does.
+    pub fn only_stores(&self) -> bool {
+        self.stores && self.removed_bytes == 0
+    }
+
+    /// The pool of the library whose worker seems to have sent this unit, which adds `bytes`.
+    pub fn library_pool(&self, bytes: usize) -> Option<Pool> {
+        let mut pools = self.commands.iter().filter_map(|(name, key, value)| libraries::pool(name, key, value, bytes));
+        pools.find(|pool| *pool == Pool::Returns || !self.only_stores())
+    }
+}

@@ -1,0 +1,116 @@
+//! A full Redis database admits a bounded amount from any producer, and still admits the retries of taken jobs.
+
+use drover_keys::NodeId;
+use drover_resp::Client;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+
+use crate::redis::{Redis, dial, pipeline, text};
+use crate::upgrade::{OWN_VERSION, cluster_version};
+
+const JOB_BYTES: usize = 200_000;
+
+async fn connect(cluster: &Cluster, node: usize) -> Client {
+    dial(&cluster.dialer(), &cluster.node(NodeId(node as u64)).redis_address()).await
+}
+
+fn job(number: usize, bytes: usize) -> String {
+    format!(r#"{{"args":"{}","jid":"a{number:023}","enqueued_at":1,"retry_count":0}}"#, "x".repeat(bytes))
+}
+
+/// Sets a quota that any data exceeds, and waits until every node knows.
+pub(super) async fn exceed_quota(cluster: &Cluster) {
+    let client = cluster.client().await.unwrap();
+    cluster_version(&client, OWN_VERSION).await;
+    client.set_keyspace_quota("redis", Some(1), "test").await.unwrap();
+    for node in 1..=cluster.nodes().len() {
+        let push = async || match text(&mut connect(cluster, node).await, "LPUSH probe x").await {
+            reply if reply.starts_with("OOM") => Ok(()),
+            reply => Err(reply),
+        };
+        wait_until("the quota to be exceeded", 3 * TIMEOUT, push).await.unwrap();
+    }
+}
+
+/// Imitates workers on new connections to every node, until each kind of write is refused.
+pub(super) async fn use_up_allowance(cluster: &Cluster) {
+    let mut number = 0;
+    for node in 1..=cluster.nodes().len() {
+        for unit in [
+            "SETEX key# 3600 JOB",
+            "ZADD flood 1 JOB",
+            "RPUSH pushed JOB",
+            "SETEX celery-task-meta-flood# 3600 JOB",
+            "MULTI; SET tiny 1; DEL tiny; RPUSH pushed JOB; EXEC",
+            "MULTI; RPUSH tiny 1; LPOP tiny; RPUSH pushed JOB; EXEC",
+        ] {
+            loop {
+                let unit = unit.replace('#', &number.to_string()).replace("JOB", &job(1_000 + number, JOB_BYTES));
+                if pipeline(&mut connect(cluster, node).await, &unit).await.contains("OOM") {
+                    break;
+                }
+                number += 1;
+                assert!(number * JOB_BYTES < 8 << 20, "{unit:.60}");
+            }
+        }
+    }
+}
+
+async fn expect(cluster: &Cluster, node: usize, unit: &str, expected: &str) {
+    let reply = pipeline(&mut connect(cluster, node).await, unit).await;
+    assert!(reply.starts_with(expected), "{unit:.60}: {reply:.200}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_allowance() {
+    let redis = Redis::start(Cluster::builder().data_groups(1)).await;
+    let (cluster, [a, b, c]) = (&redis.cluster, [1, 2, 3].map(|number| job(number, JOB_BYTES)));
+    expect(cluster, 1, &format!("RPUSH q {a} {b} {c} plain plain; HSET worker beat 1; LPOP q"), "5; 1; {").await;
+    exceed_quota(cluster).await;
+    use_up_allowance(cluster).await;
+    for (node, unit, expected) in [
+        (2, "HSET worker beat 2; HSET worker other 1", "0; OOM"),
+        (2, "SADD rq:workers new", "1"),
+        // The job that was taken before the quota fails, and its credit pays once.
+        (2, &format!("ZADD retry 1 {a}; ZADD copy 1 {a}"), "1; OOM"),
+        (2, &format!("ZREM retry {a}"), "1"),
+        (3, &format!("RPUSH q {a}"), "5"),
+        // A stopping worker returns the jobs that it took through two nodes.
+        (1, "LPOP q", &b),
+        (2, "LPOP q", &c),
+        (3, &format!("RPUSH q {b} {c}"), "5"),
+        // A job without an id returns on its connection.
+        (1, "LPOP q; RPUSH q plain", "plain; 5"),
+        (1, "RPUSH q new", "OOM"),
+        (1, "MULTI; DEL q; RPUSH other plain; EXEC", "OK; QUEUED; QUEUED; [1, 1]"),
+    ] {
+        expect(cluster, node, unit, expected).await;
+    }
+    let (mut client, mut loaded) = (redis.client(1).await, 0);
+    while !text(&mut client, &format!("SCRIPT LOAD return'{}'", job(loaded, JOB_BYTES))).await.starts_with("OOM") {
+        loaded += 1;
+        assert!(loaded < 5);
+    }
+    assert!(loaded > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (cluster, job) = (&redis.cluster, job(1, JOB_BYTES));
+    expect(cluster, 1, &format!("XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "OK; 1-1").await;
+    exceed_quota(cluster).await;
+    let (mut client, mut retries, read) = (redis.client(1).await, 0, "XREADGROUP GROUP g c STREAMS s >");
+    while !text(&mut client, read).await.starts_with("OOM") {
+        expect(cluster, 1, &format!("XADD s 1-* job {job}"), "1-").await;
+        retries += 1;
+        assert!(retries < 300);
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    assert!(retries * JOB_BYTES > 8 << 20, "{retries}");
+    expect(cluster, 1, "XTRIM s MAXLEN 1", &retries.to_string()).await;
+    let poll = async || text(&mut client, read).await.contains(&job).then_some(()).ok_or("no job");
+    wait_until("the last retry", 3 * TIMEOUT, poll).await.unwrap();
+}
