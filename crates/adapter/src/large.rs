@@ -15,7 +15,7 @@ use drover_txn::is_conflict;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::node::{Store, Txn};
+use crate::node::Store;
 
 /// The longest that a job waits behind a large transaction, and that a large transaction may spend on reads.
 pub(crate) const MAX_LARGE_TIME: Duration = Duration::from_secs(300);
@@ -25,7 +25,6 @@ const NOTICE_TTL: Duration = Duration::from_secs(10);
 /// unavailable.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
-const POSTPONE_ATTEMPTS: usize = 3;
 
 impl Store {
     /// Runs `transaction` while it renews the reservation and the notice.
@@ -40,15 +39,6 @@ impl Store {
             may_delay_others.then(|| AbortOnDropHandle::new(tokio::spawn(async move { store.post_notices().await })));
         large.run(reservation, transaction).await;
         *self.large_seen.lock() = may_delay_others.then(Instant::now);
-    }
-
-    /// Postpones the expiry of rows that the large transaction will read. If this fails, they may expire while it runs,
-    /// and it then conflicts and runs again.
-    pub(crate) async fn postpone(self: &Arc<Self>, keys: &[Bytes]) {
-        for _ in 0..POSTPONE_ATTEMPTS {
-            let Err(error) = Txn::postpone(self, keys).await else { return };
-            tracing::debug!(%error, "failed to postpone the expiries that a large transaction depends on");
-        }
     }
 
     async fn post_notices(&self) {

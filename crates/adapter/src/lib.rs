@@ -15,7 +15,8 @@
 //!
 //! A [`Forwardable`] job on a busy row goes to the node that leads the row (`forward`), and joins the batches there.
 //!
-//! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction.
+//! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction. If a job's
+//! rows expire while it runs, a `rewrite` postpones their expiry before the next run.
 //!
 //! # Invariants
 //!
@@ -37,6 +38,7 @@ mod large;
 pub mod object_scan;
 mod queue;
 mod released;
+mod rewrite;
 mod store;
 mod sweep;
 mod txn;

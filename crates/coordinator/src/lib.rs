@@ -75,6 +75,8 @@ pub use route_cache::{RouteCache, Wanted};
 /// The responses and failures that a node works on. Like `drover_kv::node`, they are internal and can grow.
 #[doc(hidden)]
 pub mod node {
+    pub use drover_raftgroup::auxiliary_id;
+
     pub use crate::answer::Answer;
     pub use crate::dispatch::CallError;
     pub use crate::retry::Failure;

@@ -78,6 +78,8 @@ pub use membership::ReplicaPlan;
 pub use network::AnyNetwork;
 pub use options::GroupOptions;
 pub use pending::{Footprint, PendingRegistry, PendingWrite, Ticket};
+#[doc(hidden)]
+pub use reservations::auxiliary_id;
 pub use stats::{GroupStats, GroupStatsSnapshot};
 pub use step::reached;
 pub use suspend::{ClockLead, clock_lead};

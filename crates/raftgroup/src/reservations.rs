@@ -37,6 +37,17 @@ const RETRY_WINDOW: Duration = Duration::from_millis(400);
 /// How often an active reservation checks whether earlier locks on its keys are gone.
 const LOCK_POLL: Duration = Duration::from_millis(2);
 
+/// The bytes of an auxiliary id that name its holder.
+const HOLDER_BYTES: usize = 12;
+
+/// The id of a transaction that passes the reservation of `holder`, to prepare rows for it. The holder's bytes are
+/// inverted, so that ids from a client's counter do not pass each other's reservations.
+pub fn auxiliary_id(holder: TxnId, number: u32) -> TxnId {
+    let mut id = holder.0.map(|byte| !byte);
+    id[HOLDER_BYTES..].copy_from_slice(&number.to_be_bytes());
+    TxnId(id)
+}
+
 /// A reservation in the queue.
 #[derive(Debug)]
 struct Slot {
@@ -73,6 +84,7 @@ impl Slot {
             WriteKind::Txn(step) => {
                 !step.ends_a_transaction()
                     && step.id() != reserved.id()
+                    && step.id().0[..HOLDER_BYTES] != auxiliary_id(reserved.id(), 0).0[..HOLDER_BYTES]
                     && step.keys().any(|key| reserved.contains(key))
             }
         }

@@ -24,6 +24,7 @@ pub mod adoption;
 pub mod callers;
 pub mod catalog;
 pub mod client;
+pub mod expiry;
 pub mod ghost;
 pub mod group;
 pub mod history;

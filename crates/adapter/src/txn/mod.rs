@@ -11,6 +11,7 @@
 //! it shows data to a client.
 
 mod cache;
+mod expiring;
 mod neighbours;
 mod past;
 mod postponed;
@@ -32,7 +33,9 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::node::Error;
 use drover_kv::{Limits, Reason, Versioned};
+use expiring::Expiring;
 use neighbours::Neighbours;
+pub(crate) use postponed::{DELAY_MS, Expiry};
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;
@@ -76,7 +79,7 @@ impl Row {
 
 impl From<Versioned> for Row {
     fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
-        let expiry = expire_at.map(postponed::Expiry::decode);
+        let expiry = expire_at.map(Expiry::decode);
         let (expire_at, is_postponed) =
             (expiry.map(|expiry| expiry.at), expiry.is_some_and(|expiry| expiry.is_postponed));
         Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None, is_postponed }
@@ -126,8 +129,7 @@ pub struct Txn {
     discarded_before: usize,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
     purpose: Option<Purpose>,
-    /// The rows that the running job has read and that expire soon. `None` until it calls [`Txn::postpone_expiries`].
-    expiring: Option<Vec<Bytes>>,
+    expiring: Expiring,
     /// The memory that the commands hold.
     held: usize,
     charged: usize,
@@ -263,6 +265,7 @@ impl Txn {
     fn write(&mut self, key: Bytes, row: Option<Row>) -> Result<()> {
         self.limits.check_key(&key)?;
         self.writes.write(key, row);
+        self.expiring.has_written = true;
         self.expect_writes(0)?;
         self.limits.check_batch(self.writes.payload_bytes() + self.read_bytes)?;
         self.hold(0)

@@ -46,21 +46,18 @@ impl Txn {
         for (keys, rows) in keys.chunks(PARALLEL).zip(rows.chunks(PARALLEL)) {
             let mut checks = Vec::new();
             for (key, row) in keys.iter().zip(rows) {
-                checks.push(self.is_written_after(key, row.as_ref().and_then(|row| row.commit_ts), since));
+                checks.push(self.is_written_after(key, row.as_ref(), since));
             }
             written.extend(try_join_all(checks).await?);
         }
         Ok(written)
     }
 
-    async fn is_written_after(&self, key: &Bytes, live: Option<Timestamp>, since: Timestamp) -> Result<bool> {
-        let latest = match &self.snapshot {
-            _ if self.writes.rows().contains_key(key) => return Ok(true),
-            Some(snapshot) if live.is_none() && key.len() <= self.limits.key_bytes => {
-                snapshot.latest_commit(key).await?
-            }
-            _ => live,
-        };
-        Ok(latest > Some(since))
+    pub(super) async fn is_written_after(&self, key: &Bytes, row: Option<&Row>, since: Timestamp) -> Result<bool> {
+        match &self.snapshot {
+            _ if self.writes.rows().contains_key(key) => Ok(true),
+            Some(snapshot) if key.len() <= self.limits.key_bytes => snapshot.is_written_after(key, row, since).await,
+            _ => Ok(false),
+        }
     }
 }

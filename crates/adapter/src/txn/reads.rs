@@ -25,8 +25,8 @@ impl Txn {
     pub async fn get_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Row>>> {
         let rows = self.peek_many(keys).await?;
         for (key, row) in keys.iter().zip(&rows) {
-            if let Some(row) = row {
-                self.note_expiry(key, row);
+            if let Some(expire_at) = row.as_ref().and_then(|row| row.expire_at) {
+                self.note_expiry(key, expire_at);
             }
             self.validate(key)?;
         }
@@ -80,15 +80,14 @@ impl Txn {
     /// Whether a row was written, deleted or expired after `since`, by this batch or another. Also true if the history
     /// no longer reaches back that far. The row counts as read.
     pub async fn changed_since(&mut self, key: &Bytes, since: Timestamp) -> Result<bool> {
-        let snapshot = match (self.get(key).await?, &self.snapshot) {
-            _ if self.writes.rows().contains_key(key) => return Ok(true),
-            (Some(row), _) => return Ok(row.commit_ts > Some(since)),
-            (None, Some(snapshot)) if key.len() <= self.limits.key_bytes => snapshot,
-            (None, _) => return Ok(false),
-        };
-        if snapshot.latest_commit(key).await? > Some(since) {
+        let row = self.get(key).await?;
+        if self.is_written_after(key, row.as_ref(), since).await? {
             return Ok(true);
         }
+        let Some(snapshot) = self.snapshot.as_ref().filter(|_| row.is_none() && key.len() <= self.limits.key_bytes)
+        else {
+            return Ok(false);
+        };
         // The row may have expired, so check whether it existed at `since`. This read must come second: its success
         // proves that garbage collection had not removed a tombstone that the check above needed.
         match snapshot.get(slice::from_ref(key), since).await {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Row;
+use super::expiring::PostponedRows;
 use super::writes::Rows;
 use crate::large::MAX_LARGE_TIME;
 use crate::node::{Result, Store};
@@ -33,8 +34,7 @@ pub(super) struct Snapshot {
     pub at: Timestamp,
     /// The session of the running job.
     pub user: Session,
-    /// The postponed rows that were read after their real expiry, and reported as absent. The commit deletes them.
-    pub overdue: Mutex<Vec<Bytes>>,
+    pub postponed: Mutex<PostponedRows>,
     pub read_time: Mutex<Duration>,
     taken: Instant,
     /// How long it may go on sending requests.
@@ -59,7 +59,7 @@ impl Snapshot {
             store: Arc::clone(store),
             at,
             user,
-            overdue: Mutex::default(),
+            postponed: Mutex::default(),
             read_time: Mutex::default(),
             taken,
             lifetime,
@@ -90,6 +90,12 @@ impl Snapshot {
     pub async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Option<Row>>> {
         let _timer = self.time_read();
         Ok(self.live_rows(keys, self.reader()?.at(at).get_many(keys).await?.0, at))
+    }
+
+    /// Reads a row as it was stored at `at`, even if it was overdue.
+    pub async fn stored(&self, key: &Bytes, at: Timestamp) -> Result<Option<Row>> {
+        let _timer = self.time_read();
+        Ok(self.reader()?.at(at).get(key.clone()).await?.map(Row::from))
     }
 
     /// The timestamp of the newest put or delete that is still stored, even if it is after the snapshot.
@@ -141,11 +147,12 @@ impl Snapshot {
     }
 
     fn live_row(&self, key: &Bytes, version: Versioned, at: Timestamp) -> Option<Row> {
-        let row = Some(Row::from(version)).filter(|row| !row.is_overdue(at));
-        if row.is_none() && at == self.at {
-            self.overdue.lock().push(Bytes::copy_from_slice(key));
+        let row = Row::from(version);
+        let is_overdue = row.is_overdue(at);
+        if row.is_postponed && at == self.at {
+            self.postponed.lock().note(key, is_overdue);
         }
-        row
+        (!is_overdue).then_some(row)
     }
 
     fn time_read(&self) -> ReadTimer<'_> {

@@ -48,7 +48,7 @@ impl Txn {
     pub(crate) fn act_for(&mut self, session: Session) {
         self.snapshot.as_mut().expect("a batch has a snapshot").user = session;
         self.discarded_before = self.discarded.len();
-        (self.purpose, self.expiring) = (None, None);
+        self.purpose = None;
     }
 
     /// Raises the read-ahead of scans for a job that contains this many commands, as a forwarded request does.
@@ -98,7 +98,9 @@ impl Txn {
     }
 
     pub(crate) async fn commit(&mut self) -> Result<()> {
-        let must_run_again = self.delete_overdue();
+        if !self.delete_overdue() {
+            return Err(Error::definite(Reason::TxnConflict, "a key has expired; nothing was changed; try again"));
+        }
         if self.is_large() {
             self.cache.clear();
             self.written_hulls = hulls(self.writes.rows().keys());
@@ -123,9 +125,6 @@ impl Txn {
             (mutations, reads),
         )
         .await?;
-        if must_run_again {
-            return Err(Error::definite(Reason::TxnConflict, "a key has expired; nothing was changed; try again"));
-        }
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }

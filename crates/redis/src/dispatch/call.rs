@@ -18,6 +18,10 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
         authorize(db, spec, command).await?;
         let savepoint = db.txn.savepoint();
         let result = function(db, Args(&command[1..])).await;
+        // Redis stops its clock during a command. One that only reads gets the same from its snapshot.
+        if db.txn.has_writes() || (spec.is_write() && !spec.has(Flag::Script)) {
+            db.txn.postpone_expiries();
+        }
         match &result {
             Ok(reply) => {
                 // Record the write for admission on a full disk. A script is skipped, because each of its commands

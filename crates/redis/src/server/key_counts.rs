@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use drover_adapter::Row;
 use drover_adapter::node::Store;
 use drover_keys::{Interval, KeyspaceId, memcomparable};
 use futures::future::join_all;
@@ -112,8 +113,13 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
             .iter()
             .filter(|row| memcomparable::decode(&row.key).is_ok_and(|(_, used)| used == row.key.len()))
         {
+            // A postponed row is stored beyond its expiry.
+            let expire_at = Row::from(row.version.clone()).expire_at;
+            if expire_at.is_some_and(|at| at <= page.read_ts) {
+                continue;
+            }
             tally.keys += 1;
-            if let Some(at) = row.version.expire_at {
+            if let Some(at) = expire_at {
                 tally.expires += 1;
                 tally.total_ttl_ms +=
                     u128::from(at.physical().unix_ms().saturating_sub(page.read_ts.physical().unix_ms()));

@@ -246,6 +246,7 @@ async fn write(
     revert: Arc<Revert>,
     batch: Arc<[Change]>,
 ) -> Result<(Vec<RevertedObject>, Option<Position>)> {
+    txn.postpone_expiries();
     let (mut results, mut next) = (Vec::new(), None);
     for (Change { name, chunk, .. }, outcome) in batch.iter().zip(decide(txn, &revert, &batch).await?) {
         let new_name = revert.new_name(name);

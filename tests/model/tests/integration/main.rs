@@ -4,6 +4,7 @@
 
 mod adoption;
 mod callers;
+mod expiry;
 mod guards;
 mod history;
 mod move_model;

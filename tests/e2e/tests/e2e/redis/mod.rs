@@ -9,6 +9,7 @@ mod collections;
 mod connection;
 mod databases;
 mod differential;
+mod expiry;
 pub mod forwarding;
 mod groups;
 mod hyperloglog;

@@ -1,5 +1,7 @@
 //! Runs a batch: the pipelines that write the same keys share one transaction, which is retried after a conflict.
 
+mod expiry;
+
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use crate::job::{Committed, Pipeline};
 use crate::large::MAX_LARGE_TIME;
 use crate::node::{Result, Store, Txn};
 use crate::queue::{Keys, Ready};
+use crate::rewrite::{RESERVED_REWRITES_SINCE, Rewrite};
 use crate::wait::Woken;
 
 /// A transaction takes no further job once it has this many, has grown by this much memory, or has run this long.
@@ -61,15 +64,18 @@ struct Batch {
     needs_large: bool,
     /// The node's permit for a large transaction. The batch keeps it while it retries the first job after conflicts.
     large: Option<Arc<Large>>,
-    /// The rows whose expiry must be postponed before the first job runs as the large transaction.
-    expiring: Vec<Bytes>,
+    /// The expiries to rewrite before the next run.
+    rewrite: Option<Rewrite>,
+    /// The rewrites since the last commit.
+    rewrites: u32,
 }
 
 /// Spawns the task of a batch. It cannot run in a client's task, because any client may leave before it ends.
 pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) {
-    let (conflicts, footprint, took, needs_large, large, expiring) = Default::default();
+    let (conflicts, footprint, took, needs_large, large, rewrite, rewrites) = Default::default();
     let (store, pipelines, max_jobs) = (Arc::clone(store), items.into(), MAX_JOBS);
-    let batch = Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large, expiring };
+    let batch =
+        Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large, rewrite, rewrites };
     tokio::spawn(batch.drive());
 }
 
@@ -92,16 +98,19 @@ impl Batch {
             }
             let id = TxnId(rand::random());
             let reservation = self.reservation(id);
+            if self.rewrite.is_some() && self.store.attachment().has_version(RESERVED_REWRITES_SINCE).await != Ok(true)
+            {
+                Box::pin(self.rewrite_expiries(id, None)).await;
+            }
             if let Some(reservation) = &reservation {
                 self.reserve(reservation.clone()).await;
             }
-            // Pipelines may join only before the snapshot is taken.
-            self.pipelines.extend(self.store.queue.lock().join(&self.keys));
             match self.large.clone() {
                 Some(large) => {
-                    Box::pin(Arc::clone(&self.store).run_large(&large, reservation.clone(), self.run(id))).await
+                    let store = Arc::clone(&self.store);
+                    Box::pin(store.run_large(&large, reservation.clone(), self.run(id, reservation.as_ref()))).await
                 }
-                None => self.run(id).await,
+                None => self.run(id, reservation.as_ref()).await,
             }
             if let Some(reservation) = reservation {
                 self.reserve(reservation.release()).await;
@@ -126,7 +135,7 @@ impl Batch {
         while self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now || pipeline.is_withdrawn()) {
             let late = self.pipelines.pop_front().expect("there is a first pipeline");
             late.answer(usize::MAX, &Err(timed_out()));
-            (self.needs_large, self.large) = (false, None);
+            (self.needs_large, self.large, self.rewrite, self.rewrites) = (false, None, None, 0);
         }
         self.pipelines.retain(|pipeline| !pipeline.is_withdrawn());
         !self.pipelines.is_empty()
@@ -135,12 +144,7 @@ impl Batch {
     async fn become_large(&mut self) -> Result<()> {
         let large =
             tokio::time::timeout_at(self.pipelines[0].arrived + MAX_LARGE_TIME, self.store.attachment().large());
-        let large = self.large.insert(Arc::new(large.await.map_err(|_| timed_out())??));
-        let expiring = std::mem::take(&mut self.expiring);
-        if large.may_delay_others() && !expiring.is_empty() {
-            self.store.postpone(&expiring).await;
-            self.footprint.extend(expiring.into_iter().map(Interval::point));
-        }
+        self.large = Some(Arc::new(large.await.map_err(|_| timed_out())??));
         Ok(())
     }
 
@@ -163,7 +167,12 @@ impl Batch {
     }
 
     /// Runs one transaction, and answers its pipelines unless it must run again.
-    async fn run(&mut self, id: TxnId) {
+    async fn run(&mut self, id: TxnId, reservation: Option<&Reservation>) {
+        if self.rewrite.is_some() {
+            Box::pin(self.rewrite_expiries(id, reservation)).await;
+        }
+        // Pipelines may join only before the snapshot is taken.
+        self.pipelines.extend(self.store.queue.lock().join(&self.keys));
         let started = Instant::now();
         let max_jobs = if self.needs_large { 1 } else { self.max_jobs };
         let jobs = self.pipelines.iter().flat_map(|pipeline| &pipeline.jobs).take(max_jobs);
@@ -197,7 +206,9 @@ impl Batch {
         let outcome = match committed {
             Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
-                (self.conflicts, self.footprint, self.took) = (self.conflicts + 1, txn.footprint(), started.elapsed());
+                (self.conflicts, self.took) = (self.conflicts + 1, started.elapsed());
+                self.plan_after_conflict(&mut txn, size);
+                self.footprint = txn.footprint();
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
                 return woken.finish(None);
             }
@@ -258,7 +269,10 @@ impl Batch {
                     match txn.end_job(savepoint, result).await {
                         // Retry the job in the next transaction. If it was already alone, that must be the large one.
                         Err(error) if error.reason == Reason::BatchTooLarge && !txn.is_large() => {
-                            (self.needs_large, self.expiring) = (size == 0, txn.take_expiring());
+                            self.needs_large = size == 0;
+                            if self.needs_large {
+                                self.plan_for_large(txn);
+                            }
                             self.footprint.extend(txn.reads_below(&self.keys));
                             return (job_count, pipelines);
                         }
@@ -280,6 +294,7 @@ impl Batch {
             job_count -= count;
         }
         (self.max_jobs, self.conflicts, self.needs_large, self.large) = (MAX_JOBS, 0, false, None);
+        (self.rewrite, self.rewrites) = (None, 0);
         self.footprint.clear();
     }
 }
