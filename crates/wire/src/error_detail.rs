@@ -12,22 +12,17 @@ use tonic_types::ErrorInfo;
 use crate::proto::v1;
 
 const DETAIL: &str = "detail";
-const NO_MAJORITY: &str = "NO_MAJORITY";
 const MAJORITY_FIELDS: [&str; 4] = ["node", "reached", "replicas", "group"];
 
-/// The stable names of the details that have no fields.
-const NAMES: [(Detail, &str); 3] = [
-    (Detail::RightsUnconfirmed, "RIGHTS_UNCONFIRMED"),
-    (Detail::OverQuota, "OVER_QUOTA"),
-    (Detail::AtomicsUnsupported, "ATOMICS_UNSUPPORTED"),
-];
+/// The details that travel as a name alone.
+const NAMED: [Detail; 3] = [Detail::RightsUnconfirmed, Detail::OverQuota, Detail::AtomicsUnsupported];
 
 pub(crate) fn encode(error: &Error, metadata: &mut HashMap<String, String>) {
     if let Some(Detail::NoMajority(lost)) = error.detail() {
         let numbers = [lost.node.0, lost.reached, lost.replicas, lost.group.0].map(|number| number.to_string());
         metadata.extend(MAJORITY_FIELDS.map(str::to_owned).into_iter().zip(numbers));
-        metadata.insert(DETAIL.to_owned(), NO_MAJORITY.to_owned());
-    } else if let Some((_, name)) = NAMES.into_iter().find(|(detail, _)| error.detail() == Some(detail)) {
+    }
+    if let Some(name) = error.detail().and_then(Detail::name) {
         metadata.insert(DETAIL.to_owned(), name.to_owned());
     }
 }
@@ -37,11 +32,11 @@ pub(crate) fn decode(info: &ErrorInfo) -> Option<Detail> {
     match info.metadata.get(DETAIL).unwrap_or(&info.reason).as_str() {
         "UNAUTHENTICATED" => Some(Detail::Unauthenticated),
         "PERMISSION_DENIED" => Some(Detail::PermissionDenied),
-        NO_MAJORITY => {
+        "NO_MAJORITY" => {
             let [node, reached, replicas, group] = MAJORITY_FIELDS.map(|name| info.metadata.get(name)?.parse().ok());
             Some(Detail::NoMajority(LostMajority::new(NodeId(node?), reached?, replicas?, GroupId(group?))))
         }
-        sent => NAMES.into_iter().find_map(|(detail, name)| (name == sent).then_some(detail)),
+        sent => NAMED.into_iter().find(|detail| detail.name() == Some(sent)),
     }
 }
 
@@ -69,7 +64,7 @@ mod tests {
     fn a_detail_arrives_whatever_the_message_says() {
         let lost = Detail::NoMajority(LostMajority::new(NodeId(4), 1, 3, GroupId(2)));
         let others = [lost, Detail::Unauthenticated, Detail::PermissionDenied];
-        for detail in NAMES.map(|(detail, _)| detail).into_iter().chain(others) {
+        for detail in NAMED.into_iter().chain(others) {
             let error = Error::definite(Reason::FailedPrecondition, "reworded").with_detail(detail);
             assert_eq!(status_to_error(&error_to_status(&error)), error);
         }

@@ -108,7 +108,10 @@ class Retry:
         if not failure.unknown and failure.reason not in _TIMEOUTS:
             self.refusal = failure
         if pause + _SHORTEST_ATTEMPT >= remaining:
-            raise self._out_of_time(failure)
+            error = self._out_of_time(failure)
+            cause = self.refusal if self.refusal and not self.unknown else failure
+            error.detail = "NO_MAJORITY" if self.lost_majority else cause.detail
+            raise error
         return pause
 
     def _out_of_time(self, last: Failure) -> DroverError:

@@ -86,6 +86,9 @@ fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
     let settle = settle_of(error);
     if let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) {
         insert("reason", error.name().into());
+        if let Some(detail) = error.detail_name() {
+            insert("detail", detail.into());
+        }
         insert("certainty", certainty(error).into());
         insert("retry", retry(error, settle).into());
         if let Some(ms) = error.retry_after_ms {
@@ -181,6 +184,8 @@ mod tests {
             "exit_code": 4,
         });
         assert_eq!(shown(&anyhow::Error::from(refused).context("line 3")), expect);
+        let over_quota = Error::definite(Reason::DiskFull, "keyspace q is over its quota");
+        assert_eq!(shown(&over_quota.into())["error"]["detail"], "OVER_QUOTA");
         let usage = json!({ "error": { "certainty": "definite", "retry": "no", "message": "not so" }, "exit_code": 2 });
         assert_eq!(shown(&UsageError("not so".to_owned()).into()), usage);
         let local = json!({ "error": { "message": "no space" }, "exit_code": 5 });

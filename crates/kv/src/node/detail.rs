@@ -27,6 +27,23 @@ pub enum Detail {
     Key(Range<usize>),
 }
 
+impl Detail {
+    /// The stable name that clients see, or `None` if they learn the detail in another way or do not need it.
+    pub fn name(&self) -> Option<&'static str> {
+        match self {
+            Self::RightsUnconfirmed => Some("RIGHTS_UNCONFIRMED"),
+            Self::OverQuota => Some("OVER_QUOTA"),
+            Self::AtomicsUnsupported => Some("ATOMICS_UNSUPPORTED"),
+            Self::NoMajority(_) => Some("NO_MAJORITY"),
+            Self::Unauthenticated
+            | Self::PermissionDenied
+            | Self::DamagedRows
+            | Self::NoEndpointResponded
+            | Self::Key(_) => None,
+        }
+    }
+}
+
 /// A node's report that it is connected to no majority of a group's voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

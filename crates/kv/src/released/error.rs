@@ -64,6 +64,11 @@ impl Error {
         node::Error::permission_denied(why).into()
     }
 
+    /// Names the cause where a reason has several, as `OVER_QUOTA` does for `DISK_FULL`.
+    pub fn detail_name(&self) -> Option<&'static str> {
+        detail_in_text(self)?.name()
+    }
+
     /// Whether the credentials were missing, unknown, expired or revoked.
     pub fn is_unauthenticated(&self) -> bool {
         detail_in_text(self) == Some(Detail::Unauthenticated)

@@ -4,7 +4,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use drover_kv::Reason;
-use drover_kv::node::Error;
+use drover_kv::node::{Detail, Error};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -31,6 +31,9 @@ pub struct ApiError {
 struct Failure {
     /// The stable name of the error.
     reason: &'static str,
+    /// The cause, where a reason has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<&'static str>,
     message: String,
     /// `definite` if nothing has changed, `unknown` if the request may have taken effect.
     certainty: &'static str,
@@ -43,7 +46,8 @@ pub(super) struct Failed(pub &'static str);
 impl ApiError {
     /// A request that never reached a service.
     pub fn refused(status: StatusCode, reason: &'static str, why: &str) -> Self {
-        let error = Failure { reason, message: format!("{why}; nothing was changed"), certainty: "definite" };
+        let error =
+            Failure { reason, detail: None, message: format!("{why}; nothing was changed"), certainty: "definite" };
         Self { status, error, last_known: None }
     }
 
@@ -119,7 +123,8 @@ impl From<Error> for ApiError {
         let (status, reason) = (status_of(&error), error.name());
         let certainty = if error.is_unknown() { "unknown" } else { "definite" };
         let message = error.message[..error.message.floor_char_boundary(MESSAGE_BYTES)].to_owned();
-        Self { status, error: Failure { reason, message, certainty }, last_known: None }
+        let detail = error.detail().and_then(Detail::name);
+        Self { status, error: Failure { reason, detail, message, certainty }, last_known: None }
     }
 }
 
@@ -174,6 +179,13 @@ mod tests {
             };
             assert_eq!((http.status.as_u16(), &*http.error.message), (status, grpc.message()), "{reason}");
         }
+    }
+
+    #[test]
+    fn a_detail_tells_a_quota_from_a_full_disk() {
+        let full = || Error::definite(Reason::DiskFull, "no space");
+        let details = [full(), full().with_detail(Detail::OverQuota)].map(|error| ApiError::from(error).error.detail);
+        assert_eq!(details, [None, Some("OVER_QUOTA")]);
     }
 
     #[test]
