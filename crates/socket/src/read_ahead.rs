@@ -17,10 +17,11 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// What each connection may buffer without a share of [`SHARED_CHUNKS`].
 const OWN_BYTES: usize = 64 << 10;
 /// A client that has sent this much counts as connected. It is twice Linux's largest default send buffer.
-const PIPELINE_BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 8 << 20;
+const MAX_SHARED_CHUNKS: usize = (64 << 20) / CHUNK_BYTES;
 /// Bounds the buffers of all connections. They are not charged to the memory budget, because the requests in them need
 /// that budget to run.
-static SHARED_CHUNKS: Semaphore = Semaphore::const_new((64 << 20) / CHUNK_BYTES);
+static SHARED_CHUNKS: Semaphore = Semaphore::const_new(MAX_SHARED_CHUNKS);
 
 /// A stream that can look for its end without losing the bytes before it. Clones share the stream, and must stay in one
 /// task.
@@ -29,7 +30,7 @@ pub struct ReadAhead<S>(Arc<Mutex<Buffered<S>>>);
 struct Buffered<S> {
     stream: S,
     unread: VecDeque<u8>,
-    max_bytes: usize,
+    is_http: bool,
     permits: Vec<SemaphorePermit<'static>>,
 }
 
@@ -40,18 +41,19 @@ impl<S> Clone for ReadAhead<S> {
 }
 
 impl<S: AsyncRead + Unpin> ReadAhead<S> {
-    /// For HTTP/1. It need not look past a large body, because hyper drops a request if the stream ends right after it.
+    /// For HTTP/1. It takes at most half of the shared memory, and then assumes that the client is still there. So
+    /// much data comes from uploads, which commit only after hyper has seen what follows their bodies.
     pub fn for_http(stream: S) -> Self {
-        Self::new(stream, OWN_BYTES)
+        Self::new(stream, true)
     }
 
     /// For a protocol whose clients send many requests without waiting.
     pub fn for_pipelines(stream: S) -> Self {
-        Self::new(stream, PIPELINE_BYTES)
+        Self::new(stream, false)
     }
 
-    fn new(stream: S, max_bytes: usize) -> Self {
-        Self(Arc::new(Mutex::new(Buffered { stream, unread: VecDeque::new(), max_bytes, permits: Vec::new() })))
+    fn new(stream: S, is_http: bool) -> Self {
+        Self(Arc::new(Mutex::new(Buffered { stream, unread: VecDeque::new(), is_http, permits: Vec::new() })))
     }
 
     /// Runs `connection`, except while the node catches up after a pause. Returns `None` if the stream ends during that
@@ -68,8 +70,11 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
     /// Reads ahead. Is ready if the connection must close: the stream has ended, or there is no memory to find out.
     pub fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         let (mut buffered, mut chunk) = (self.0.lock(), vec![0; CHUNK_BYTES]);
-        while buffered.unread.len() < buffered.max_bytes {
+        while buffered.unread.len() < MAX_BYTES {
             if buffered.unread.len() >= OWN_BYTES + buffered.permits.len() * CHUNK_BYTES {
+                if buffered.is_http && SHARED_CHUNKS.available_permits() <= MAX_SHARED_CHUNKS / 2 {
+                    break;
+                }
                 let Ok(permit) = SHARED_CHUNKS.try_acquire() else { return Poll::Ready(()) };
                 buffered.permits.push(permit);
             }
@@ -138,10 +143,11 @@ mod tests {
 
     #[tokio::test]
     async fn reading_ahead_is_bounded_and_loses_no_byte() {
-        let sent: Vec<u8> = (0..=250).cycle().take(PIPELINE_BYTES + 1).collect();
+        let sent: Vec<u8> = (0..=250).cycle().take(MAX_BYTES + 1).collect();
         let must_close =
             |stream: &ReadAhead<&[u8]>| stream.poll_end(&mut Context::from_waker(Waker::noop())).is_ready();
         assert!(must_close(&ReadAhead::for_pipelines(&sent[2..])));
+        assert!(must_close(&ReadAhead::for_http(&sent[2..])));
 
         let mut streams: Vec<_> = (0..8).map(|_| ReadAhead::for_pipelines(&sent[..])).collect();
         assert!(!streams.iter().any(must_close));
