@@ -4,19 +4,21 @@
 #
 #   ROUNDS=3            fresh clusters per system
 #   SECONDS_EACH=3      duration of each measurement; concurrent SETs run three times as long
-#   ROWS="get set incr queue bullmq pop"    a selection; they run in this order
+#   ROWS="get set incr queue bullmq pop redeliver"    a selection; they run in this order
 #   CLIENTS="50 1"      each row but pop runs with each of these
 #   POPS=1000000        pop is measured before and after this many elements have passed through its list
+#   CPU_POPS=50000      redeliver compares the nodes' CPU time for this many pops with and without redis.redeliver
 #   KEYS=100000   VALUE_BYTES=256   GROUPS_OF_DROVER=3
 
 # shellcheck shell=bash
 
-ALL_ROWS="get set incr queue bullmq pop"
+ALL_ROWS="get set incr queue bullmq pop redeliver"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-3}"
 CLIENTS="${CLIENTS:-50 1}"
 POPS="${POPS:-1000000}"
+CPU_POPS="${CPU_POPS:-50000}"
 KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
 PEER=Valkey
@@ -80,10 +82,25 @@ measure_pops() {
     record "$1-pop:aged" generate pop --clients 1 --keys 1000
 }
 
+# Measures the CPU time of a pop on fresh nodes, with or without the setting. A single client pops a tenth as many.
+#   measure_pop_cpu plain|recorded
+measure_pop_cpu() {
+    local clients pops from
+    if [[ "$1" == plain ]]; then start_filled drover; else DROVER_REDIS_REDELIVER='bench/*' start_filled drover; fi
+    for clients in $CLIENTS; do
+        pops=$((clients == 1 ? CPU_POPS / 10 : CPU_POPS))
+        generate push --clients 1 --keys "$pops" >/dev/null
+        from="$(cpu_ms "${PIDS[@]}")"
+        record "$1-redeliver:$clients" generate pop --clients "$clients" --keys "$pops"
+        echo $((1000 * ($(cpu_ms "${PIDS[@]}") - from) / pops)) >>"$RESULTS/$1-redeliver:$clients.node_cpu_us"
+    done
+    remove_nodes
+}
+
 measure() {
     local row clients
     start_filled "$1"
-    for row in ${ALL_ROWS% pop}; do
+    for row in ${ALL_ROWS% pop *}; do
         has_row "$row" || continue
         for clients in $CLIENTS; do
             case "$1:$row" in
@@ -110,7 +127,8 @@ scripts/setup --redis
 require_programs drover-resp-bench
 export NODE_PATH="$REDIS_CLIENTS/bullmq/node_modules"
 for ((round = 1; round <= ROUNDS; round++)); do
-    in_turn "$round" measure Valkey drover
+    [[ "$ROWS" == redeliver ]] || in_turn "$round" measure Valkey drover
+    ! has_row redeliver || in_turn "$round" measure_pop_cpu plain recorded
 done
 
 print_header "Valkey $VALKEY_RELEASE"
@@ -132,4 +150,10 @@ for n in $CLIENTS; do
     print_own "drover-set:$n" "drover-queue:$n" "\`LPUSH\` and \`BRPOP\` against \`SET\`, $(count_clients "$n")"
 done
 print_own drover-pop:new drover-pop:aged "\`RPOP\` after $POPS pops against a new list"
+if has_row redeliver; then
+    printf '\n| CPU time of all nodes, µs | Plain | With redelivery | ÷ plain |\n|---|---:|---:|---:|\n'
+    for n in $CLIENTS; do
+        print_pair {plain,recorded}"-redeliver:$n.node_cpu_us" 0 "\`RPOP\`, $(count_clients "$n")"
+    done
+fi
 check_failures

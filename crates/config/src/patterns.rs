@@ -1,4 +1,4 @@
-//! The value of `redis.queues`.
+//! The value of `redis.queues` and `redis.redeliver`.
 
 use super::value::{Kind, SettingValue};
 

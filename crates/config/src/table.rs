@@ -519,6 +519,8 @@ group = 3
         "sentinel_name" => sentinel_name: MasterName, default "mymaster";
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
+        /// Lists whose popped elements return if their delivery fails, such as `celery*,queue:*`. Set it on all nodes.
+        "redeliver" => redeliver: KeyPatterns;
         /// Lists, sorted sets and streams that get backlog metrics, such as `celery,queue:*`. Monitors see their names.
         "queues" => queues: KeyPatterns;
         /// The most keys of each database that get backlog metrics.

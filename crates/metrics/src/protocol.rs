@@ -11,6 +11,7 @@ pub struct ProtocolMetrics {
     errors: IntCounterVec,
     open: IntGaugeVec,
     forwarded: IntCounterVec,
+    redelivered: IntCounterVec,
 }
 
 /// The series of one method.
@@ -39,6 +40,11 @@ impl ProtocolMetrics {
             ),
             errors: families.counters("drover_protocol_errors_total", "Calls and streams that failed", &labels),
             open: families.gauges("drover_protocol_calls_in_flight", "Open calls and streams", &labels[..2]),
+            redelivered: families.counters(
+                "drover_redis_redelivered_total",
+                "Popped elements that returned to their list because their connection or node ended",
+                &["cause"],
+            ),
             forwarded: families.counters(
                 "drover_protocol_forwarded_total",
                 "Commands that were sent to the leader of their keys",
@@ -50,6 +56,11 @@ impl ProtocolMetrics {
     /// Counts commands that were sent to the leader of their keys.
     pub fn count_forwarded(&self, protocol: &str, outcome: &str, commands: usize) {
         self.forwarded.with_label_values(&[protocol, outcome]).inc_by(commands as u64);
+    }
+
+    /// Counts popped elements that returned to their Redis list.
+    pub fn count_redelivered(&self, cause: &str, elements: usize) {
+        self.redelivered.with_label_values(&[cause]).inc_by(elements as u64);
     }
 
     /// Creates the series of a method.

@@ -25,7 +25,7 @@ use crate::db::Blocked;
 use crate::dispatch::Admission;
 use crate::forward::{self, Unit, Waiter};
 use crate::rows::{KeyMeta, Kind, meta_key, meta_keys};
-use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, table};
+use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, redeliver, table};
 
 /// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
@@ -58,8 +58,10 @@ async fn try_once(client: &Client, first: &FirstRun) -> Result<(Option<Arc<Store
         let mut txn = Txn::empty(session.next_timestamp(None).await?);
         return Ok((None, first.run(&mut txn).await?, Timestamp::ZERO));
     };
-    let (reads, writes) = table::resolve(&first.command)?.rows(&first.command);
-    let done = store.run_one(session, Job::new(reads, writes, first.clone())).await?;
+    let ((mut reads, writes), mut first) = (table::resolve(&first.command)?.rows(&first.command), first.clone());
+    first.context.claim = redeliver::claim(client, &store, &first.command).await?;
+    reads.extend(first.context.claim.iter().flat_map(|claim| claim.reads()));
+    let done = store.run_one(session, Job::new(reads, writes, first)).await?;
     Ok((Some(store), done.output, done.snapshot))
 }
 
@@ -67,10 +69,12 @@ async fn wait(
     client: &Client,
     store: Option<Arc<Store>>,
     mut after: Timestamp,
-    waiter: BlockedCommand,
+    mut waiter: BlockedCommand,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Reply>> {
     let mut stop = pin!(stop);
+    // The records that this command has confirmed must not stay stored for as long as it waits.
+    client.deliveries.settle();
     let store = match store {
         Some(store) => store,
         None => tokio::select! {
@@ -79,6 +83,7 @@ async fn wait(
             store = created(client) => store,
         },
     };
+    waiter.first.context.claim = redeliver::claim(client, &store, &waiter.first.command).await?;
     let rows: Vec<_> = waiter.retry.blocked.names.iter().flat_map(|name| meta_keys(name)).collect();
     // Pops compete for elements. Readers of a stream do so only within a group.
     let class = waiter.retry.blocked.read.is_none().then_some(waiter.retry.kind as u8);

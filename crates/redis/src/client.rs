@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::multi::Multi;
 use crate::pubsub::Subscriptions;
+use crate::redeliver::Deliveries;
 use crate::registry::Entry;
 use crate::{Context, Error, Node, Reply, Result};
 
@@ -28,6 +29,7 @@ pub(crate) struct Client {
     pub reply_mode: ReplyMode,
     pub multi: Multi,
     pub subscriptions: Subscriptions,
+    pub deliveries: Arc<Deliveries>,
     /// Whether its first command after logging in was `SENTINEL`. StackExchange.Redis then checks the mode in `INFO`.
     pub is_sentinel: Option<bool>,
     /// Closes the connection after the running command. A stopping node cancels it too.
@@ -83,6 +85,7 @@ impl Client {
             reply_mode,
             multi,
             subscriptions,
+            deliveries: Arc::default(),
             is_sentinel: None,
             killed,
             left,
@@ -99,7 +102,7 @@ impl Client {
 
     pub fn context(&self) -> Context {
         let resp3 = self.protocol == Protocol::Resp3;
-        Context { node: Some(Arc::clone(&self.node)), session: self.session.clone(), resp3 }
+        Context { node: Some(Arc::clone(&self.node)), session: self.session.clone(), resp3, claim: None }
     }
 
     /// Verifies a token, or else the connection's certificate. Returns `None` if it is refused.

@@ -81,7 +81,8 @@ impl Databases {
     pub async fn run(&self, node: &Arc<Node>) {
         let serve = |store: Arc<Store>| async move {
             let backlogs = backlog::report(&node.config, store.attachment());
-            tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)), backlogs);
+            let pops = Box::pin(node.redelivery.serve(&store));
+            tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)), backlogs, pops);
         };
         let others = self.all[1..].iter().map(|database| database.follow(serve));
         tokio::join!(self.database(0).maintain(serve), join_all(others));

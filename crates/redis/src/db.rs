@@ -8,6 +8,7 @@ use drover_adapter::node::Txn;
 use drover_front::Session;
 
 use crate::commands::stream::Read;
+use crate::redeliver::Claim;
 use crate::{Node, Reply, Result};
 
 /// What a data command may know of its connection.
@@ -18,6 +19,8 @@ pub(crate) struct Context {
     /// The client's unbound session. `None` only in unit tests.
     pub session: Option<Session>,
     pub resp3: bool,
+    /// Set if the command is a pop that records its elements.
+    pub claim: Option<Arc<Claim>>,
 }
 
 impl Context {

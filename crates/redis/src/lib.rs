@@ -9,7 +9,8 @@
 //! ```
 //!
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
-//! other nodes about their connections, and `sentinel` tells clients which node is the master.
+//! other nodes about their connections, and `sentinel` tells clients which node is the master. `redeliver` returns
+//! popped elements that did not reach their client.
 //!
 //! # Invariants
 //!
@@ -37,6 +38,7 @@ mod node;
 mod peers;
 mod port;
 mod pubsub;
+mod redeliver;
 mod registry;
 mod released;
 mod rows;

@@ -16,6 +16,7 @@ use crate::databases::Databases;
 use crate::dispatch::Space;
 use crate::draws::SpareDraws;
 use crate::pubsub::{self, PubSub};
+use crate::redeliver::Redelivery;
 use crate::registry::Registry;
 use crate::script::Scripts;
 use crate::sentinel::{self, Sentinel};
@@ -66,6 +67,7 @@ pub(crate) struct Node {
     pub contact: Contact,
     pub draws: SpareDraws,
     pub pubsub: PubSub,
+    pub redelivery: Arc<Redelivery>,
     pub sentinel: Sentinel,
     pub space: Space,
     pub key_counts: KeyCounts,
@@ -85,6 +87,7 @@ impl Node {
             contact: Contact::default(),
             draws: SpareDraws::default(),
             pubsub: PubSub::default(),
+            redelivery: Redelivery::new(config, Arc::clone(&metrics)),
             sentinel: Sentinel::default(),
             space: Space::default(),
             key_counts: KeyCounts::default(),

@@ -86,6 +86,17 @@ impl Listener {
         tokio::spawn(self.stopping.clone().run_until_cancelled_owned(task));
     }
 
+    /// Runs a background task for which the drain waits, as for a connection. It is dropped if the drain times out.
+    pub fn spawn_through_drain(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let (stopping, drain_timeout) = (self.stopping.clone(), self.drain_timeout);
+        self.connections.spawn(async move {
+            let mut task = Box::pin(task);
+            if stopping.run_until_cancelled(&mut task).await.is_none() {
+                let _ = tokio::time::timeout(drain_timeout, task).await;
+            }
+        });
+    }
+
     /// Stops accepting, and waits briefly for the calls in flight. Call it before the node starts to refuse key-value
     /// requests, because one protocol call may need several of those to finish.
     pub async fn drain(&self) {

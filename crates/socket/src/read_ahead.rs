@@ -56,6 +56,11 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
         Self(Arc::new(Mutex::new(Buffered { stream, unread: VecDeque::new(), is_http, permits: Vec::new() })))
     }
 
+    /// The stream, if no clone remains. What was read ahead is dropped.
+    pub fn into_inner(self) -> Option<S> {
+        Arc::into_inner(self.0).map(|buffered| buffered.into_inner().stream)
+    }
+
     /// Runs `connection`, except while the node catches up after a pause. Returns `None` if the stream ends during that
     /// time. The caller must then drop the connection, which withdraws its requests.
     pub async fn supervise<F: Future>(&self, mut connection: Pin<&mut F>) -> Option<F::Output> {

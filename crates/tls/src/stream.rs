@@ -127,6 +127,18 @@ impl Stream {
         matches!(&self.0, Inner::Tls(secured) if secured.io.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
 
+    /// The TCP connection, unless an invalid certificate has closed it. What TLS has buffered is dropped.
+    pub fn into_tcp(self) -> Option<TcpStream> {
+        match self.0 {
+            Inner::Plain(tcp) => Some(tcp),
+            Inner::Tls(secured) => Some(match secured.io {
+                TlsStream::Client(io) => io.into_inner().0,
+                TlsStream::Server(io) => io.into_inner().0,
+            }),
+            Inner::Closed(_) => None,
+        }
+    }
+
     fn io(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut dyn Duplex>> {
         if let Inner::Tls(secured) = &mut self.0
             && let Some(invalid) = &mut secured.invalid

@@ -80,6 +80,7 @@ async fn run(db: &mut Db<'_>, name: &[u8], options: &Options<'_>) -> Result<Repl
     let Some(target) = options.target else { return Ok(Reply::array(values)) };
     let values: Vec<_> = values.into_iter().map(Option::unwrap_or_default).collect();
     db.remove(target).await?;
+    db.void_pops(&[Bytes::copy_from_slice(target)]).await?;
     let mut list = List::open(db, target).await?;
     list.push(db, End::Back, &values).await?;
     Ok(list.save(db).await?.into())

@@ -15,6 +15,10 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
     Box::pin(async move {
         let spec = table::resolve(command)?;
         let Function::Data(function) = spec.function else { return Err(Error::NOT_IN_TRANSACTION) };
+        // Forget the records of an earlier run, which did not commit.
+        if let Some(claim) = &db.context.claim {
+            claim.written.lock().clear();
+        }
         authorize(db, spec, command).await?;
         let savepoint = db.txn.savepoint();
         let result = function(db, Args(&command[1..])).await;

@@ -43,6 +43,10 @@ pub(crate) async fn step(
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let results = traced.run(pin!(run(client, command, queue))).await;
+    results
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .for_each(|error| client.node.redelivery.note_failure(error));
     traced.finish_pipeline(&mut results.iter().map(result_of), &|| (db, Some(client.entry.status.lock().name.clone())));
     let reply = |result: Result<Reply>| match result {
         Err(error) if error.is_unknown() => Err(Close),

@@ -12,7 +12,7 @@ use crate::error::denied;
 use crate::forward::{Unit, Words};
 use crate::rows::{decode_string, encode_string, is_long, meta_key};
 use crate::table::{self, Flag, Function, Spec};
-use crate::{Client, Db, Reply, Result, script};
+use crate::{Client, Db, Reply, Result, redeliver, script};
 
 /// The most commands that are submitted together. One batch runs no more than this.
 const MAX_COMMANDS: usize = 1024;
@@ -79,7 +79,11 @@ pub(super) async fn run(
         {
             return Ok(vec![Ok(reply)]);
         }
-        let jobs = [first].into_iter().chain(followers).map(|single| work::job(client, single)).collect();
+        let mut jobs = Vec::with_capacity(1 + followers.len());
+        for single in [first].into_iter().chain(followers) {
+            let claim = redeliver::claim(client, &store, &single.command).await?;
+            jobs.push(work::job(client, single, claim));
+        }
         let (results, longest) = store.run_timed(client.session()?, jobs).await;
         if let Some(command) = longest.checked_sub(1).and_then(|index| queue.get(index))
             && let Ok(spec) = table::resolve(command)

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Admission;
 use crate::forward::{self, Unit};
+use crate::redeliver::Claim;
 use crate::table::Flag;
 use crate::{Client, Context, Db, Error, Reply, Result};
 
@@ -117,9 +118,10 @@ impl<W: Work> Forwardable for InContext<W> {
     }
 }
 
-pub(super) fn job(client: &Client, work: impl Work) -> Job<Reply> {
-    let (reads, writes) = work.rows();
-    let (context, abandonment) = (client.context(), Abandonment::of(client));
+pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -> Job<Reply> {
+    let (mut reads, writes) = work.rows();
+    reads.extend(claim.iter().flat_map(|claim| claim.reads()));
+    let (context, abandonment) = (Context { claim, ..client.context() }, Abandonment::of(client));
     Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment })
 }
 
@@ -141,5 +143,5 @@ pub(crate) async fn run(client: &Client, store: Option<Arc<Store>>, work: impl W
             client.node.databases.create(client.db, session).await?
         }
     };
-    Ok(store.run_one(session, job(client, work)).await?.output)
+    Ok(store.run_one(session, job(client, work, None)).await?.output)
 }

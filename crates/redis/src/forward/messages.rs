@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::Reply;
+use crate::redeliver::Recording;
 
 /// The deepest reply that can be forwarded. It stays well within the protobuf decoder's limit of 100 nested messages.
 const MAX_DEPTH: usize = 32;
@@ -15,6 +16,9 @@ pub(super) struct Input {
     pub resp3: bool,
     #[prost(oneof = "Unit", tags = "2, 3, 4, 5")]
     pub unit: Option<Unit>,
+    /// From cluster version 0.6.
+    #[prost(message, optional, tag = "10")]
+    pub recording: Option<Recording>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -81,6 +85,9 @@ pub(super) struct Output {
     pub blocked_on: Vec<Bytes>,
     #[prost(uint64, optional, tag = "4")]
     pub timeout_us: Option<u64>,
+    /// The keys of the records that a pop wrote, if its input had a `recording`.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub records: Vec<Bytes>,
 }
 
 /// What a forwarded unit added and removed. The origin needs it to keep the connection's credit for a full disk
@@ -182,6 +189,14 @@ mod tests {
     }
 
     #[test]
+    fn a_recorded_pop_has_these_bytes() {
+        let recording = Some(Recording { owner: 1, connection: 2, pop: 3, lists: vec!["q".into()], spare: "s".into() });
+        let bytes = b"\x52\x13\x09\x01\0\0\0\0\0\0\0\x10\x02\x18\x03\x22\x01q\x2a\x01s";
+        assert_eq!(Input { recording, ..Input::default() }.encode_to_vec(), bytes);
+        assert_eq!(Output { records: vec!["r".into()], ..Output::default() }.encode_to_vec(), b"\x0a\0\x12\0\x52\x01r");
+    }
+
+    #[test]
     fn the_messages_have_these_bytes() {
         let (words, watches) = (vec![Bytes::from("w")], vec![Watch { meta_row: "h".into(), since: 1 }]);
         for (unit, bytes) in [
@@ -193,11 +208,17 @@ mod tests {
             ),
             (Unit::Retry(Waiter { command: words.clone(), names: words.clone() }), b"\x2a\x06\x0a\x01w\x12\x01w"),
         ] {
-            assert_eq!(Input { resp3: true, unit: Some(unit) }.encode_to_vec(), [b"\x08\x01", bytes].concat());
+            assert_eq!(
+                Input { resp3: true, unit: Some(unit), recording: None }.encode_to_vec(),
+                [b"\x08\x01", bytes].concat()
+            );
         }
         let reply = Value { kind: 1, text: "t".into(), number: -1, items: vec![Value::default()] };
         let changes = Changes { pops: true, unschedules: true, removed_bytes: 2, added_bytes: 3 };
         let bytes = b"\x0a\x09\x08\x01\x12\x01t\x18\x01\x22\0\x12\x08\x08\x01\x10\x01\x18\x02\x20\x03\x1a\x01w\x20\x04";
-        assert_eq!(Output { reply, changes, blocked_on: words, timeout_us: Some(4) }.encode_to_vec(), bytes);
+        assert_eq!(
+            Output { reply, changes, blocked_on: words, timeout_us: Some(4), records: vec![] }.encode_to_vec(),
+            bytes
+        );
     }
 }

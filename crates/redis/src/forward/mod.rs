@@ -24,19 +24,24 @@ use crate::db::Blocked;
 use crate::dispatch::work::Work;
 use crate::dispatch::{self, Admission};
 use crate::multi::Transaction;
+use crate::redeliver::Claim;
 use crate::{Context, Db, Node, Reply, Result};
 
 pub(crate) fn encode(context: &Context, unit: Unit) -> Bytes {
-    Input { resp3: context.resp3, unit: Some(unit) }.encode_to_vec().into()
+    let recording = context.claim.as_ref().map(|claim| claim.recording.clone());
+    Input { resp3: context.resp3, unit: Some(unit), recording }.encode_to_vec().into()
 }
 
 /// Decodes an executor's output. Returns the reply, and what to wait for if a blocking pop found nothing.
 pub(crate) fn read_output(context: &Context, admission: &Admission, output: Bytes) -> Option<(Reply, Option<Blocked>)> {
-    let Output { reply, changes, blocked_on: names, timeout_us } = Output::decode(output).ok()?;
+    let Output { reply, changes, blocked_on: names, timeout_us, records } = Output::decode(output).ok()?;
     let (reply, timeout) = (reply.into_reply()?, timeout_us.map(Duration::from_micros));
     admission.end_forwarded(context, &changes, &reply);
     // A slice would keep the whole response in memory during the wait.
     let names: Vec<_> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
+    if let Some(claim) = &context.claim {
+        *claim.written.lock() = records.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+    }
     Some((reply, (!names.is_empty()).then_some(Blocked { names, timeout, read: None })))
 }
 
@@ -46,7 +51,7 @@ pub(crate) async fn execute(node: Arc<Node>, store: &Arc<Store>) {
 }
 
 fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<ForwardedCommand> {
-    let Input { resp3, unit } = Input::decode(input).ok()?;
+    let Input { resp3, unit, recording } = Input::decode(input).ok()?;
     let task = match unit? {
         Unit::Single(Words { words, script_name }) => {
             if let Some((name, source)) = script_name.zip(words.get(1)) {
@@ -64,7 +69,8 @@ fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<ForwardedComma
             Task::Retry(Retry::new(command, Blocked { names, timeout: None, read: None }).ok()?)
         }
     };
-    let context = Context { node: Some(Arc::clone(node)), session: Some(user.clone()), resp3 };
+    let claim = recording.map(|recording| Arc::new(Claim::new(recording)));
+    let context = Context { node: Some(Arc::clone(node)), session: Some(user.clone()), resp3, claim };
     Some(ForwardedCommand::new(user.clone(), Forwarded { task, context }))
 }
 
@@ -99,7 +105,8 @@ impl Command<Option<Bytes>> for Forwarded {
             let reply = Value::of(reply, 0).ok_or_else(too_deep)?;
             let (blocked_on, timeout) = db.blocked.map(|blocked| (blocked.names, blocked.timeout)).unwrap_or_default();
             let timeout_us = timeout.map(|timeout| timeout.as_micros().try_into().unwrap_or(u64::MAX));
-            Ok(Some(Output { reply, changes, blocked_on, timeout_us }.encode_to_vec().into()))
+            let records = self.context.claim.as_ref().map(|claim| claim.written.lock().clone()).unwrap_or_default();
+            Ok(Some(Output { reply, changes, blocked_on, timeout_us, records }.encode_to_vec().into()))
         })
     }
 }

@@ -61,15 +61,26 @@ impl<'a> Connection<'a> {
                 received = self.socket.input.receive(&mut self.commands, limit) => received?,
                 message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
             }
+            self.client.deliveries.confirm(self.socket.input.command_offset());
             self.run_commands().await?;
             // Add the pending pub/sub messages to the same write, so that a stream of commands cannot starve them.
             while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
                 let Some(message) = self.client.subscriptions.next().now_or_never() else { break };
                 self.deliver(message)?;
             }
-            self.socket.flush(&self.entry, &self.left).await?;
+            self.flush().await?;
             // Release the input's charge only after the flush, because a reply may share the memory of its command.
             self.socket.input.release();
+        }
+        Ok(())
+    }
+
+    /// Writes the queued replies. Input that arrives before the write has ended does not confirm the pops among them.
+    async fn flush(&mut self) -> Result<(), End> {
+        let unread = self.client.deliveries.has_unsent().then(|| self.socket.input.catch_up(&self.left));
+        self.socket.flush(&self.entry, &self.left).await?;
+        if let Some((unread, offset)) = unread.zip(self.socket.input.offset()) {
+            self.client.deliveries.mark_sent(offset + unread);
         }
         Ok(())
     }
@@ -95,7 +106,7 @@ impl<'a> Connection<'a> {
                 return Err(End::Closed);
             }
             if self.socket.output.is_full() {
-                self.socket.flush(&self.entry, &self.left).await?;
+                self.flush().await?;
             }
         }
         self.commands.shrink_to(KEPT_COMMANDS);
@@ -119,6 +130,7 @@ impl<'a> Connection<'a> {
         let replies = replies.map_err(|dispatch::Close| End::Cut("unknown_outcome"))?;
         assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
         self.client.publish();
+        self.client.deliveries.settle();
         for (call, reply) in self.calls.drain(..replies.len()).zip(replies) {
             self.client.node.statistics.finish(call, &reply);
             if self.client.reply_mode.passes(&reply) {

@@ -14,6 +14,7 @@ use drover_tls::Protocol;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::closing::close_cleanly;
 use super::connection::Connection;
 use super::socket::Socket;
 use super::{End, Server, Stream};
@@ -48,13 +49,26 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     };
     let _counted = (!opened.info.is_tls).then(|| server.metrics.tls.plaintext());
     let mut socket = Socket::new(stream.clone(), slot.memory(), server);
+    let mut deliveries = None;
     let Err(end) = {
-        let serving =
-            pin!(async { serve_client(server, admit(server, slot, opened).await?, &mut socket, &stream).await });
+        let serving = pin!(async {
+            let client = admit(server, slot, opened).await?;
+            deliveries = Some(Arc::clone(&client.deliveries));
+            serve_client(server, client, &mut socket, &stream).await
+        });
         stream.supervise(serving).await.unwrap_or(Err(End::Cut("paused")))
     };
     count(slot, &end);
-    socket.close(end).await;
+    let is_finished = matches!(end, End::Closed) && socket.input.offset().is_none() && socket.output.is_flushed();
+    let Some(deliveries) = deliveries.filter(|deliveries| is_finished && deliveries.is_confirmed_by_close()) else {
+        return socket.close(end).await;
+    };
+    drop(socket);
+    if let Some(tcp) = stream.into_inner().and_then(drover_tls::Stream::into_tcp)
+        && close_cleanly(tcp).await
+    {
+        deliveries.confirm(u64::MAX);
+    }
 }
 
 /// Runs a client's commands. Drops them if it leaves while they wait for the cluster, or they would run after the outage.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
 use drover_resp::{Limit, Parser, ProtocolError};
@@ -20,6 +21,8 @@ const READ_BYTES: usize = 16 << 10;
 const PARSE_BYTES: usize = 64 << 10;
 /// [`Input::receive`] adds no further command once those that it has parsed take this much memory.
 const BATCH_BYTES: usize = 512 << 10;
+/// How much input is assumed to wait in a socket that could not be read to its end.
+const UNREAD_BYTES: u64 = 1 << 20;
 const TOO_SLOW: Error = Error::fixed(
     "TRYAGAIN the command arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
      nothing was changed",
@@ -32,6 +35,8 @@ pub(super) struct Input {
     malformed: Option<ProtocolError>,
     /// The memory of the commands that were handed out.
     batch_bytes: usize,
+    /// The offsets in the stream of the latest whole command.
+    last_command: Range<u64>,
     /// The size limit of the latest call to [`Input::receive`].
     limit: Limit,
     /// Whether reading ahead has stopped for lack of space.
@@ -49,6 +54,8 @@ struct Buffer {
     bytes: Vec<u8>,
     /// How many of `bytes` are parsed.
     parsed: usize,
+    /// How many bytes have been read in all.
+    received: u64,
     has_ended: bool,
 }
 
@@ -58,6 +65,7 @@ impl Buffer {
         self.bytes.reserve(READ_BYTES);
         let bytes = self.reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES)).await.unwrap_or(0);
         self.has_ended |= bytes == 0;
+        self.received += bytes as u64;
         bytes
     }
 
@@ -73,10 +81,11 @@ impl Buffer {
 impl Input {
     pub fn new(reader: ReadHalf<Stream>, budget: InputBudget, limits: Limits) -> Self {
         Self {
-            buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, has_ended: false },
+            buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, received: 0, has_ended: false },
             parser: Parser::default(),
             malformed: None,
             batch_bytes: 0,
+            last_command: 0..0,
             limit: Limit::Unauthenticated,
             is_full: false,
             memory_deadline: None,
@@ -119,6 +128,8 @@ impl Input {
             Ok(Some(command)) => {
                 self.batch_bytes += Parser::memory_of(&command);
                 commands.push_back(command);
+                let after = unparsed.len() - offered + rest.len();
+                self.last_command = self.last_command.end..self.buffer.received - after as u64;
             }
             Ok(None) => {}
             Err(error) => self.malformed = Some(error),
@@ -184,6 +195,22 @@ impl Input {
         }
         left.cancel();
         std::future::pending().await
+    }
+
+    /// Reads what has arrived, and returns how much more the client may already have sent.
+    pub fn catch_up(&mut self, left: &CancellationToken) -> u64 {
+        // A task that has used up its time slice would otherwise find any socket empty.
+        tokio::task::unconstrained(self.watch(left)).now_or_never().map_or(0, |()| UNREAD_BYTES)
+    }
+
+    /// How many bytes have been read, or `None` if the stream has ended.
+    pub fn offset(&self) -> Option<u64> {
+        (!self.buffer.has_ended).then_some(self.buffer.received)
+    }
+
+    /// The offset at which the latest whole command starts.
+    pub fn command_offset(&self) -> u64 {
+        self.last_command.start
     }
 
     /// Whether a stalled connection must close, because it cannot read ahead or others need its memory.

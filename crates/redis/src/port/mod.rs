@@ -15,6 +15,7 @@
 //! - A command that has begun runs to its end. Its reply is sent even if the connection is closing.
 
 mod budget;
+mod closing;
 mod connection;
 mod handshake;
 mod input;
@@ -37,7 +38,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, SetOnce};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Host, Node, peers};
+use crate::{Error, Host, Node, peers, redeliver};
 
 /// The protocol's name in the catalog and in metrics.
 pub const PROTOCOL: &str = drover_protocols::REDIS.name;
@@ -128,6 +129,9 @@ impl Server {
     pub fn serve(&self, config: &Config, keyspace: ServedKeyspace, host: Box<dyn Host>) {
         let node = Arc::new(Node::new(config, keyspace, host, Arc::clone(&self.metrics)));
         assert!(self.node.set(Arc::clone(&node)).is_ok(), "a port opens once");
+        if node.redelivery.is_on() {
+            self.listener.spawn_through_drain(redeliver::run(Arc::clone(&node), self.listener.stopping().clone()));
+        }
         self.listener.spawn(node.run());
     }
 

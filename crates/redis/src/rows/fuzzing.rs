@@ -3,6 +3,7 @@
 use super::tree::Node;
 use super::{KeyMeta, Kind};
 use crate::commands::hyperloglog::Sketch;
+use crate::redeliver::layout::{RecordKey, Segment, decode_directory, encode_directory};
 
 /// Whether the bytes are the value of a metadata row, or of a node in the generation `NODENODE`.
 ///
@@ -29,6 +30,25 @@ pub fn metas() -> Vec<Vec<u8>> {
     let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
     let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";
     vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec(), set.to_vec(), branch.to_vec()]
+}
+
+/// Whether the bytes are a directory, an index key or a record's key of popped elements.
+///
+/// # Panics
+/// If they do not survive a round trip.
+pub fn popped(bytes: &[u8]) -> bool {
+    let copies = [
+        decode_directory(bytes).map(|entries| encode_directory(&entries)),
+        Segment::decode(bytes, "q".into()).map(|segment| segment.index_key()),
+        RecordKey::decode(bytes).map(|key| key.encode()),
+    ];
+    assert!(copies.iter().flatten().all(|copy| copy[..] == *bytes));
+    copies.iter().any(Option::is_some)
+}
+
+/// Seeds for [`popped`].
+pub fn popped_rows() -> Vec<Vec<u8>> {
+    vec![vec![7; 32], b"\0\0p12345678abcdefgh".to_vec(), vec![1; 40]]
 }
 
 /// Whether the bytes are a HyperLogLog. A dense one is repeated to its full length, which a fuzzer's input lacks.

@@ -32,6 +32,11 @@ pub(super) fn decode(row: Row) -> Result<KeyMeta> {
     KeyMeta::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
 }
 
+/// The expiry of a row whose key expires at this Unix time.
+pub(crate) fn expiry(unix_ms: u64) -> Timestamp {
+    Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(unix_ms.min(LAST_EXPIRY_MS)), 0)
+}
+
 /// Where a scan for metadata rows should continue, given that its next row is `next`. If that is an element, the rest
 /// of its collection is skipped.
 pub(crate) fn next_meta_key(next: &Bytes) -> Option<Bytes> {
@@ -87,8 +92,7 @@ impl Db<'_> {
     }
 
     pub(super) fn store_at(&mut self, location: &Location, meta: &KeyMeta) -> Result<()> {
-        let time = |ms: u64| Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(ms.min(LAST_EXPIRY_MS)), 0);
-        Ok(self.txn.put(location.key.clone(), location.value(meta)?, meta.expire_at.map(time))?)
+        Ok(self.txn.put(location.key.clone(), location.value(meta)?, meta.expire_at.map(expiry))?)
     }
 
     /// Deletes a key, and returns what it was.

@@ -12,10 +12,12 @@
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
 //! | `N 00 "draft"` | the next metadata row of a key that a revert is writing; see `map::draft` |
 //! | `N 00 "nested" …` | the maps of a stream's consumer groups; see `nested` |
+//! | `N 00 "popped" …` | the elements of a list that are on their way to a client; see `redeliver::layout` |
 //! | `N 00 "receipt" …` | the adapter's reply record of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
+//! | `00 00 o …`, `00 00 p …` | the leases and the index of popped elements |
 //! | `00 00 r` | the mark that ends a restore |
 //! | `00 00 s …` | a script |
 //! | `00 00 w` | the position of the sweeper |
@@ -47,7 +49,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
-pub(crate) use keys::next_meta_key;
+pub(crate) use keys::{expiry, next_meta_key};
 pub(crate) use map::{Chunk, Map, PAGE_BYTES, Pages, Position, StoredString};
 pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
 pub(crate) use name::{KEPT_BYTES, is_long, meta_key, meta_keys, plain_key};

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::map::draft_key;
 use super::{KeyMeta, Kind, nested};
+use crate::redeliver::layout::RECORD_MARK;
 
 const PAGE_ROWS: usize = 1024;
 
@@ -29,7 +30,7 @@ struct Generations<'a>(&'a Arc<Store>);
 
 impl Layout for Generations<'_> {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        nested::owner(row)
+        nested::owner(row).filter(|(_, prefix)| !prefix.ends_with(RECORD_MARK))
     }
 
     fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {

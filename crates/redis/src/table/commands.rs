@@ -1,6 +1,8 @@
 //! Every command: its kind, function, arity, keys and flags.
 
-use super::Flag::{Blocking, Immediate, Local, NoAuth, NoMulti, NoScript, Scans, Script, Subscriber, Writes};
+use super::Flag::{
+    Blocking, Immediate, Local, NoAuth, NoMulti, NoScript, Redelivers, Scans, Script, Subscriber, Writes,
+};
 use super::keys::Place::{self, At, BeforeTimeout, Counted, From, Pairs, Stored, Streams};
 use super::keys::{Access, Keys, bitfield_writes, set_has_get, zadd_has_incr};
 use super::{Function, Spec, describe};
@@ -143,8 +145,8 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, list::rpush, -3, [WRITE]),
     spec!(Data, list::lpushx, -3, [WRITE]),
     spec!(Data, list::rpushx, -3, [WRITE]),
-    spec!(Data, list::lpop, -2, [BOTH]),
-    spec!(Data, list::rpop, -2, [BOTH]),
+    spec!(Data, list::lpop, -2, [BOTH], Redelivers),
+    spec!(Data, list::rpop, -2, [BOTH], Redelivers),
     spec!(Data, list::llen, 2, [READ]),
     spec!(Data, list::lindex, 3, [READ]),
     spec!(Data, list::lrange, 4, [READ]),
@@ -155,12 +157,12 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, list::lpos, -3, [READ]),
     spec!(Data, list::lmove, 5, [BOTH, write(At(2))]),
     spec!(Data, list::rpoplpush, 3, [BOTH, write(At(2))]),
-    spec!(Data, list::lmpop, -4, [both(Counted(1))]),
-    spec!(Data, list::blpop, -3, [both(BeforeTimeout)], Blocking, NoScript),
-    spec!(Data, list::brpop, -3, [both(BeforeTimeout)], Blocking, NoScript),
+    spec!(Data, list::lmpop, -4, [both(Counted(1))], Redelivers),
+    spec!(Data, list::blpop, -3, [both(BeforeTimeout)], Blocking, NoScript, Redelivers),
+    spec!(Data, list::brpop, -3, [both(BeforeTimeout)], Blocking, NoScript, Redelivers),
     spec!(Data, list::blmove, 6, [BOTH, write(At(2))], Blocking, NoScript),
     spec!(Data, list::brpoplpush, 4, [BOTH, write(At(2))], Blocking, NoScript),
-    spec!(Data, list::blmpop, -5, [both(Counted(2))], Blocking),
+    spec!(Data, list::blmpop, -5, [both(Counted(2))], Blocking, Redelivers),
     // Sets
     spec!(Data, set::sadd, -3, [WRITE]),
     spec!(Data, set::srem, -3, [WRITE]),

@@ -57,6 +57,8 @@ pub(crate) enum Flag {
     Local,
     /// May wait for its keys to change.
     Blocking,
+    /// Hands elements of a list to the client, so `redis.redeliver` applies to it.
+    Redelivers,
     /// Runs a script.
     Script,
     /// May write, although it names no key that it always writes.

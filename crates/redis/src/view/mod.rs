@@ -51,7 +51,7 @@ impl View for Keys {
     }
 }
 
-fn native(error: Error) -> drover_kv::node::Error {
+pub(crate) fn native(error: Error) -> drover_kv::node::Error {
     match error {
         Error::Cluster(error) => error,
         Error::Redis(line) => drover_kv::node::Error::definite(Reason::FailedPrecondition, line),

@@ -121,6 +121,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "aws_signature", run: drover_aws::fuzzing::signature, seeds: drover_aws::fuzzing::signatures },
     Decoder { name: "redis_head", run: drover_redis::fuzzing::meta, seeds: drover_redis::fuzzing::metas },
     Decoder { name: "redis_hll", run: drover_redis::fuzzing::hyperloglog, seeds: drover_redis::fuzzing::hyperloglogs },
+    Decoder { name: "redis_popped", run: drover_redis::fuzzing::popped, seeds: drover_redis::fuzzing::popped_rows },
     Decoder { name: "sqs_row", run: drover_sqs::fuzzing::row, seeds: drover_sqs::fuzzing::rows },
     Decoder { name: "sqs_script", run: drover_sqs::fuzzing::script, seeds: drover_sqs::fuzzing::scripts },
     Decoder { name: "s3_head", run: drover_s3::fuzzing::head, seeds: drover_s3::fuzzing::heads },

@@ -42,6 +42,7 @@ pub(crate) async fn persist(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     let name = args.next()?;
     let Some(mut meta) = db.meta(name).await?.filter(|meta| meta.expire_at.is_some()) else { return Ok(false.into()) };
     meta.expire_at = None;
+    db.expire_pops(name, None).await?;
     db.store(name, &meta).await?;
     Ok(true.into())
 }
@@ -59,6 +60,7 @@ async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, o
     let Some(mut meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {
         return Ok(false.into());
     };
+    db.expire_pops(name, Some(at.max(0).cast_unsigned())).await?;
     if at <= db.now_ms() {
         db.remove(name).await?;
     } else {

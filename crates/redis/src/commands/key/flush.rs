@@ -11,7 +11,7 @@ use drover_keys::{End, Interval};
 
 use crate::error::denied;
 use crate::rows::{self, plain_key};
-use crate::{Args, Client, Context, Db, Error, Reply, Result, databases};
+use crate::{Args, Client, Context, Db, Error, Reply, Result, databases, redeliver};
 
 const PAGE_ROWS: usize = 1024;
 
@@ -51,6 +51,8 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
 }
 
 async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::node::Result<()> {
+    // This comes first, so that no element returns to a list that the flush has passed.
+    redeliver::void_all(store).await?;
     let mut rest = Some(rows::with_prefix(b""));
     while let Some(range) = rest {
         let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone())));

@@ -22,6 +22,7 @@ pub(crate) async fn del(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     let mut names = args.to_vec();
     names.sort_unstable();
     names.dedup();
+    db.void_pops(&names).await?;
     let summaries = db.summaries(&names, true).await?;
     for (name, summary) in names.iter().zip(&summaries) {
         if let Some(summary) = summary {
@@ -72,6 +73,9 @@ async fn move_key(db: &mut Db<'_>, mut args: Args<'_>, replace: bool) -> Result<
 async fn copy_key(db: &mut Db<'_>, meta: &KeyMeta, from: &Bytes, to: &Bytes, replace: bool) -> Result<bool> {
     if !replace && db.meta(to).await?.is_some() {
         return Ok(false);
+    }
+    if replace {
+        db.void_pops(std::slice::from_ref(to)).await?;
     }
     if meta.kind() == Kind::String && !meta.is_large() {
         db.remove(to).await?;

@@ -37,6 +37,15 @@ async fn push(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
     Ok(list.save(db).await?.into())
 }
 
+/// Pushes each value to the back if its flag is set, and otherwise to the front.
+pub(crate) async fn push_each(db: &mut Db<'_>, name: &[u8], values: &[(bool, Bytes)]) -> Result<()> {
+    let mut list = List::open(db, name).await?;
+    for (is_back, value) in values {
+        list.push(db, if *is_back { End::Back } else { End::Front }, slice::from_ref(value)).await?;
+    }
+    list.save(db).await.map(drop)
+}
+
 pub(crate) async fn lpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     pop(db, args, End::Front, "lpop").await
 }
@@ -89,6 +98,9 @@ async fn pop_many(db: &mut Db<'_>, pop: &Pop<'_>) -> Result<Option<Reply>> {
 async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Vec<Bytes>> {
     let mut list = List::open(db, name).await?;
     let values = list.pop(db, end, count as u64).await?;
+    if let Some(claim) = db.context.claim.as_deref().filter(|_| !values.is_empty()) {
+        Box::pin(db.record_pop(claim, name, end.is_back(), &values)).await?;
+    }
     list.save(db).await?;
     Ok(values)
 }

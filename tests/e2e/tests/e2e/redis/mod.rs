@@ -18,6 +18,7 @@ mod large;
 mod names;
 mod programs;
 mod pubsub;
+mod redeliver;
 mod revert;
 mod scripts;
 mod sentinel;

@@ -1,0 +1,138 @@
+//! Pops from the lists of `redis.redeliver`.
+
+use drover_client::Grant;
+use drover_guards::{CrashPoint, Moment, TxnEntry};
+use drover_keys::{Interval, NodeId};
+use drover_testkit::Cluster;
+use drover_testkit::wait::wait_until;
+
+use super::batches::{assert_waits, reply, send};
+use super::forwarding::{self, forwarded, make_busy};
+use super::*;
+use crate::watch_service::wait_metric;
+
+const FIRST: NodeId = NodeId(1);
+
+/// Only node 1 has the setting.
+fn builder() -> ClusterBuilder {
+    Cluster::builder().data_groups(1).set_on(FIRST, "redis.redeliver", "jobs*")
+}
+
+async fn wait_reply(client: &mut Client, command: &str, expected: &str) {
+    let poll = async || match text(client, command).await {
+        found if found == expected => Ok(()),
+        found => Err(found),
+    };
+    wait_until(command, TIMEOUT, poll).await.unwrap();
+}
+
+/// Waits until the list `jobs` has this many elements in flight.
+async fn wait_records(redis: &Redis, expected: u64) {
+    let keyspace = redis.native().await.keyspace("redis").await.unwrap();
+    let records = Interval::prefix([&head_key("jobs")[..], b"\0popped\0"].concat());
+    let poll = async || match keyspace.count(records.clone(), None).await.unwrap() {
+        found if found == expected => Ok(()),
+        found => Err(found),
+    };
+    wait_until("the records", TIMEOUT, poll).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_element_returns_unless_its_client_confirms_it() {
+    let redis = Redis::start(builder().nodes(1).with_tls()).await;
+    let (root, admin) = (redis.cluster.client().await.unwrap(), &mut redis.client(1).await);
+    let grants = [Grant::ReadIn("redis".into(), "jobs".into()), Grant::WriteIn("redis".into(), "jobs".into())];
+    root.create_role("worker", &grants).await.unwrap();
+    root.create_user("worker", &["worker"]).await.unwrap();
+    let connect = async || dial(&redis.cluster.certs().dialer(Some("worker")), &redis.address(1)).await;
+    text(admin, "RPUSH jobs a b c d e f").await;
+
+    // A later command confirms, also while it blocks, and so does a clean close.
+    let mut worker = connect().await;
+    assert_eq!([text(&mut worker, "LPOP jobs").await, text(&mut worker, "LPOP jobs").await], ["a", "b"]);
+    wait_records(&redis, 1).await;
+    send(&mut worker, "BLPOP jobs-idle 0").await;
+    assert_eq!(text(&mut connect().await, "BRPOP jobs 0").await, "[jobs, f]");
+    wait_records(&redis, 0).await;
+    assert_eq!(text(admin, "LRANGE jobs 0 -1").await, "[c, d, e]");
+
+    // A close with an unread reply does not. The return recreates the list, and wakes a blocked client.
+    let (mut worker, mut waiter) = (connect().await, connect().await);
+    send(&mut worker, "LMPOP 1 jobs RIGHT COUNT 9").await;
+    wait_records(&redis, 3).await;
+    send(&mut waiter, "BLPOP jobs 0").await;
+    assert_waits(&mut waiter).await;
+    drop(worker);
+    assert_eq!(reply(&mut waiter).await, "[jobs, c]");
+
+    // Nor does a command that was sent with the pop.
+    assert_eq!(pipeline(&mut connect().await, "LPOP jobs; PING; QUIT").await, "d; PONG; OK");
+    wait_reply(admin, "LRANGE jobs 0 -1", "[d, e]").await;
+    text(admin, "CLIENT KILL USER worker").await;
+    wait_reply(admin, "LRANGE jobs 0 -1", "[c, d, e]").await;
+    wait_metric(&redis.cluster, "drover_redis_redelivered_total", 5).await;
+
+    for commands in [
+        "MULTI; LPOP jobs; EXEC",
+        "EVAL return(redis.call('lpop','jobs')) 0",
+        "LMOVE jobs other LEFT LEFT; LPOP other",
+        "LPOP jobs; DEL jobs",
+        "LPOP jobs; FLUSHDB",
+    ] {
+        pipeline(&mut redis.client(1).await, &format!("DEL jobs; RPUSH jobs a; {commands}; QUIT")).await;
+        wait_records(&redis, 0).await;
+        assert_eq!(text(admin, "DBSIZE").await, "0", "{commands}");
+    }
+    redis.cluster.assert_no_warnings(&[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_node_returns_its_unconfirmed_forwarded_pops() {
+    let (redis, large) = (forwarding::start(builder()).await, "v".repeat(200_000));
+    let (mut worker, other) = (make_busy(&redis, "jobs").await, &mut redis.client(2).await);
+    text(other, &format!("RPUSH jobs a b c {large}")).await;
+    let before = forwarded(&redis.cluster, 1, "ran").await;
+    assert_eq!([text(&mut worker, "LPOP jobs 2").await, text(&mut worker, "LPOP jobs").await], ["[a, b]", "c"]);
+    assert!(text(&mut worker, "RPOP jobs").await == large);
+    assert_eq!(forwarded(&redis.cluster, 1, "ran").await, before + 3);
+    redis.cluster.node(FIRST).terminate(TIMEOUT).await.unwrap();
+    wait_reply(other, "LLEN jobs", "1").await;
+    assert!(text(other, "LPOP jobs").await == large);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_node_without_the_setting_returns_a_pop_whose_node_died_before_the_reply() {
+    let (redis, point) = (forwarding::start(builder()).await, CrashPoint::Txn(TxnEntry::Commit, Moment::Answered));
+    let (mut worker, other) = (make_busy(&redis, "jobs").await, &mut redis.client(3).await);
+    // The first pop opens a segment, so that the second commits in one phase.
+    assert_eq!(pipeline(&mut worker, "RPUSH jobs a b; LPOP jobs").await, "2; a");
+    let executor = redis.cluster.node(NodeId(2));
+    executor.arm(None, Some(point)).unwrap();
+    send(&mut worker, "BLPOP jobs 0").await;
+    wait_reply(other, "LLEN jobs", "0").await;
+    redis.cluster.node(FIRST).kill().unwrap();
+    executor.arm(None, None).unwrap();
+    wait_reply(other, "LREM jobs 0 b", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).set("redis.redeliver", "jobs")).await;
+    let (worker, other) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    assert_eq!(pipeline(worker, "RPUSH jobs a b; LPOP jobs").await, "2; a");
+    redis.cluster.node(FIRST).stop().unwrap();
+    wait_reply(other, "LRANGE jobs 0 -1", "[a, b]").await;
+    redis.cluster.node(FIRST).resume().unwrap();
+    let second = &mut redis.client(1).await;
+    // A pop that precedes the next renewal may return too.
+    let native = redis.native().await.keyspace("redis").await.unwrap();
+    let is_renewed =
+        async || (native.count(Interval::prefix("\0\0o"), None).await.ok() == Some(3)).then_some(()).ok_or("no");
+    wait_until("three leases", TIMEOUT, is_renewed).await.unwrap();
+    assert_eq!(text(second, "LPOP jobs 2").await, "[a, b]");
+    assert_eq!(text(other, "BLPOP jobs 25").await, "nil", "a live connection keeps its pops beyond a lease");
+    redis.cluster.node(FIRST).kill().unwrap();
+    wait_reply(other, "LRANGE jobs 0 -1", "[a, b]").await;
+}
