@@ -21,7 +21,7 @@ use crate::body::{Body, Format, Upload};
 use crate::head::{RequestHead, session_token};
 use crate::hosted::{Attached, HostedApi};
 use crate::signature::{Pending, names_access_key};
-use crate::{Call, Dialect, Error, Reply, Result, Server, body, response};
+use crate::{Call, Dialect, Error, Reply, Result, Server, body, repeat, response};
 
 struct Connection {
     server: Arc<Server>,
@@ -157,7 +157,9 @@ impl Connection {
         let Attached { attachment, service } = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region());
         let (stopping, echoes_protections) = (self.stopping.clone(), self.server.echoes_protections);
-        service.call(Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections }).await
+        let may_repeat = repeat::is_harmless(operation, &body);
+        let call = Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections };
+        service.call(call).await.map_err(|error| if may_repeat { repeat::allow(error) } else { error })
     }
 
     async fn read(

@@ -1,7 +1,7 @@
 //! Why a request failed, and how the client learns of it.
 //!
 //! SDKs retry the statuses 500, 502, 503 and 504 and a list of types, whatever the operation. Only a request that had no
-//! effect may get one of those.
+//! effect may get one of those, or one that is [safe to repeat](crate::repeat).
 
 use std::fmt;
 

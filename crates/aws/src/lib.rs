@@ -37,6 +37,7 @@ mod limiter;
 mod params;
 mod query;
 mod released;
+mod repeat;
 mod response;
 mod server;
 mod service;

@@ -15,7 +15,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_FAILURES: u32 = 5;
 /// After this many, the node drops the commands of clients that have left. A busy machine may fail a single probe.
 const SUSPECT_FAILURES: u32 = 2;
-const CUT_OFF: Error = Error::fixed("TRYAGAIN this node cannot reach its cluster; use another node");
+const CUT_OFF: Error = Error::fixed("LOADING this node cannot reach its cluster; use another node");
 
 /// The probes that have failed in a row.
 #[derive(Default)]
@@ -30,6 +30,11 @@ impl Contact {
     pub fn delays(&self, client: &Entry) -> bool {
         self.0.load(Ordering::Relaxed) >= SUSPECT_FAILURES
             && client.status.lock().command.is_some_and(|(_, began)| began.elapsed() >= PROBE_INTERVAL)
+    }
+
+    /// Whether the latest probe succeeded.
+    pub fn is_current(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
     }
 
     /// Probes the catalog, and disconnects blocked clients and subscribers while it is out of reach. Never returns.

@@ -11,6 +11,10 @@ use crate::args::quoted;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// The code of a failure that had no effect and may pass. redis-py treats only this code as a connection error, and
+/// Celery and RQ exit on any other. `TRYAGAIN` is known only to clients of Redis Cluster.
+const TEMPORARY: &str = "LOADING";
+
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Error {
     /// An error that Redis has too. The text starts with its code.
@@ -62,10 +66,18 @@ impl Error {
         matches!(self, Self::Cluster(error) if error.is_unknown())
     }
 
+    /// Whether the command had no effect, and may succeed later.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Redis(line) => line.starts_with(TEMPORARY),
+            Self::Cluster(error) => code(error) == TEMPORARY,
+        }
+    }
+
     /// Classifies the error as the client's or the server's fault, for the metrics.
     pub fn result(&self) -> RequestResult {
         match self {
-            Self::Redis(line) if line.starts_with("TRYAGAIN") => RequestResult::ServerError,
+            Self::Redis(_) if self.is_temporary() => RequestResult::ServerError,
             Self::Redis(_) => RequestResult::ClientError,
             _ if *self == crate::rows::damaged() => RequestResult::ServerError,
             Self::Cluster(error) => trace::port_result(error),
@@ -121,11 +133,18 @@ pub(crate) fn denied(
 
 fn code(error: &drover_kv::node::Error) -> &'static str {
     match error.reason {
+        _ if error.is_unknown() => "ERR",
         _ if error.is_permission_denied() => "NOPERM",
         _ if error.is_unauthenticated() => "NOAUTH",
         Reason::DiskFull => "OOM",
-        Reason::Timeout | Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld => "TRYAGAIN",
-        _ if error.is_transient() => "TRYAGAIN",
+        Reason::Timeout
+        | Reason::TxnConflict
+        | Reason::TxnAborted
+        | Reason::TxnTooOld
+        | Reason::SnapshotTooOld
+        | Reason::IdempotencyExpired
+        | Reason::IdempotencySettled => TEMPORARY,
+        _ if error.is_transient() => TEMPORARY,
         _ => "ERR",
     }
 }

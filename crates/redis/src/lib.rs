@@ -35,6 +35,7 @@ mod forward;
 mod glob;
 mod multi;
 mod node;
+mod outage;
 mod peers;
 mod port;
 mod pubsub;

@@ -11,7 +11,8 @@ use crate::{PROTOCOL, Reply, table};
 
 const UNKNOWN: &str = "unknown";
 /// The error codes that are used as metric labels. A script can make up others, which count as `ERR`.
-const CODES: [&str; 8] = ["EXECABORT", "NOAUTH", "NOPERM", "NOSCRIPT", "OOM", "TRYAGAIN", "WRONGPASS", "WRONGTYPE"];
+const CODES: [&str; 9] =
+    ["EXECABORT", "LOADING", "NOAUTH", "NOPERM", "NOSCRIPT", "OOM", "TRYAGAIN", "WRONGPASS", "WRONGTYPE"];
 
 pub(crate) struct Statistics {
     metrics: Arc<Metrics>,

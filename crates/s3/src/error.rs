@@ -1,7 +1,7 @@
 //! Why a request failed, and how the client learns of it.
 //!
 //! SDKs resend a request after the statuses 500 and 503. A resent conditional write could fail because its own first
-//! attempt succeeded, so only a request that had no effect may get one of those.
+//! attempt succeeded, so only a request that had no effect may get one of those, or one that is safe to repeat.
 
 use std::fmt::Display;
 
@@ -73,6 +73,11 @@ impl Error {
     /// retry.
     pub fn late(&self) -> Option<Self> {
         (self.code != UNKNOWN).then(|| Self::new(500, "InternalError", &format!("{}: {}", self.code, self.message)))
+    }
+
+    /// Makes SDKs retry an unknown outcome, for a request that may safely take effect twice.
+    pub fn repeatable(self) -> Self {
+        if self.code == UNKNOWN { Self { status: 500, ..self } } else { self }
     }
 
     pub fn unsupported(feature: impl Display) -> Self {
@@ -184,6 +189,7 @@ mod tests {
             let unknown = Error::from(store::Error::Cluster(drover_kv::node::Error::unknown(reason, "")));
             assert_eq!((unknown.status, unknown.code), (400, "OutcomeUnknown"), "{reason}");
             assert!(!unknown.message.contains("nothing") && unknown.late().is_none());
+            assert_eq!(unknown.clone().repeatable(), Error { status: 500, ..unknown });
             let definite = drover_kv::node::Error::definite(reason, "");
             assert!(!definite.is_transient() || Error::from(definite).status == 503, "{reason}");
         }

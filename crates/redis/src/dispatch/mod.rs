@@ -27,12 +27,14 @@ use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
 pub(crate) use space::{Admission, Claim, Space, admit_script, take_changes};
 
+use crate::outage::Purpose;
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
 
-/// The connection must close without a reply, because a command may or may not have taken effect.
+/// The connection must close without a reply, because a command may or may not have taken effect, or because of an
+/// [outage](crate::outage). Holds the cause, as a metric label.
 #[derive(Debug)]
-pub(crate) struct Close;
+pub(crate) struct Close(pub &'static str);
 
 /// Runs one or more commands from the front of `queue`, and returns a reply for each.
 pub(crate) async fn step(
@@ -42,14 +44,20 @@ pub(crate) async fn step(
 ) -> Result<Vec<Reply>, Close> {
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
+    let purpose = Purpose::of(&command);
     let results = traced.run(pin!(run(client, command, queue))).await;
     results
         .iter()
         .filter_map(|result| result.as_ref().err())
         .for_each(|error| client.node.redelivery.note_failure(error));
     traced.finish_pipeline(&mut results.iter().map(result_of), &|| (db, Some(client.entry.status.lock().name.clone())));
+    // Closing must not discard the reply of a pipelined command that succeeded.
+    let closes = |error: &Error| purpose.closes_on(error, client.node.contact.is_current());
+    if results.iter().all(|result| result.as_ref().is_err_and(closes)) {
+        return Err(Close("outage"));
+    }
     let reply = |result: Result<Reply>| match result {
-        Err(error) if error.is_unknown() => Err(Close),
+        Err(error) if error.is_unknown() => Err(Close("unknown_outcome")),
         result => Ok(result.unwrap_or_else(Reply::from)),
     };
     results.into_iter().map(reply).collect()

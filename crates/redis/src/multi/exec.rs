@@ -41,13 +41,25 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
                 Error::new("the reply of EXEC is too large, so this command did not run").into()
             }
             Function::Connection(function) => {
-                let reply = function(client, Args(&command[1..])).await.unwrap_or_else(Reply::from);
+                let reply = function(client, Args(&command[1..])).await.or_else(after_commit)?;
                 connection_bytes += reply.memory_bytes();
                 reply
             }
         });
     }
     Ok(Reply::Array(replies))
+}
+
+/// The reply of a connection command that failed after its transaction had committed. It must not be `LOADING`, on
+/// which redis-py would send the whole transaction again.
+fn after_commit(error: Error) -> Result<Reply> {
+    match error {
+        _ if error.is_unknown() => Err(error),
+        _ if error.is_temporary() => {
+            Ok(Error::new("the transaction committed, but this command failed temporarily; send it again alone").into())
+        }
+        _ => Ok(error.into()),
+    }
 }
 
 async fn commit(client: &Client, watches: Watches, queue: &[Queued]) -> Result<Reply> {

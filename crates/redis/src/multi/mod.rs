@@ -109,14 +109,14 @@ pub(crate) fn enqueue(client: &mut Client, spec: &'static Spec, command: &[Bytes
     Ok(Reply::simple("QUEUED"))
 }
 
-/// Wraps the error of an `EXEC` that had no effect in `EXECABORT`. After a code such as `TRYAGAIN`, a client might
-/// resend only `EXEC`, although the queued commands are gone.
+/// Wraps the error of an `EXEC` that had no effect in `EXECABORT`. A temporary failure keeps its code, because
+/// libraries take `EXECABORT` for a mistake of the program, and do not retry it.
 fn discarded(cause: Error) -> Error {
     if cause.result() == RequestResult::ServerError {
         trace::blame_server();
     }
     match Reply::from(cause.clone()) {
-        Reply::Error(line) if !cause.is_unknown() => {
+        Reply::Error(line) if !cause.is_unknown() && !cause.is_temporary() => {
             let line = String::from_utf8_lossy(line.strip_prefix(b"ERR ").unwrap_or(&line));
             Error::coded("EXECABORT", format_args!("Transaction discarded because of: {line}"))
         }

@@ -127,7 +127,7 @@ impl<'a> Connection<'a> {
                 }
             }
         };
-        let replies = replies.map_err(|dispatch::Close| End::Cut("unknown_outcome"))?;
+        let replies = replies.map_err(|dispatch::Close(cause)| End::Cut(cause))?;
         assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
         self.client.publish();
         self.client.deliveries.settle();

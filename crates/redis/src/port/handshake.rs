@@ -1,5 +1,6 @@
 //! Sets up an accepted socket: TLS, admission and certificate authentication. A refused client gets an error reply.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -9,6 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use drover_front::Connection as Slot;
+use drover_resp::Limit;
 use drover_socket::ConnectionInfo;
 use drover_tls::Protocol;
 use tokio::net::TcpStream;
@@ -18,10 +20,13 @@ use super::closing::close_cleanly;
 use super::connection::Connection;
 use super::socket::Socket;
 use super::{End, Server, Stream};
+use crate::outage::Purpose;
 use crate::{Client, Error};
 
 /// How long a connection waits for a starting node.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a temporary refusal waits for the command that it answers.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
 const STARTING: Error = Error::fixed("LOADING this node is starting, or waits for `drover init`; nothing was changed");
@@ -52,7 +57,12 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     let mut deliveries = None;
     let Err(end) = {
         let serving = pin!(async {
-            let client = admit(server, slot, opened).await?;
+            let client = match admit(server, slot, opened).await {
+                Err(End::Refused(cause, error)) if error.is_temporary() => {
+                    return Err(refuse_temporarily(&mut socket, cause, error).await);
+                }
+                admitted => admitted?,
+            };
             deliveries = Some(Arc::clone(&client.deliveries));
             serve_client(server, client, &mut socket, &stream).await
         });
@@ -85,6 +95,16 @@ async fn serve_client(
         biased;
         ended = Connection::new(client, socket, server.limits).run() => ended,
         () = abandoned => Err(End::Cut("cut_off")),
+    }
+}
+
+/// Reads the first command, which decides whether the client expects an error or only a closed connection.
+async fn refuse_temporarily(socket: &mut Socket, cause: &'static str, error: Error) -> End {
+    let mut commands = VecDeque::new();
+    let received = timeout(COMMAND_TIMEOUT, socket.input.receive(&mut commands, Limit::Unauthenticated)).await;
+    match (received, commands.front()) {
+        (Ok(Ok(())), Some(command)) if Purpose::of(command).closes_on(&error, false) => End::Cut(cause),
+        _ => End::Refused(cause, error),
     }
 }
 

@@ -24,7 +24,7 @@ const BATCH_BYTES: usize = 512 << 10;
 /// How much input is assumed to wait in a socket that could not be read to its end.
 const UNREAD_BYTES: u64 = 1 << 20;
 const TOO_SLOW: Error = Error::fixed(
-    "TRYAGAIN the command arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
+    "LOADING the command arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
      nothing was changed",
 );
 

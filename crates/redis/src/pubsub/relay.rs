@@ -46,7 +46,9 @@ impl Requests {
         let (request, response) = oneshot::channel();
         self.waiting.lock().push(request);
         self.arrived.notify_one();
-        response.await.map_err(|_| Error::fatal("this node is stopping; nothing was changed; use another node"))?
+        response
+            .await
+            .map_err(|_| Error::fixed("LOADING this node is stopping; nothing was changed; use another node"))?
     }
 }
 

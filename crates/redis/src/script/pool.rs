@@ -99,5 +99,7 @@ fn spawn() -> Result<Sender<Task>> {
         tasks.into_iter().for_each(|task| task(&mut sandbox));
     });
     let failed = |error| format!("cannot start a thread for the script: {error}; nothing was changed; try again");
-    thread.map(|_| sender).map_err(|error| Error::fatal(failed(error)))
+    thread
+        .map(|_| sender)
+        .map_err(|error| Error::Cluster(drover_kv::node::Error::definite(drover_kv::Reason::Overloaded, failed(error))))
 }

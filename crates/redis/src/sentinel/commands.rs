@@ -109,7 +109,7 @@ async fn fail_over(node: &Node) -> Result<Reply> {
     let successor = node.sentinel.0.borrow().successor();
     match switch(node, successor.ok_or(Error::fixed("NOGOODSLAVE No other node with the Redis port is up"))?).await {
         true => Ok(Reply::OK),
-        false => Err(Error::fixed("TRYAGAIN this node cannot reach its cluster; nothing was changed")),
+        false => Err(Error::fixed("LOADING this node cannot reach its cluster; nothing was changed")),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The table of operations. The first row that matches a request serves it.
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
 use super::absent::{self, Answer};
@@ -133,7 +134,12 @@ impl Operation {
     }
 
     pub fn run<'a>(&self, call: Call<'a>) -> BoxFuture<'a, Result<Reply>> {
-        (self.function)(call)
+        let running = (self.function)(call);
+        match self.name {
+            // A repeated part replaces itself. An SDK that does not retry it abandons the whole upload.
+            "UploadPart" | "UploadPartCopy" => Box::pin(running.map_err(Error::repeatable)),
+            _ => running,
+        }
     }
 }
 

@@ -168,7 +168,7 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
         let before = counts(result).await;
         root.increment("app1", 1).await.unwrap_err();
         etcd.call(etcd::range("")).await.unwrap_err();
-        pipeline(&mut redis, "LPOP app1; EVAL return{err='TRYAGAIN'} 0").await;
+        pipeline(&mut redis, "LPOP app1; EVAL return{err='LOADING'} 0").await;
         aws.dynamodb("DescribeTable", json!({"TableName": "absent"})).await.unwrap_err();
         aws.sqs("GetQueueUrl", json!({"QueueName": "absent"})).await.unwrap_err();
         s3.send("GET", "/absent/k", &[], "").await;

@@ -15,7 +15,7 @@ mod leases;
 pub mod objects;
 mod outage;
 mod port;
-mod programs;
+pub mod programs;
 pub mod raw;
 mod recovery;
 mod restore;

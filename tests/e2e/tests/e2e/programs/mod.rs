@@ -2,6 +2,7 @@
 
 pub mod balancer;
 pub mod jobs;
+mod outages;
 mod page;
 mod process;
 mod table;

@@ -165,7 +165,7 @@ async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_
         let (client, mut count) = (&mut redis.client(2).await, 0);
         while !is_done.load(SeqCst) {
             let reply = last(client, &format!("MULTI; RPUSH q {count}; PUBLISH c {count}; EXEC")).await;
-            count += usize::from(!reply.contains("TRYAGAIN"));
+            count += usize::from(!reply.contains("LOADING"));
         }
         text(client, "RPUSH q end end end").await;
         count
@@ -175,7 +175,7 @@ async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_
         loop {
             match text(client, &format!("BLPOP q {timeout}")).await.as_str() {
                 "[q, end]" => return popped,
-                reply if reply == "nil" || reply.starts_with("TRYAGAIN") => {}
+                reply if reply == "nil" || reply.starts_with("LOADING") => {}
                 reply => popped.push(reply[4..reply.len() - 1].parse().expect(reply)),
             }
         }
@@ -207,7 +207,7 @@ async fn an_isolated_node_fails_pings_and_ends_its_waits() {
         assert_eq!([next(&mut popper).await, next(&mut subscriber).await], ["closed", "closed"]);
     });
     assert!(polled.unwrap_err().is_retryable());
-    assert!(text(&mut prober, "PING").await.starts_with("TRYAGAIN"));
+    assert!(text(&mut prober, "PING").await.starts_with("LOADING"));
     redis.cluster.heal();
     let pong = async || (text(&mut prober, "PING").await == "PONG").then_some(()).ok_or("an error");
     wait_until("a PONG", TIMEOUT, pong).await.unwrap();

@@ -50,9 +50,9 @@ async fn an_isolated_node_does_not_take_a_new_database_for_an_empty_one() {
     let write = async || (pipeline(&mut writer, "SELECT 4; SET k 1").await == "OK; OK").then_some(()).ok_or("refused");
     wait_until("the first write", TIMEOUT, write).await.unwrap();
     let mut reply = text(&mut reader, "GET k").await;
-    assert!(reply.starts_with("TRYAGAIN"), "{reply}");
+    assert!(reply.starts_with("LOADING"), "{reply}");
     redis.cluster.heal();
-    while reply.starts_with("TRYAGAIN") {
+    while reply.starts_with("LOADING") {
         reply = text(&mut reader, "GET k").await;
     }
     assert_eq!(reply, "1");

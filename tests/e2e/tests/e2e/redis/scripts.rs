@@ -26,7 +26,7 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
         let (mut client, mut seen) = (redis.client(node).await, Vec::<u32>::new());
         while seen.len() < 10 {
             let reply = text(&mut client, &run).await;
-            seen.extend((!reply.starts_with("TRYAGAIN")).then(|| reply.parse::<u32>().expect(&reply)));
+            seen.extend((!reply.starts_with("LOADING")).then(|| reply.parse::<u32>().expect(&reply)));
         }
         seen
     };

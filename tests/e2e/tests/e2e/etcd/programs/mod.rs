@@ -2,9 +2,9 @@
 //! scripts and expected results.
 
 mod etcdctl;
-mod kubernetes;
+pub mod kubernetes;
 mod libraries;
-mod patroni;
+pub mod patroni;
 
 use super::Etcd;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use drover_keys::GroupId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Port, TIMEOUT};
+use drover_testkit::cluster::{Port, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 use serde_json::json;
 
@@ -20,14 +20,14 @@ const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups --se
     --inh-caps +dac_read_search --ambient-caps +dac_read_search --pdeathsig keep";
 
 /// Patroni and its PostgreSQL. Dropping it kills both, as the loss of their machine does.
-struct Member {
+pub struct Member {
     process: Process,
     postgres: Port,
-    _api: Port,
+    api: Port,
 }
 
 impl Member {
-    fn start(etcd: &Etcd, name: &str) -> Self {
+    pub fn start(etcd: &Etcd, name: &str) -> Self {
         let (dir, postgres, api) = (etcd.cluster.dir().join(name), Port::take().unwrap(), Port::take().unwrap());
         std::fs::create_dir(&dir).unwrap();
         std::os::unix::fs::chown(&dir, Some(65534), Some(65534)).unwrap();
@@ -53,7 +53,18 @@ impl Member {
         let mut patroni = wrapper("unshare", "patroni");
         patroni.args(["--pid", "--ipc", "--kill-child", "--mount-proc"]).args(AS_NOBODY.split_whitespace());
         patroni.args(["patroni", "patroni.yml"]);
-        Self { process: Process::start(patroni, dir.join("patroni.log")), postgres, _api: api }
+        Self { process: Process::start(patroni, dir.join("patroni.log")), postgres, api }
+    }
+
+    /// Succeeds if Patroni holds the leader's key, has reached etcd after `unix_s`, and runs a writable PostgreSQL.
+    pub async fn check_primary(&mut self, unix_s: u64) -> Result<(), String> {
+        self.process.assert_running();
+        let response = http_get(&self.api.address(), "/primary").await.map_err(|error| error.to_string())?;
+        let state: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
+        if response.status != 200 || state["dcs_last_seen"].as_u64() <= Some(unix_s) {
+            return Err(response.body);
+        }
+        self.query("create temporary table probe ()").await.map(drop)
     }
 
     async fn query(&mut self, sql: &str) -> Result<String, String> {

@@ -1,4 +1,4 @@
-//! Sidekiq without a load balancer.
+//! Sidekiq and ioredis without a load balancer.
 
 use std::time::Duration;
 
@@ -61,4 +61,22 @@ fn sidekiq_runs_every_job_once_when_its_own_node_dies_as_root() {
         assert_eq!(done, Vec::from_iter(0..3 * STAGE_JOBS));
         churning.finish().await;
     });
+}
+
+/// The node that hangs is both the master and the first sentinel, and never resumes.
+#[tokio::test(flavor = "multi_thread")]
+async fn ioredis_with_the_options_of_the_manual_leaves_a_node_that_hangs() {
+    let redis = Redis::start(Cluster::builder().data_groups(1)).await;
+    let (dir, victim) = (redis.cluster.dir(), agreed(&redis, &[1, 2, 3]).await);
+    let mut node = program("bullmq");
+    node.arg(script("redis/sentinel_ioredis.cjs")).args([0, 1, 2].map(|at| port(&redis, (victim - 1 + at) % 3 + 1)));
+    let mut client = Process::start(node, dir.join("ioredis.log"));
+    let poll = async || {
+        client.assert_running();
+        dir.join("connected").metadata()
+    };
+    wait_until("the first command", TIMEOUT, poll).await.unwrap();
+    redis.cluster.node(NodeId(victim)).stop().unwrap();
+    std::fs::write(dir.join("hanging"), "").unwrap();
+    client.succeeds(TIMEOUT).await;
 }

@@ -1,6 +1,6 @@
 //! kube-apiserver on Drover.
 
-mod server;
+pub mod server;
 mod tenant;
 mod workload;
 

@@ -1,0 +1,74 @@
+//! What each kind of command gets from a node that cannot serve it.
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+use futures::future::join_all;
+
+use super::{Redis, show, text, try_dial};
+
+/// Sends each pipeline on its own connection to node 1, and checks the first words of its replies.
+async fn expect(redis: &Redis, cases: &[(&str, &str)]) {
+    let (dialer, address) = (&redis.cluster.dialer(), &redis.address(1));
+    let checks = cases.iter().map(|&(commands, expected)| async move {
+        let mut client = wait_until("the port", TIMEOUT, async || try_dial(dialer, address).await).await.unwrap();
+        let replies = match client.pipeline(commands.split(';').map(str::split_whitespace)).await {
+            Ok(replies) => replies.iter().map(show).collect(),
+            Err(_) => vec!["closed".to_owned()],
+        };
+        let codes = Vec::from_iter(replies.iter().filter_map(|reply| reply.split(' ').next()));
+        assert_eq!(codes.join("; "), expected, "{commands}: {replies:?}");
+    });
+    join_all(checks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starting_node_answers_loading_but_closes_a_handshake() {
+    let redis = Redis::of(Cluster::builder().nodes(2).redis().prepare_without_ids().unwrap());
+    let [joiner, absent] = redis.cluster.nodes() else { panic!("there are two nodes") };
+    joiner.add_flags(&["--join", &absent.grpc_address()]);
+    joiner.start().unwrap();
+    let cases = [
+        ("PING", "LOADING"),
+        ("GET k", "LOADING"),
+        ("HELLO 3", "closed"),
+        ("AUTH token", "closed"),
+        ("INFO", "closed"),
+        ("SENTINEL MASTERS", "closed"),
+    ];
+    expect(&redis, &cases).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_commands_fail_as_libraries_expect_and_change_nothing() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).set("limits.default_deadline_ms", 2_000)).await;
+    let client = &mut redis.client(1).await;
+    let mut wait_reply = async |line: &str, start: &str| {
+        let poll = async || {
+            let reply = text(client, line).await;
+            reply.starts_with(start).then_some(()).ok_or(reply)
+        };
+        wait_until(line, TIMEOUT, poll).await.unwrap();
+    };
+    for node in [2, 3] {
+        redis.cluster.node(NodeId(node)).kill().unwrap();
+    }
+    wait_reply("PING", "LOADING").await;
+    let cases = [
+        ("INCR a; GET a", "LOADING; LOADING"),
+        ("MULTI; INCR b; EXEC; EXEC", "OK; QUEUED; LOADING; ERR"),
+        ("WATCH c", "LOADING"),
+        ("BRPOP jobs 0", "LOADING"),
+        ("PUBLISH news x", "LOADING"),
+        ("SELECT 3; GET a", "OK; LOADING"),
+        ("EVAL redis.call('incr','d') 0", "closed"),
+        ("SUBSCRIBE news", "closed"),
+        ("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", "nil"),
+        ("SENTINEL SENTINELS mymaster", "closed"),
+        ("SENTINEL CKQUORUM mymaster", "LOADING"),
+    ];
+    expect(&redis, &cases).await;
+    redis.cluster.start_all(TIMEOUT).await.unwrap();
+    wait_reply("EXISTS a b d", "0").await;
+}
