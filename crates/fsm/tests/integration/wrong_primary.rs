@@ -1,13 +1,13 @@
 //! Rollbacks under "z", a secondary key of a transaction whose primary is "a".
 
+use drover_fsm::TxnRecordName;
 use drover_fsm::codec::txn::TxnRecord;
 use drover_fsm::node::{Command, DecodedEntry, Reply, TimedWrite, apply_batch};
-use drover_fsm::{ControlReply, TxnRecordName};
 use drover_keys::ShardId;
 use drover_kv::node::{KeyRole, OpResult, Outcome, TxnResolve, TxnRollback, TxnWrite, WriteKind, WriteOp};
 use drover_kv::{Attempt, Refusal, RollbackCause, TxnRef, Verdict};
 use drover_mvcc::RecordKind;
-use drover_rafttypes::{Entry, Payload};
+use drover_rafttypes::{ControlReply, Entry, Payload};
 use drover_wire::Released;
 
 use crate::support::{Replica, V1, log_id, prepare, puts, ts, txn};
