@@ -4,6 +4,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
+use drover_front::pause;
 use drover_seams::net;
 use drover_socket::{Duplex, Flow, Inbound, Outbound, Service, Version, serve_http, sniff_http2};
 use drover_tls::Protocol;
@@ -46,6 +47,12 @@ struct Calls {
 impl Service for Calls {
     fn call(&self, mut request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>> {
         if let Err(error) = self.connection.server.tls.check_transport(&self.info, request.uri().path()) {
+            return std::future::ready(error_to_status(&error).into_http()).boxed();
+        }
+        // A new session is read only after the node has caught up, when the calls from the pause would look fresh.
+        if request.uri().path() == "/drover.v1.Kv/Session"
+            && let Err(error) = pause::check()
+        {
             return std::future::ready(error_to_status(&error).into_http()).boxed();
         }
         request.extensions_mut().insert(Arc::clone(&self.info));

@@ -145,6 +145,7 @@ async fn check_http2(cluster: &Cluster) {
     let (etcd, session) = (etcd::dial(&dialer, &node.etcd_address()), cluster.client().await.unwrap());
     let endpoint = Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap();
     let mut unary = KvClient::new(dialer.connect(endpoint).await.unwrap());
+    let unused = cluster.client().await.unwrap();
     etcd.call(etcd::put("state", "done")).await.unwrap();
     session.put("state", "done").await.unwrap();
 
@@ -153,6 +154,7 @@ async fn check_http2(cluster: &Cluster) {
         give_up(etcd.call(etcd::put("state", "running"))),
         give_up(unary.put(v1::PutRequest { key: "state".into(), value: "unary".into(), ..Default::default() })),
         give_up(session.put("state", "session")),
+        give_up(unused.put("state", "new session")),
     );
     let (native, other, ()) =
         tokio::join!(session.put("patient", ""), etcd.call(etcd::put("patient", "")), resume(node));
