@@ -38,7 +38,6 @@ use drover_adapter::node::{Job, Result, Store, Txn};
 use drover_adapter::{Purpose, Version};
 use drover_config::node::Config;
 use drover_front::trace::RequestResult;
-use drover_kv::Reason;
 use drover_metrics::Metrics;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -100,10 +99,9 @@ impl Redelivery {
         self.incarnation.hash_one((attachment.id().0, attachment.served().epoch)).max(layout::SEALED + 1)
     }
 
-    /// Takes note of a command's error, if it indicates an outage.
+    /// Takes note of a command's error, if it indicates an outage or a full disk.
     pub fn note_failure(&self, error: &Error) {
-        let is_full = matches!(error, Error::Cluster(error) if error.reason == Reason::DiskFull);
-        if self.is_on() && !is_full && error.result() == RequestResult::ServerError {
+        if self.is_on() && error.result() == RequestResult::ServerError {
             *self.failed_at.lock() = Some(Instant::now());
         }
     }

@@ -78,6 +78,11 @@ impl Redelivery {
                 tracing::debug!(%error, "failed to read the leases on pops in flight");
                 HashMap::new()
             });
+            // Whatever keeps this node from renewing its lease may delay the others too.
+            let is_any_missed = misses.values().any(|count| *count > 0);
+            if is_any_missed && self.is_on() && has_lease(store, self.owner(store)).await != Ok(true) {
+                misses.clear();
+            }
             for (owner, count) in &misses {
                 if *count >= MISSES {
                     self.reclaim(store, *owner).await;
@@ -162,20 +167,25 @@ async fn wait_for_version(store: &Store) {
 
 /// Polls the leases of the other owners that have segments. Returns how many polls in a row have missed each.
 async fn count_misses(store: &Arc<Store>, own: u64, before: &HashMap<u64, u32>) -> Result<HashMap<u64, u32>> {
-    let (index, session, mut misses) =
-        (Interval::prefix(INDEX_PREFIX), store.attachment().background(), HashMap::new());
+    let (index, mut misses) = (Interval::prefix(INDEX_PREFIX), HashMap::new());
     let mut rest = Some(index.clone());
     while let Some(range) = rest {
         let (first, next) = segments(store, range, 1).await?;
         rest = next;
         let Some(&Segment { owner, .. }) = first.first() else { continue };
         if owner != own {
-            let is_alive = store.get(&session, lease_key(owner)).await?.is_some();
+            let is_alive = has_lease(store, owner).await?;
             misses.insert(owner, if is_alive { 0 } else { before.get(&owner).unwrap_or(&0) + 1 });
         }
         rest = index_of(owner).end().as_key().and_then(|end| Interval::new(end.clone(), index.end().clone()).ok());
     }
     Ok(misses)
+}
+
+async fn has_lease(store: &Store, owner: u64) -> Result<bool> {
+    let row = store.get(&store.attachment().background(), lease_key(owner)).await?;
+    // A large transaction may postpone the expiry by minutes. A live owner soon overwrites such a row.
+    Ok(row.is_some_and(|row| !row.is_postponed()))
 }
 
 async fn apply(store: &Arc<Store>, segment: &Segment, step: Step) -> Result<usize> {

@@ -58,7 +58,8 @@ async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::node::R
         let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone())));
         rest = store.run_one(session, job).await?.output;
     }
-    Ok(())
+    // Clients may have popped from a list before the flush reached it.
+    redeliver::void_all(store).await
 }
 
 /// Deletes one page of keys, and returns the rest of the range.
