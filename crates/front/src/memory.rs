@@ -74,6 +74,15 @@ impl Memory {
         if is_full { Err(self.requests().refuse()) } else { Ok(()) }
     }
 
+    /// Checks that a charged request may wait in a queue. A third of the pool is kept for requests that can run.
+    ///
+    /// # Errors
+    /// `OVERLOADED` otherwise.
+    pub fn admit_queued(&self) -> Result<(), Error> {
+        let pool = self.requests();
+        if pool.used_bytes() > pool.capacity() / 3 * 2 { Err(pool.refuse()) } else { Ok(()) }
+    }
+
     fn are_responses_overdrawn(&self) -> bool {
         self.responses().used_bytes() > self.responses().capacity()
     }

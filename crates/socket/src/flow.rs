@@ -45,7 +45,7 @@ impl Flow {
             reads_ahead: settings.reads_ahead,
             progress: Arc::default(),
             waiting_streams: Semaphore::new(WAITING_STREAMS),
-            streams: settings.streams.connect(),
+            streams: settings.streams.connect(slot.memory().clone()),
             bodies: Bodies::new(settings.stream_window_bytes),
             round_frames: settings.round_frames,
         })

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use drover_config::node::Server;
+use drover_front::Memory;
 use drover_kv::{Error, Reason};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -31,6 +32,7 @@ pub struct Streams {
     own: Arc<Semaphore>,
     shared: Arc<Semaphore>,
     running: Arc<Semaphore>,
+    memory: Memory,
 }
 
 impl StreamLimits {
@@ -40,9 +42,9 @@ impl StreamLimits {
         Self { per_connection, shared: Arc::new(Semaphore::new(shared)), advertised }
     }
 
-    pub(super) fn connect(&self) -> Streams {
+    pub(super) fn connect(&self, memory: Memory) -> Streams {
         let permits = || Arc::new(Semaphore::new(self.per_connection));
-        Streams { own: permits(), shared: Arc::clone(&self.shared), running: permits() }
+        Streams { own: permits(), shared: Arc::clone(&self.shared), running: permits(), memory }
     }
 }
 
@@ -71,7 +73,13 @@ impl Streams {
 
     /// Waits until the connection may run another unary call, so that a burst queues instead of overloading the node.
     /// Read the request first: unread ones would fill the flow control window that the running calls need.
-    pub async fn turn(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.running).acquire_owned().await.expect("the semaphore is never closed")
+    ///
+    /// # Errors
+    /// `OVERLOADED` if the call would have to wait while memory is short.
+    pub async fn turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+        if self.running.available_permits() == 0 {
+            self.memory.admit_queued()?;
+        }
+        Ok(Arc::clone(&self.running).acquire_owned().await.expect("the semaphore is never closed"))
     }
 }

@@ -63,12 +63,7 @@ impl Driver {
             }
         }
         loop {
-            while self.running.len() < CONCURRENT_RENEWALS
-                && let Some((id, slot)) = self.queue.start()
-            {
-                let call = self.call.renewed();
-                self.running.spawn(async move { (slot, traced(&call, id).await) });
-            }
+            self.start_renewals();
             let Poll::Ready(Some(finished)) = self.running.poll_join_next(cx) else { break };
             let (slot, response) = finished.map_err(|_| Error::STOPPED)?;
             slot.get_or_init(|| response);
@@ -77,6 +72,21 @@ impl Driver {
             Some(response) => Poll::Ready(Some(response)),
             None if self.requests.is_none() && self.queue.is_empty() => Poll::Ready(self.failure.take().map(Err)),
             None => Poll::Pending,
+        }
+    }
+
+    /// Without memory, renewals run one at a time, because an error would end the stream for all of its leases.
+    fn start_renewals(&mut self) {
+        while self.running.len() < CONCURRENT_RENEWALS && self.queue.has_waiting() {
+            let charge = self.call.session.memory().receive(RENEWAL_BYTES).ok();
+            if charge.is_none() && !self.running.is_empty() {
+                return;
+            }
+            let (call, (id, slot)) = (self.call.renewed(), self.queue.start().expect("a renewal is waiting"));
+            self.running.spawn(async move {
+                let _charge = charge;
+                (slot, traced(&call, id).await)
+            });
         }
     }
 
@@ -103,7 +113,6 @@ async fn traced(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
 /// all of the client's leases alive. Renewing twice is harmless.
 async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     trace::identify(&call.session);
-    let _charge = call.session.memory().receive(RENEWAL_BYTES)?;
     let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);
     loop {
         match try_renew(call, id).await {

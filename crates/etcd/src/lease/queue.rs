@@ -54,6 +54,10 @@ impl<T: Clone> Queue<T> {
         Some(response)
     }
 
+    pub fn has_waiting(&self) -> bool {
+        !self.order.is_empty()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }

@@ -66,9 +66,14 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             refuse_endless_retries(&head, endpoint)?;
             let (timeout, backstop) = head.timeout.map(grpc::stagger).unzip();
             let running = pin!(async {
-                let call = head.admit(timeout).await?;
+                let mut call = head.admit(timeout).await?;
                 let (request, _charge) = read(body, server.message_bytes).await?;
-                let _turn = connection.flow.streams().turn().await;
+                let queued_at = Instant::now();
+                let _turn = connection.flow.streams().turn().await?;
+                if timeout.is_none() {
+                    // The default timeout limits only the call's own work.
+                    call.deadline += queued_at.elapsed();
+                }
                 let message = handler(head.node, &call, request)?.await?;
                 let deferred = call.held.lock().deferred.take().unwrap_or_default();
                 if deferred.is_empty() {

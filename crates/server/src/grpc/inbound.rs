@@ -97,7 +97,7 @@ impl Messages {
             return Ok(None);
         };
         if let Some(turn) = std::mem::take(&mut self.turn).upgrade() {
-            let permit = self.flow.streams().turn().await;
+            let permit = self.flow.streams().turn().await.map_err(ReadError::Overloaded).map_err(refusal)?;
             turn.get_or_init(|| permit);
         }
         if let Some(actor) = &self.actor {
