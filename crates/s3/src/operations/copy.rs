@@ -57,7 +57,8 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
         }
         let mut writer = call.writer(Some(old.size)).await?;
         let algorithm = requested.or(Algorithm::of(old.digests.checksum.as_ref())?);
-        let digests = transfer(&call, &source, 0..old.size, &mut writer, algorithm).await?;
+        let range = 0..old.size;
+        let digests = transfer(&call, source, range, &mut writer, algorithm).await?;
         writer.put(digests, metadata, conditions).await
     };
     let new = written.map_err(|error| match error {
@@ -79,7 +80,7 @@ pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
     let range = range::of_copy(call.head, source.object.size)?;
     let mut writer = call.writer(Some(range.end - range.start)).await?;
     let algorithm = Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?;
-    let digests = transfer(&call, &source, range, &mut writer, algorithm).await?;
+    let digests = transfer(&call, source, range, &mut writer, algorithm).await?;
     let part = writer.put_part(number, digests).await?;
     Ok(Xml::new("CopyPartResult").digests(&part.digests).time("LastModified", part.modified_ms).into())
 }
@@ -100,12 +101,13 @@ async fn open(call: &Call<'_>, path: &Path) -> Result<ObjectReader> {
 
 async fn transfer(
     call: &Call<'_>,
-    from: &ObjectReader,
+    mut from: ObjectReader,
     range: Range<u64>,
     to: &mut Writer,
     algorithm: Option<Algorithm>,
 ) -> Result<Digests> {
     let _transfer = trace::span(Phase::Blocked);
+    from.admit(range.end - range.start)?;
     if range.end - range.start > SHORT_BYTES {
         call.accepted.notify_one();
     }
@@ -114,7 +116,7 @@ async fn transfer(
         // Read only what the writer has memory for. If a copy waited for that while it held a chunk of its source,
         // copies could deadlock.
         let end = range.start + to.reserve(AHEAD).await?;
-        let mut chunks = from.read(start..end, call.user.memory())?;
+        let mut chunks = from.read(start..end, call.user.memory());
         while let Some(data) = chunks.try_next().await? {
             hasher.update(&data);
             to.write(&data).await?;

@@ -23,7 +23,7 @@ pub(super) async fn put(call: Call<'_>) -> Result<Reply> {
 }
 
 pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
-    let found = storage.get(user, &head.path()?).await?;
+    let mut found = storage.get(user, &head.path()?).await?;
     let object = &found.object;
     if !conditions::is_wanted(head, "", object)? {
         // A 304 repeats the caching headers, from which a cache extends the life of its copy.
@@ -44,8 +44,9 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>) -> Result<Re
     let range = range.unwrap_or(0..object.size);
     let mut reply = describe(reply, head, object)?.header("content-length", (range.end - range.start).to_string());
     if head.parts.method == Method::GET {
+        found.admit(range.end - range.start)?;
         // Read the first chunk before sending the status, so that an early failure gets a proper error response.
-        let mut data = found.read(range, user.memory())?.fuse();
+        let mut data = found.read(range, user.memory()).fuse();
         reply.content = Content::Data(stream::iter(data.try_next().await?).map(Ok).chain(data.err_into()).boxed());
     }
     Ok(reply)

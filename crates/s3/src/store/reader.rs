@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::iter::Peekable;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::{Memory, Received, Session};
@@ -30,6 +31,13 @@ pub(crate) struct ObjectReader {
     pub object: Object,
     /// `None` if the data is inline.
     source: Option<Source>,
+    admitted: Option<Arc<Admitted>>,
+}
+
+/// What the reads of one request share, so that a copy is not refused halfway.
+struct Admitted {
+    transfer: Transfer,
+    _blobs: Received,
 }
 
 #[derive(Clone)]
@@ -44,7 +52,7 @@ impl Storage {
         // Try a read without a snapshot first, which is cheaper and suffices for an object with inline data.
         let latest = self.store.get(user, path.row()).await?.map(|row| Object::from_row(&row.value)).transpose()?;
         if let Some(object) = latest.filter(|object| object.blobs.is_empty()) {
-            return Ok(ObjectReader { object, source: None });
+            return Ok(ObjectReader { object, source: None, admitted: None });
         }
         let session = self.bind(user);
         let (mut rows, at) = self.reader(&session).get_many(&[path.row()]).await?;
@@ -52,25 +60,33 @@ impl Storage {
             return self.check_existed(user, path.bucket(), Some(at)).await.and(Err(Error::NoSuchKey));
         };
         let object = Object::from_row(&row.value)?;
-        Ok(ObjectReader { source: object.area().map(|_| Source { storage: self.clone(), session, at }), object })
+        let source = object.area().map(|_| Source { storage: self.clone(), session, at });
+        Ok(ObjectReader { object, source, admitted: None })
     }
 }
 
 impl ObjectReader {
+    /// Admits reads of `size` bytes in all. Call it before [`ObjectReader::read`].
+    pub fn admit(&mut self, size: u64) -> Result<()> {
+        let Some(Source { storage, session, .. }) = &self.source else { return Ok(()) };
+        let blobs = session.memory().receive(self.object.blobs.len() * BLOB_BYTES)?;
+        self.admitted = Some(Arc::new(Admitted { transfer: storage.downloads.admit(size)?, _blobs: blobs }));
+        Ok(())
+    }
+
     /// Streams exactly the bytes of `range`, or ends with an error. Each item is charged to `memory` until it is
     /// dropped, and the next one may have to wait for that.
-    pub fn read(&self, range: Range<u64>, memory: &Memory) -> Result<BoxStream<'static, Result<Bytes>>> {
+    pub fn read(&self, range: Range<u64>, memory: &Memory) -> BoxStream<'static, Result<Bytes>> {
         assert!(range.start <= range.end && range.end <= self.object.size, "the range lies within the object");
         let Some(source) = self.source.clone() else {
             let data = self.object.inline.slice(range.start as usize..range.end as usize);
             let charged = Charged { _charge: memory.charge_response(data.len()), data };
-            return Ok(stream::iter([Ok(Bytes::from_owner(charged))]).boxed());
+            return stream::iter([Ok(Bytes::from_owner(charged))]).boxed();
         };
-        let transfer = source.storage.downloads.admit(range.end - range.start)?;
-        let blobs = memory.receive(self.object.blobs.len() * BLOB_BYTES)?;
+        let admitted = self.admitted.clone().expect("the reads were admitted");
         let pieces: Pieces = Box::new(pieces(self.object.blobs.clone(), range));
-        let download = Download { source, transfer, pieces: pieces.peekable(), reads: VecDeque::new(), _blobs: blobs };
-        Ok(stream::try_unfold(download, Download::advance).boxed())
+        let download = Download { source, admitted, pieces: pieces.peekable(), reads: VecDeque::new() };
+        stream::try_unfold(download, Download::advance).boxed()
     }
 }
 
@@ -78,11 +94,10 @@ type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
 
 struct Download {
     source: Source,
-    transfer: Transfer,
+    admitted: Arc<Admitted>,
     pieces: Peekable<Pieces>,
     /// Each read is a task, or it would time out while a slow client keeps the stream from being polled.
     reads: VecDeque<JoinHandle<Result<Bytes>>>,
-    _blobs: Received,
 }
 
 impl Download {
@@ -93,9 +108,9 @@ impl Download {
             // Never wait while holding chunks that only this stream can pass on.
             let turn = if self.reads.is_empty() {
                 let charge = move |bytes| async move { memory.receive_or_wait(bytes, 0).await.ok() };
-                Some(self.transfer.turn(bytes, charge).await?)
+                Some(self.admitted.transfer.turn(bytes, charge).await?)
             } else {
-                self.transfer.spare_turn(bytes, |bytes| memory.receive(bytes).ok())
+                self.admitted.transfer.spare_turn(bytes, |bytes| memory.receive(bytes).ok())
             };
             let Some(turn) = turn else { break };
             let (source, piece) = (self.source.clone(), self.pieces.next().expect("it was peeked"));
