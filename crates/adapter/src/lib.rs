@@ -65,6 +65,11 @@ pub mod node {
     pub type Result<T> = std::result::Result<T, drover_kv::node::Error>;
 }
 
+/// Whether a row belongs to the nodes, and not to a client's object.
+fn is_internal(key: &[u8]) -> bool {
+    key.starts_with(b"\0\0")
+}
+
 fn unexpected() -> Error {
     Error::definite(Reason::Internal, "the coordinator returned a response of the wrong type")
 }

@@ -22,7 +22,8 @@ use crate::txn::{DELAY_MS, Expiry};
 use crate::{Version, commit};
 
 const POSTPONED_SINCE: Version = Version::new(0, 5);
-/// The release whose leaders let a rewrite pass the reservation of its batch.
+/// The release whose leaders let a rewrite pass the reservation of its batch, and whose readers restore rows.
+/// An older reader would find another overdue row in each run, so only locks are postponed until then.
 pub(crate) const RESERVED_REWRITES_SINCE: Version = Version::new(0, 6);
 /// A large transaction postpones this many of its first keys for as long as it can run, whatever the window. They cover
 /// a script's locks, which a second run would find expired.
@@ -60,6 +61,7 @@ impl Rewrite {
         if direction == Direction::Postpone && !store.attachment().has_version(POSTPONED_SINCE).await? {
             return Ok(());
         }
+        let is_current = store.attachment().has_version(RESERVED_REWRITES_SINCE).await == Ok(true);
         let mut seen = HashSet::new();
         keys.retain(|key| store.attachment().limits().check_key(key).is_ok() && seen.insert(key.clone()));
         drop(seen);
@@ -70,6 +72,7 @@ impl Rewrite {
             holder,
             commits: 0,
             direction,
+            may_restore: is_current,
             window: MAX_WINDOW,
             margin: Duration::ZERO,
             skipped_until: started,
@@ -81,10 +84,12 @@ impl Rewrite {
             Direction::Postpone => 0,
         });
         rewriter.rewrite_keys(essential).await?;
-        (rewriter.session, rewriter.window) = (store.background.freeing(), window);
-        rewriter.rewrite_keys(others).await?;
-        for range in ranges {
-            rewriter.rewrite_range(range, started + window).await?;
+        if is_current {
+            (rewriter.session, rewriter.window) = (store.background.freeing(), window);
+            rewriter.rewrite_keys(others).await?;
+            for range in ranges {
+                rewriter.rewrite_range(range, started + window).await?;
+            }
         }
         sleep_until(rewriter.skipped_until).await;
         Ok(())
@@ -97,6 +102,7 @@ struct Rewriter<'a> {
     holder: TxnId,
     commits: u32,
     direction: Direction,
+    may_restore: bool,
     window: Duration,
     /// A row that expires sooner than this is skipped, because it would fail its chunk. Each conflict raises it.
     margin: Duration,
@@ -113,7 +119,7 @@ impl Rewriter<'_> {
         while Instant::now() < deadline {
             let page = reader.page(&mut scan).await?;
             let mut entries = page.entries;
-            entries.retain(|entry| self.due(&entry.version, page.read_ts).is_some());
+            entries.retain(|entry| self.due(&entry.key, &entry.version, page.read_ts).is_some());
             let keys: Vec<_> = entries.into_iter().map(|entry| entry.key).collect();
             self.rewrite_keys(&keys).await?;
             if scan.cursor.is_none() {
@@ -148,7 +154,7 @@ impl Rewriter<'_> {
         let (versions, now) = self.store.reader(None).get_many(keys).await?;
         let (mut mutations, mut bytes, mut done) = (Vec::new(), 0, 0);
         for (key, version) in keys.iter().zip(versions) {
-            if let Some(update) = version.and_then(|version| self.update(&version, now)) {
+            if let Some(update) = version.and_then(|version| self.update(key, &version, now)) {
                 let mutation = Mutation { key: key.clone(), update };
                 bytes += key.len() + mutation.payload_bytes();
                 if bytes > max_bytes && !mutations.is_empty() {
@@ -166,15 +172,16 @@ impl Rewriter<'_> {
     }
 
     /// The stored expiry of a row, if it would disturb the next run.
-    fn due(&self, version: &Versioned, now: Timestamp) -> Option<Timestamp> {
+    fn due(&self, key: &[u8], version: &Versioned, now: Timestamp) -> Option<Timestamp> {
         version.expire_at.filter(|stored| match self.direction {
-            Direction::Postpone => until(now, *stored) < self.window,
+            // Internal rows have readers outside of jobs. A rewritten message, for one, would be delivered again.
+            Direction::Postpone => !crate::is_internal(key) && until(now, *stored) < self.window,
             Direction::Restore => Expiry::decode(*stored).is_postponed,
         })
     }
 
-    fn update(&mut self, version: &Versioned, now: Timestamp) -> Option<TxnUpdate> {
-        let stored = self.due(version, now)?;
+    fn update(&mut self, key: &[u8], version: &Versioned, now: Timestamp) -> Option<TxnUpdate> {
+        let stored = self.due(key, version, now)?;
         let (expiry, left) = (Expiry::decode(stored), until(now, stored));
         if left < self.margin {
             self.skipped_until = self.skipped_until.max(Instant::now() + left + Duration::from_millis(1));
@@ -183,7 +190,8 @@ impl Rewriter<'_> {
         let expire_at = match self.direction {
             _ if expiry.at <= now => return Some(TxnUpdate::Delete),
             Direction::Postpone => expiry.encode_postponed(),
-            Direction::Restore => expiry.encode_restored(),
+            Direction::Restore if self.may_restore => expiry.encode_restored(),
+            Direction::Restore => return None,
         };
         // A slice would keep the whole response in memory.
         Some(TxnUpdate::PutUntil { value: Bytes::copy_from_slice(&version.value), expire_at })

@@ -165,7 +165,7 @@ impl Store {
     pub async fn put(&self, session: &Session, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> Result<()> {
         let update = drover_wire::node::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
-        let session = if mutation.key.starts_with(b"\0\0") { session.freeing() } else { session };
+        let session = if crate::is_internal(&mutation.key) { session.freeing() } else { session };
         let (arrived, mut max_age) = (Instant::now(), BLIND_SNAPSHOT_AGE);
         let deadline = arrived + self.attachment.default_timeout();
         loop {

@@ -58,7 +58,7 @@ impl Txn {
     /// Call it before `key` joins the read set.
     pub(super) fn note_expiry(&mut self, key: &Bytes, expire_at: Timestamp) {
         let left = until(self.now, expire_at);
-        if left < Duration::from_millis(DELAY_MS) && !self.read_keys.contains_key(key) {
+        if left < Duration::from_millis(DELAY_MS) && !crate::is_internal(key) && !self.read_keys.contains_key(key) {
             self.expiring.keys.push(key.clone());
             self.expiring.soonest = self.expiring.soonest.into_iter().chain([left]).min();
         }

@@ -148,9 +148,10 @@ impl Txn {
     }
 }
 
-/// Covers ascending `keys` with few ranges.
-fn hulls<'a>(mut keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<Interval> {
+/// Covers ascending `keys` with few ranges. It omits internal rows, whose ranges would cover other nodes' leases.
+fn hulls<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<Interval> {
     let keys_each = keys.len().div_ceil(MAX_HULLS);
+    let mut keys = keys.filter(|key| !crate::is_internal(key));
     let next = || {
         let first = keys.next()?;
         let last = keys.by_ref().take(keys_each - 1).last().unwrap_or(first);

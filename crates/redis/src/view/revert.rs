@@ -125,8 +125,12 @@ impl Step {
         // Skip a key that was not written between the old snapshot and the cutoff. Comparing rows also compares their
         // commit timestamps.
         if let Some(cutoff) = &mut self.cutoff
-            && cutoff.peek(row).await? == meta
+            && let later = cutoff.peek(row).await?
+            // A postponed expiry changes the row, but is not a write.
+            && (later == meta
+                || later.is_some() && !cutoff.peek_since(std::slice::from_ref(row), self.old.now()).await?[0].1)
             && let rows = db(&mut self.old).guarding_rows(name).await?
+            && let rows = Vec::from_iter(rows.into_iter().filter(|other| other != row))
             && cutoff.peek_many(&rows).await? == self.old.peek_many(&rows).await?
         {
             return Ok(true);
