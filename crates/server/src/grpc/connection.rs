@@ -56,7 +56,8 @@ impl Service for Calls {
             return std::future::ready(error_to_status(&error).into_http()).boxed();
         }
         request.extensions_mut().insert(Arc::clone(&self.info));
-        if is_from_peer(&request) {
+        let is_peer = is_from_peer(&request);
+        if is_peer {
             self.slot.keep_as_peer();
             self.pings.start();
         }
@@ -66,6 +67,10 @@ impl Service for Calls {
             false => request.map(|body| RequestBody::Client(Inbound::new(Arc::clone(flow), body))),
         };
         let response = call::serve(Arc::clone(&self.connection), request, Arc::clone(&self.slot));
+        if is_peer {
+            // Clients that hold all shared streams must not make a peer's call fail.
+            return response.boxed();
+        }
         flow.streams().admit(response, |error| error_to_status(&error.into()).into_http())
     }
 
