@@ -30,7 +30,7 @@ pub(super) enum Pool {
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub(super) enum Growth {
     Allowed,
-    /// Beyond the allowance and its overdrafts. The pools are closed to all but workers, and only plain pops take jobs.
+    /// Beyond the allowance and its overdrafts. The pools are closed to all but workers, and scripts start no new jobs.
     Excessive,
     /// Beyond twice the allowance. The workers add more than they remove, so they get no further jobs.
     Runaway,

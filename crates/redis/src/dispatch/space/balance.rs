@@ -4,7 +4,9 @@ use super::tally::Tally;
 
 /// Caps the credit that small removals accumulate.
 const MAX_BYTES: usize = 1 << 20;
-/// The credit that a removal earns beyond its own size, because a job grows when it is requeued.
+/// What a connection keeps of its earlier credit while there is space. Most of those jobs have ended.
+const KEPT_BYTES: usize = 16 << 10;
+/// The credit that a pop earns beyond its own size, because a job grows when it is requeued.
 const SLACK_BYTES: usize = 512;
 /// What a pop earns for the job's lock, progress and result.
 const BOOKKEEPING_BYTES: usize = 4 << 10;
@@ -12,12 +14,12 @@ const BOOKKEEPING_BYTES: usize = 4 << 10;
 /// What a connection may still add to a full database.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Balance {
-    /// Earned by any removal, and pays for any write.
+    /// Earned by pops and `ZREM`, and pays for any write.
     store_bytes: usize,
     /// Earned by pops, and pays for all but plain stores.
     update_bytes: usize,
     /// Whether it has tried to store more than it removed.
-    pub is_producer: bool,
+    is_producer: bool,
 }
 
 impl Balance {
@@ -26,8 +28,18 @@ impl Balance {
         if tally.pops {
             self.update_bytes = plus(self.update_bytes, tally.removed_bytes + BOOKKEEPING_BYTES);
         }
-        if tally.removed_bytes > tally.added_bytes && (!self.is_producer || tally.unschedules) {
-            self.store_bytes = plus(self.store_bytes, tally.removed_bytes - tally.added_bytes + SLACK_BYTES);
+        if tally.removed_bytes > tally.added_bytes && (tally.pops && !self.is_producer || tally.unschedules) {
+            let slack = if tally.pops { SLACK_BYTES } else { 0 };
+            self.store_bytes = plus(self.store_bytes, tally.removed_bytes - tally.added_bytes + slack);
+        }
+    }
+
+    /// Like [`Balance::earn`], while there is space. Nothing is spent then, so credit must not accumulate.
+    pub fn renew(&mut self, tally: &Tally) {
+        self.is_producer = false;
+        if tally.pops || tally.unschedules {
+            (self.store_bytes, self.update_bytes) = (self.store_bytes.min(KEPT_BYTES), 0);
+            self.earn(tally);
         }
     }
 

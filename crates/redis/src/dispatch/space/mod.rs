@@ -15,7 +15,7 @@
 //! [`Purpose::Adds`]. A worker writes on any connection of its pool and through any node, so these pay in turn:
 //!
 //! 1. the credit of the `taken` jobs whose ids it contains, on this node;
-//! 2. the `balance` that its connection has earned by removals;
+//! 2. the `balance` that its connection has earned by taking jobs;
 //! 3. the credit of those jobs on the other nodes;
 //! 4. a pool of the `allowance`. *Updates*, such as `HSET`, have one that is open to every client. *Stores*, such as
 //!    pushes, do not.
@@ -115,7 +115,7 @@ impl Admission {
         let is_full = !txn.has_space(Purpose::Adds);
         if !is_full {
             node.space.reset(session, keyspace);
-            self.settle_with_space(session, &tally);
+            account(session).balance.renew(&tally);
         } else if !self.is_settled.load(Ordering::Relaxed) {
             let unit = Unit { node, session, keyspace, tally: &tally };
             if !txn.has_space(purpose) {
@@ -142,17 +142,9 @@ impl Admission {
         let (Some(node), Some(session)) = (&context.node, &context.session) else { return };
         let Changes { pops, unschedules, .. } = *changes;
         let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
-        self.settle_with_space(session, &Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
+        account(session).balance.renew(&Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
         if pops {
             node.space.taken.lock().remember(reply, false);
-        }
-    }
-
-    fn settle_with_space(&self, session: &Session, tally: &Tally) {
-        let balance = &mut account(session).balance;
-        balance.is_producer = false;
-        if tally.removed_bytes > 0 && !self.is_settled.swap(true, Ordering::Relaxed) {
-            balance.earn(tally);
         }
     }
 }
@@ -170,15 +162,16 @@ impl Unit<'_> {
     async fn settle(&self, txn: &mut Txn) -> Result<bool> {
         let Self { node, session, keyspace, tally } = *self;
         let (growth, adds) = (shared::observe(node, session, keyspace), tally.added_bytes > 0);
-        let stops_at = if adds { Growth::Excessive } else { Growth::Runaway };
-        if tally.pops && growth >= stops_at {
+        let bytes = if adds || tally.pops { txn.grown_bytes().await? } else { 0 };
+        // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
+        let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
+        if tally.pops && growth >= stops_at && !(adds && tally.removes && bytes == 0) {
             return Ok(false);
         }
         let mut balance = account(session).balance;
         if tally.pops || growth == Growth::Allowed {
             balance.earn(tally);
         }
-        let bytes = if adds || tally.pops { txn.grown_bytes().await? } else { 0 };
         if adds && !self.pay(txn, &mut balance, bytes).await? {
             if tally.stores {
                 account(session).balance.mark_producer();
@@ -186,7 +179,7 @@ impl Unit<'_> {
             return Ok(false);
         }
         account(session).balance = balance;
-        let removed_bytes = if adds || bytes > 0 { 0 } else { tally.removed_bytes };
+        let removed_bytes = if adds { 0 } else { tally.removed_bytes.saturating_sub(bytes) };
         node.space.allowance(keyspace, |allowance| allowance.record(bytes, removed_bytes));
         Ok(true)
     }
@@ -210,6 +203,10 @@ impl Unit<'_> {
                 // Until the upgrade ends, the node that has the job's credit cannot be asked.
                 return Ok(true);
             }
+        }
+        // A small push grows the rows by more than its size when it makes a list outgrow its metadata row.
+        if owed > tally.added_bytes && balance.pay(tally, tally.added_bytes) {
+            owed -= tally.added_bytes;
         }
         let is_worker = owed < bytes || balance.is_worker() && !tally.only_stores();
         let owed = if is_worker || may_be_free { owed } else { owed.max(tally.added_bytes) };

@@ -16,7 +16,8 @@ use crate::peers::{self, Question};
 
 /// A claim delays the other commands of its batch, so it does not wait long.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);
-/// After a timeout, a node is asked only about likely retries for this long.
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(50);
+/// For this long after a timeout, a node is asked only about likely retries, and with [`BRIEF_TIMEOUT`].
 const SILENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -31,10 +32,13 @@ impl Space {
         change(self.allowances.lock().entry(keyspace).or_default())
     }
 
-    /// Forgets what a database within its quota has spent, once all its groups have space again.
+    /// Forgets what a database has spent, if it is within its quota and all its groups have space again.
     pub(super) fn reset(&self, session: &Session, keyspace: KeyspaceId) {
         let mut allowances = self.allowances.lock();
-        if allowances.contains_key(&keyspace) && session.full_nodes(keyspace).is_empty() {
+        if allowances.contains_key(&keyspace)
+            && session.check_quota(keyspace).is_ok()
+            && session.full_nodes(keyspace).is_empty()
+        {
             allowances.remove(&keyspace);
         }
     }
@@ -72,8 +76,10 @@ pub(crate) fn admit_script(node: &Node, session: &Session, keyspace: KeyspaceId,
 pub(super) async fn claim_elsewhere(node: &Node, claim: &Claim, is_likely_retry: bool) -> usize {
     let mut answers = FuturesUnordered::new();
     for peer in node.host.peers() {
-        if is_likely_retry || node.space.timeouts.lock().get(&peer).is_none_or(|at| at.elapsed() > SILENCE) {
-            answers.push(ask(node, peer, claim.clone()));
+        if node.space.timeouts.lock().get(&peer).is_none_or(|at| at.elapsed() > SILENCE) {
+            answers.push(ask(node, peer, claim.clone(), CLAIM_TIMEOUT));
+        } else if is_likely_retry {
+            answers.push(ask(node, peer, claim.clone(), BRIEF_TIMEOUT));
         }
     }
     let mut paid = 0;
@@ -85,9 +91,11 @@ pub(super) async fn claim_elsewhere(node: &Node, claim: &Claim, is_likely_retry:
     paid.min(claim.bytes) as usize
 }
 
-async fn ask(node: &Node, peer: NodeId, claim: Claim) -> Option<u64> {
-    let answer = tokio::time::timeout(CLAIM_TIMEOUT, peers::ask::<u64>(node, peer, Question::Claim(claim))).await;
-    if answer.is_err() {
+async fn ask(node: &Node, peer: NodeId, claim: Claim, timeout: Duration) -> Option<u64> {
+    let answer = tokio::time::timeout(timeout, peers::ask::<u64>(node, peer, Question::Claim(claim))).await;
+    if answer.is_ok() {
+        node.space.timeouts.lock().remove(&peer);
+    } else if timeout == CLAIM_TIMEOUT {
         node.space.timeouts.lock().insert(peer, Instant::now());
     }
     answer.ok()?.ok()?

@@ -50,6 +50,8 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
 pub(super) struct Tally {
     pub pops: bool,
     pub stores: bool,
+    /// Whether it removes something other than by a pop, as the completion of a job does.
+    pub removes: bool,
     /// Whether it has removed a member by name, as a scheduler does before it pushes a job that is due.
     pub unschedules: bool,
     /// That member, if its command named no other.
@@ -68,13 +70,15 @@ impl Tally {
         let key = command.get(1).cloned().unwrap_or_default();
         match effect(name, command) {
             Effect::Expires => return,
-            effect @ (Effect::Pops | Effect::Removes) => {
-                self.pops |= effect == Effect::Pops;
+            Effect::Pops => (self.pops, self.removed_bytes) = (true, self.removed_bytes + bytes + reply_bytes),
+            Effect::Removes => {
+                self.removes = true;
                 self.unschedules |= name == "zrem";
                 if let ("zrem", [_, _, member]) = (name, command) {
                     self.unscheduled = Some(member.clone());
                 }
-                self.removed_bytes += bytes + reply_bytes;
+                // Most of what it names may be absent, so count only the least that it has removed.
+                self.removed_bytes += COMMAND_BYTES + command.iter().skip(2).map(Bytes::len).min().unwrap_or(0);
             }
             effect @ (Effect::Updates | Effect::Stores) => {
                 self.stores |= effect == Effect::Stores;

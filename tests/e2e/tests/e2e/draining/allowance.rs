@@ -67,7 +67,11 @@ async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_a
     let redis = Redis::start(Cluster::builder().data_groups(1)).await;
     let (cluster, [a, b, c]) = (&redis.cluster, [1, 2, 3].map(|number| job(number, JOB_BYTES)));
     expect(cluster, 1, &format!("RPUSH q {a} {b} {c} plain plain; HSET worker beat 1; LPOP q"), "5; 1; {").await;
+    // A connection saves up no credit while there is space.
+    let mut old = redis.client(1).await;
+    pipeline(&mut old, &["RPUSH old x; LPOP old; SET k v; DEL k"; 400].join(";")).await;
     exceed_quota(cluster).await;
+    assert!(text(&mut old, &format!("LPUSH old {}", job(4, JOB_BYTES))).await.starts_with("OOM"));
     use_up_allowance(cluster).await;
     for (node, unit, expected) in [
         (2, "HSET worker beat 2; HSET worker other 1", "0; OOM"),
