@@ -22,7 +22,7 @@
 
 use std::io;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -48,6 +48,7 @@ const MAX_TICKS: u32 = 200;
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 /// Counted from [`ORIGIN`].
 static DEADLINE_MS: AtomicU64 = AtomicU64::new(MIN_PAUSE_MS);
+static HAS_BACKLOG: AtomicBool = AtomicBool::new(false);
 static RENEWED: Notify = Notify::const_new();
 
 /// Starts to detect pauses, unless the process already does. Call it on the runtime that serves the ports.
@@ -98,6 +99,9 @@ fn catch_up(runtime: &Handle) -> u64 {
         if round.is_finished() {
             (rounds, round) = (rounds + 1, runtime.spawn(tokio::task::yield_now()));
         }
+        if HAS_BACKLOG.swap(false, Ordering::Relaxed) {
+            rounds = 0;
+        }
         let previous_ms = std::mem::replace(&mut tick_ms, now_ms());
         if tick_ms - previous_ms >= MIN_PAUSE_MS {
             (rounds, ticks) = (0, 0);
@@ -108,6 +112,11 @@ fn catch_up(runtime: &Handle) -> u64 {
 
 fn is_catching_up() -> bool {
     now_ms() >= DEADLINE_MS.load(Ordering::SeqCst)
+}
+
+/// Reports that a connection has read a lot and may have more. If the node is catching up, it starts its rounds again.
+pub fn note_backlog() {
+    HAS_BACKLOG.store(true, Ordering::Relaxed);
 }
 
 /// Waits while the node catches up.

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use drover_front::pause::Hold;
+use drover_front::pause::{self, Hold};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -82,6 +82,10 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
                 }
                 let Ok(permit) = SHARED_CHUNKS.try_acquire() else { return Poll::Ready(()) };
                 buffered.permits.push(permit);
+                // A slow upload must not keep the whole node waiting.
+                if !buffered.is_http {
+                    pause::note_backlog();
+                }
             }
             let mut read = ReadBuf::new(&mut chunk);
             let result = std::task::ready!(Pin::new(&mut buffered.stream).poll_read(cx, &mut read));

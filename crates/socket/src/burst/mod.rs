@@ -53,6 +53,7 @@ impl Round {
             self.0.store(flow.round_frames, Relaxed);
             let between_rounds = async {
                 std::future::poll_fn(|_| if self.is_over() { Poll::Ready(()) } else { Poll::Pending }).await;
+                pause::note_backlog();
                 // Handlers that keep up read their data themselves, which saves the copy.
                 tokio::task::yield_now().await;
                 for _ in 0..MAX_DELAYS {
