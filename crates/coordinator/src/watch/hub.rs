@@ -82,16 +82,20 @@ fn ticks(duration: Duration) -> u64 {
 
 impl Registry {
     /// Forgets what is unused, and returns the feeds to refresh. `None` if no feed is left.
-    fn tick(&mut self, refresh_all: bool) -> Option<Vec<Arc<Feed>>> {
+    ///
+    /// On a busy node, the time `elapsed` since the last call exceeds a tick. Refreshes may then slow down to half of
+    /// their rate but no further, or subscriptions would lapse and events would cause no hints.
+    fn tick(&mut self, elapsed: Duration, refresh_all: bool) -> Option<Vec<Arc<Feed>>> {
         let refresh = if std::mem::take(&mut self.watchers) > MANY_WATCHERS { SLOW_REFRESH } else { REFRESH };
         let mut due = Vec::new();
-        self.tick += 1;
+        let step = (elapsed.div_duration_f64(2 * MIN_PROGRESS).ceil() as u64).clamp(1, ticks(SLOW_REFRESH));
+        self.tick += step;
         self.feeds.retain(|_, feeds| {
             feeds.retain(|feed| feed.strong_count() > 0);
             for feed in feeds.iter().filter_map(Weak::upgrade) {
                 self.watchers += feed.target.receiver_count();
                 let period = ticks(feed.spec.progress.min(refresh));
-                if refresh_all || self.tick.wrapping_add(feed.phase).is_multiple_of(period) {
+                if refresh_all || self.tick.wrapping_add(feed.phase) % period < step {
                     due.push(feed);
                 }
             }
@@ -171,16 +175,18 @@ impl Hub {
         })
     }
 
-    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a timestamp request")]
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: times the ticks and their timestamp requests")]
     async fn run_timer(self: Arc<Self>) {
         let mut routed_by = self.coordinator.routes().current().version();
         // Shared by a series of failed requests.
         let mut shared_deadline = None;
+        let mut ticked_at = Instant::now();
         loop {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
-            let Some(due) = self.registry.lock().tick(all) else { return };
+            let elapsed = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
+            let Some(due) = self.registry.lock().tick(elapsed, all) else { return };
             if due.is_empty() {
                 continue;
             }
@@ -225,5 +231,24 @@ impl Hub {
         let (link, used) = links.entry(group).or_insert_with(|| (Link::open(self, group), 0));
         *used = *tick;
         link.read(span)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_keys::KeyspaceId;
+
+    use super::*;
+
+    #[test]
+    fn late_ticks_still_refresh_a_feed_within_twice_its_period() {
+        for phase in 0..ticks(REFRESH) {
+            let spec = WatchSpec::new(KeyspaceId::DEFAULT, &Interval::point(bytes::Bytes::from("k")), false, REFRESH);
+            let (feed, mut registry) = (Arc::new(Feed::new(spec, phase)), Registry::default());
+            registry.feeds.insert(feed.topic, vec![Arc::downgrade(&feed)]);
+            for (elapsed, calls) in [(MIN_PROGRESS, 10), (REFRESH, 2)] {
+                assert_eq!((0..calls).map(|_| registry.tick(elapsed, false).unwrap().len()).sum::<usize>(), 1);
+            }
+        }
     }
 }
