@@ -15,6 +15,7 @@ use drover_front::budget::Charge;
 use drover_guards::{self as guards, Guard};
 use drover_kv::Reason;
 use futures::FutureExt;
+use tokio::sync::SemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,6 +31,10 @@ use super::{
 const INLINE_BYTES: u64 = 64 << 10;
 /// The most chunks that a writer holds in memory, including the one that it is filling.
 const WINDOW: usize = 4;
+/// The most writes that a node has in flight for bodies of at least [`BULK_BYTES`]. Further ones would only lengthen the
+/// Raft log's queue, in which a small object waits too.
+pub(super) const BULK_WRITES: usize = 2 * WINDOW;
+const BULK_BYTES: u64 = 2 << 20;
 const RENEW: Duration = Duration::from_millis(garbage::PENDING_MS / 8);
 /// How long the write of a chunk is retried. It outlasts an election, because a failure would make the client resend
 /// the whole body.
@@ -78,10 +83,16 @@ impl Storage {
         })
     }
 
-    /// Writes one chunk, and retries transient failures. Even an unknown outcome is reported as a definite failure,
-    /// because the blob will then never be published.
-    async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, deadline_ms: u64) -> Result<()> {
+    /// Waits until a body of `size` bytes may start a write.
+    async fn write_permit(&self, size: u64) -> Option<SemaphorePermit<'_>> {
+        if size < BULK_BYTES { None } else { self.bulk_writes.acquire().await.ok() }
+    }
+
+    /// Writes one chunk of a body of `size` bytes, and retries transient failures. Even an unknown outcome is reported
+    /// as a definite failure, because the blob will then never be published.
+    async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, size: u64, deadline_ms: u64) -> Result<()> {
         let started = Instant::now();
+        let _permit = self.write_permit(size).await;
         loop {
             let (error, is_retryable) =
                 match self.store.try_put(&user, key.clone(), data.clone(), None, timestamp(deadline_ms)).await {
@@ -165,7 +176,7 @@ impl Writer {
     async fn send_chunk(&mut self) -> Result<()> {
         let (deadline_ms, key) = (self.renew().await?, keys::chunk(&self.blob.id, self.sent_chunks));
         let (chunk, turn) = (mem::take(&mut self.buffer).into(), self.turns.pop_front());
-        let put = self.storage.clone().put_chunk(self.user.clone(), key, chunk, deadline_ms);
+        let put = self.storage.clone().put_chunk(self.user.clone(), key, chunk, self.blob.size, deadline_ms);
         self.in_flight.spawn(put.inspect(move |_| drop(turn)));
         self.sent_chunks += 1;
         self.drain(WINDOW - 1).await
@@ -199,6 +210,7 @@ impl Writer {
         T: Send + Sync + 'static,
     {
         let started = Instant::now();
+        let _permit = self.storage.write_permit(self.blob.size).await;
         while self.blob.size > CHUNK_BYTES as u64 && started.elapsed() < CHUNK_TIMEOUT {
             match self.storage.run(&self.user, rows.clone(), arguments.clone(), function).await {
                 Err(Error::Cluster(error)) if error.reason == Reason::Overloaded && !error.is_unknown() => {}
