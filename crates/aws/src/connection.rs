@@ -157,9 +157,11 @@ impl Connection {
         let Attached { attachment, service } = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region());
         let (stopping, echoes_protections) = (self.stopping.clone(), self.server.echoes_protections);
-        let may_repeat = repeat::is_harmless(operation, &body);
         let call = Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections };
-        service.call(call).await.map_err(|error| if may_repeat { repeat::allow(error) } else { error })
+        service
+            .call(call)
+            .await
+            .map_err(|error| if repeat::is_harmless(operation) { repeat::allow(error) } else { error })
     }
 
     async fn read(

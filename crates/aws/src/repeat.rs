@@ -3,22 +3,15 @@
 //! A program takes the status 400 for its own mistake, and a worker's loop usually ends on it. Where a repetition does
 //! no harm, `OutcomeUnknownException` therefore has the status 500, which on AWS also leaves the outcome open.
 
-use serde_json::{Map, Value};
-
 use crate::Error;
 
-/// Whether it is harmless if the request takes effect twice.
-pub(crate) fn is_harmless(operation: &str, body: &Map<String, Value>) -> bool {
-    match operation {
-        // The messages of a lost receive return after their visibility timeout, and a receipt covers one delivery.
-        "ReceiveMessage"
-        | "DeleteMessage"
-        | "DeleteMessageBatch"
-        | "ChangeMessageVisibility"
-        | "ChangeMessageVisibilityBatch" => true,
-        "TransactWriteItems" => body.get("ClientRequestToken").is_some_and(Value::is_string),
-        _ => false,
-    }
+/// Whether it is harmless if the operation takes effect twice, or although its last attempt fails. The messages of a
+/// lost receive return after their visibility timeout, and a receipt covers one delivery.
+///
+/// A transaction with a token does not qualify. An SDK reports only its last attempt's error, which would hide that the
+/// first may have committed.
+pub(crate) fn is_harmless(operation: &str) -> bool {
+    matches!(operation.trim_end_matches("Batch"), "ReceiveMessage" | "DeleteMessage" | "ChangeMessageVisibility")
 }
 
 /// Makes SDKs retry an unknown outcome. Any other error is returned unchanged.
@@ -38,13 +31,5 @@ mod tests {
         let error = allow(drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, "").into());
         assert_eq!((error.status(Sqs), error.name(Sqs)), (500, "OutcomeUnknownException"));
         assert_eq!(allow(drover_kv::node::Error::definite(Reason::DiskFull, "").into()).status(Sqs), 400);
-    }
-
-    #[test]
-    fn only_a_token_makes_a_transaction_safe_to_repeat() {
-        let with = |token| Map::from_iter([("ClientRequestToken".to_owned(), token)]);
-        assert!(is_harmless("TransactWriteItems", &with(Value::from("t"))));
-        assert!(!is_harmless("TransactWriteItems", &with(Value::Null)));
-        assert!(!is_harmless("UpdateItem", &with(Value::from("t"))));
     }
 }

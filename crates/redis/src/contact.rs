@@ -32,11 +32,6 @@ impl Contact {
             && client.status.lock().command.is_some_and(|(_, began)| began.elapsed() >= PROBE_INTERVAL)
     }
 
-    /// Whether the latest probe succeeded.
-    pub fn is_current(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == 0
-    }
-
     /// Probes the catalog, and disconnects blocked clients and subscribers while it is out of reach. Never returns.
     pub async fn run(&self, node: &Node) {
         loop {

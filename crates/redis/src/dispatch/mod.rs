@@ -27,7 +27,6 @@ use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
 pub(crate) use space::{Admission, Claim, Space, admit_script, take_changes};
 
-use crate::outage::Purpose;
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
 
@@ -44,7 +43,7 @@ pub(crate) async fn step(
 ) -> Result<Vec<Reply>, Close> {
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
-    let purpose = Purpose::of(&command);
+    let may_close = crate::outage::closes(&command);
     let results = traced.run(pin!(run(client, command, queue))).await;
     results
         .iter()
@@ -52,8 +51,7 @@ pub(crate) async fn step(
         .for_each(|error| client.node.redelivery.note_failure(error));
     traced.finish_pipeline(&mut results.iter().map(result_of), &|| (db, Some(client.entry.status.lock().name.clone())));
     // Closing must not discard the reply of a pipelined command that succeeded.
-    let closes = |error: &Error| purpose.closes_on(error, client.node.contact.is_current());
-    if results.iter().all(|result| result.as_ref().is_err_and(closes)) {
+    if may_close && results.iter().all(|result| result.as_ref().is_err_and(Error::is_temporary)) {
         return Err(Close("outage"));
     }
     let reply = |result: Result<Reply>| match result {

@@ -20,7 +20,6 @@ use super::closing::close_cleanly;
 use super::connection::Connection;
 use super::socket::Socket;
 use super::{End, Server, Stream};
-use crate::outage::Purpose;
 use crate::{Client, Error};
 
 /// How long a connection waits for a starting node.
@@ -103,7 +102,7 @@ async fn refuse_temporarily(socket: &mut Socket, cause: &'static str, error: Err
     let mut commands = VecDeque::new();
     let received = timeout(COMMAND_TIMEOUT, socket.input.receive(&mut commands, Limit::Unauthenticated)).await;
     match (received, commands.front()) {
-        (Ok(Ok(())), Some(command)) if Purpose::of(command).closes_on(&error, false) => End::Cut(cause),
+        (Ok(Ok(())), Some(command)) if crate::outage::closes(command) => End::Cut(cause),
         _ => End::Refused(cause, error),
     }
 }

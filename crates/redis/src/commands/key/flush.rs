@@ -43,7 +43,9 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
         empty(&store, &session).await.map_err(|mut error| {
             let cause = error.message.split("; ").next().unwrap_or_default();
             error.message = format!("{cause}; some keys may have been deleted; flush again");
-            Error::from(error)
+            // `LOADING` would say that the command had no effect.
+            let (partial, error) = (Error::fatal(error.message.clone()), Error::from(error));
+            if error.is_temporary() { partial } else { error }
         })?;
     }
     tracing::info!(user = session.caller().name(), databases = ?indexes, %to, "a client flushed Redis databases; `drover revert --to` brings the keys back");

@@ -25,8 +25,11 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
     let count = async |node| {
         let (mut client, mut seen) = (redis.client(node).await, Vec::<u32>::new());
         while seen.len() < 10 {
-            let reply = text(&mut client, &run).await;
-            seen.extend((!reply.starts_with("LOADING")).then(|| reply.parse::<u32>().expect(&reply)));
+            match client.call(run.split(' ')).await {
+                Ok(reply) => seen.push(show(&reply).parse().unwrap_or_else(|_| panic!("{reply:?}"))),
+                // A script that conflicts until its deadline closes the connection.
+                Err(_) => client = redis.client(node).await,
+            }
         }
         seen
     };
