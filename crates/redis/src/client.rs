@@ -102,7 +102,13 @@ impl Client {
 
     pub fn context(&self) -> Context {
         let resp3 = self.protocol == Protocol::Resp3;
-        Context { node: Some(Arc::clone(&self.node)), session: self.session.clone(), resp3, claim: None }
+        Context {
+            node: Some(Arc::clone(&self.node)),
+            session: self.session.clone(),
+            database: Some(self.db),
+            resp3,
+            claim: None,
+        }
     }
 
     /// Verifies a token, or else the connection's certificate. Returns `None` if it is refused.

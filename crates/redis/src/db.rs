@@ -18,6 +18,8 @@ pub(crate) struct Context {
     pub node: Option<Arc<Node>>,
     /// The client's unbound session. `None` only in unit tests.
     pub session: Option<Session>,
+    /// The number of the client's database. `None` on the executor of a forwarded command.
+    pub database: Option<u8>,
     pub resp3: bool,
     /// Set if the command is a pop that records its elements.
     pub claim: Option<Arc<Claim>>,

@@ -107,8 +107,15 @@ mod tests {
             (Question::KillScript(()), b"\x2a\0"),
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
             (
-                Question::Claim(Claim { keyspace: 1, ids: vec![2], bytes: 3, stores: true }),
-                b"\x3a\x10\x08\x01\x12\x08\x02\0\0\0\0\0\0\0\x18\x03\x20\x01",
+                Question::Claim(Claim {
+                    keyspace: 1,
+                    ids: vec![2],
+                    bytes: 3,
+                    stores: true,
+                    database: Some(4),
+                    is_runaway: true,
+                }),
+                b"\x3a\x14\x08\x01\x12\x08\x02\0\0\0\0\0\0\0\x18\x03\x20\x01\x28\x04\x30\x01",
             ),
         ] {
             assert_eq!(Request { question: Some(question) }.encode_to_vec(), bytes);

@@ -56,6 +56,8 @@ pub(super) struct Allowance {
     /// The count from which growth is measured.
     base_bytes: usize,
     renewed: Option<Instant>,
+    /// The slack that this node's jobs have paid since the growth became [`Growth::Runaway`].
+    pub runaway_slack_bytes: usize,
 }
 
 impl Allowance {

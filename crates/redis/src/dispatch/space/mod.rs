@@ -23,8 +23,8 @@
 //! # Invariants
 //!
 //! - No key or value earns credit or exempts a write. Looking like one of the `libraries` only selects a pool.
-//! - Credit is always honoured, because a refused retry can lose its job. Workers that grow the database too far are
-//!   stopped at their next pop instead.
+//! - Credit for a job's own size is always honoured, because a refused retry can lose the job. Workers that grow the
+//!   database too far are stopped at their next pop instead.
 
 mod allowance;
 mod balance;
@@ -32,8 +32,6 @@ mod libraries;
 mod shared;
 mod taken;
 mod tally;
-
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use allowance::{Growth, Pool};
 use balance::Balance;
@@ -86,10 +84,11 @@ pub(crate) fn take_changes(context: &Context) -> Changes {
 }
 
 /// Decides the [`Purpose`] of one unit. The unit earns or spends credit only once, even if it runs again after a
-/// conflict.
+/// conflict, unless it then adds much more.
 #[derive(Default)]
 pub(crate) struct Admission {
-    is_settled: AtomicBool,
+    /// The `added_bytes` of the run that has paid.
+    settled_bytes: Mutex<Option<usize>>,
 }
 
 impl Admission {
@@ -113,11 +112,12 @@ impl Admission {
             return Ok(());
         };
         let is_full = !txn.has_space(Purpose::Adds);
+        let is_settled = self.settled_bytes.lock().is_some_and(|paid| tally.added_bytes <= paid + OVERWRITE_BYTES);
         if !is_full {
             node.space.reset(session, keyspace);
             account(session).balance.renew(&tally);
-        } else if !self.is_settled.load(Ordering::Relaxed) {
-            let unit = Unit { node, session, keyspace, tally: &tally };
+        } else if !is_settled {
+            let unit = Unit { node, session, keyspace, database: context.database, tally: &tally };
             if !txn.has_space(purpose) {
                 return Ok(());
             }
@@ -125,13 +125,13 @@ impl Admission {
                 txn.admit_as(Purpose::Adds);
                 return Ok(());
             }
-            self.is_settled.store(true, Ordering::Relaxed);
+            *self.settled_bytes.lock() = Some(tally.added_bytes);
         }
         // Remember popped jobs even while there is space, because the database may fill before the worker finishes.
         if let Some(reply) = reply.filter(|_| tally.pops) {
-            node.space.taken.lock().remember(reply, is_full);
+            node.space.taken.lock().remember(context.database, reply, is_full);
         } else if let Some(job) = tally.unscheduled.filter(|_| is_full && purpose == Purpose::Frees) {
-            node.space.taken.lock().remember_unscheduled(&job);
+            node.space.taken.lock().remember_unscheduled(context.database, &job);
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl Admission {
         let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
         account(session).balance.renew(&Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
         if pops {
-            node.space.taken.lock().remember(reply, false);
+            node.space.taken.lock().remember(context.database, reply, false);
         }
     }
 }
@@ -154,13 +154,14 @@ struct Unit<'a> {
     node: &'a Node,
     session: &'a Session,
     keyspace: KeyspaceId,
+    database: Option<u8>,
     tally: &'a Tally,
 }
 
 impl Unit<'_> {
     /// Earns and spends credit, and returns whether the unit is admitted. A refused unit earns nothing.
     async fn settle(&self, txn: &mut Txn) -> Result<bool> {
-        let Self { node, session, keyspace, tally } = *self;
+        let Self { node, session, keyspace, tally, .. } = *self;
         let (growth, adds) = (shared::observe(node, session, keyspace), tally.added_bytes > 0);
         let bytes = if adds || tally.pops { txn.grown_bytes().await? } else { 0 };
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
@@ -172,7 +173,7 @@ impl Unit<'_> {
         if tally.pops || growth == Growth::Allowed {
             balance.earn(tally);
         }
-        if adds && !self.pay(txn, &mut balance, bytes).await? {
+        if adds && !self.pay(txn, &mut balance, bytes, growth).await? {
             if tally.stores {
                 account(session).balance.mark_producer();
             }
@@ -184,12 +185,14 @@ impl Unit<'_> {
         Ok(true)
     }
 
-    async fn pay(&self, txn: &Txn, balance: &mut Balance, grown_bytes: usize) -> Result<bool> {
-        let Self { node, keyspace, tally, .. } = *self;
+    async fn pay(&self, txn: &Txn, balance: &mut Balance, grown_bytes: usize, growth: Growth) -> Result<bool> {
+        let Self { node, session, keyspace, database, tally } = *self;
         let may_be_free = tally.removed_bytes > 0 || !tally.stores && tally.added_bytes <= OVERWRITE_BYTES;
         let bytes = if may_be_free { grown_bytes } else { grown_bytes.max(COMMAND_BYTES) };
         let mut claim = Claim::new(keyspace.0, &tally.words, bytes, tally.only_stores());
-        let mut owed = bytes - node.space.taken.lock().pay(&claim);
+        claim.database = session.exceeded_quota(keyspace).and(database).map(u32::from);
+        claim.is_runaway = growth == Growth::Runaway;
+        let mut owed = bytes - node.space.pay(&claim);
         if balance.pay(tally, owed) {
             return Ok(true);
         }

@@ -19,6 +19,9 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 const BRIEF_TIMEOUT: Duration = Duration::from_millis(50);
 /// For this long after a timeout, a node is asked only about likely retries, and with [`BRIEF_TIMEOUT`].
 const SILENCE: Duration = Duration::from_secs(5);
+/// The slack that a node's jobs may still pay once pops have stopped. A node cannot tell which of its jobs have ended,
+/// so without this bound a producer could repeat their ids and spend the slack of them all.
+const RUNAWAY_SLACK_BYTES: usize = 2 << 20;
 
 #[derive(Default)]
 pub(crate) struct Space {
@@ -43,9 +46,20 @@ impl Space {
         }
     }
 
+    /// Returns how much of a claim the jobs that were taken through this node have paid.
+    pub(super) fn pay(&self, claim: &Claim) -> usize {
+        self.allowance(KeyspaceId(claim.keyspace), |allowance| {
+            let spent = &mut allowance.runaway_slack_bytes;
+            let mut left = if claim.is_runaway { RUNAWAY_SLACK_BYTES - *spent } else { usize::MAX };
+            let paid = self.taken.lock().pay(claim, &mut left);
+            *spent = RUNAWAY_SLACK_BYTES.saturating_sub(left);
+            paid
+        })
+    }
+
     /// Pays for another node's unit. The growth counts here too, because this node hands out the jobs.
     pub fn answer(&self, claim: &Claim) -> u64 {
-        let paid = self.taken.lock().pay(claim);
+        let paid = self.pay(claim);
         self.allowance(KeyspaceId(claim.keyspace), |allowance| allowance.record(paid, 0));
         paid as u64
     }

@@ -29,8 +29,11 @@ const GENERATION_IDS: usize = 100_000;
 /// What the writes that repeat an id may still add.
 #[derive(Default)]
 struct Credit {
+    database: Option<u8>,
     stores: u8,
     bytes: usize,
+    /// What is left of [`SLACK_BYTES`]. It is spent last.
+    slack_bytes: usize,
     jobs: usize,
 }
 
@@ -46,13 +49,19 @@ pub(crate) struct Claim {
     pub bytes: u64,
     #[prost(bool, tag = "4")]
     pub stores: bool,
+    /// Over a quota, only the jobs of this database pay. On a full disk any job does, because databases share disks.
+    #[prost(uint32, optional, tag = "5")]
+    pub database: Option<u32>,
+    /// Whether the database has grown so far that it hands out no more jobs.
+    #[prost(bool, tag = "6")]
+    pub is_runaway: bool,
 }
 
 impl Claim {
     pub(super) fn new(keyspace: u32, words: &[Bytes], bytes: usize, stores: bool) -> Self {
         let named = words.iter().flat_map(|word| named_ids(word, WIDE_EDGE_BYTES));
         let all = named.chain(words.iter().flat_map(|word| random_ids(word)));
-        Self { keyspace, ids: all.take(MAX_CLAIMED_IDS).collect(), bytes: bytes as u64, stores }
+        Self { keyspace, ids: all.take(MAX_CLAIMED_IDS).collect(), bytes: bytes as u64, stores, ..Self::default() }
     }
 }
 
@@ -67,21 +76,23 @@ pub(super) struct TakenJobs {
 impl TakenJobs {
     /// Remembers the jobs in the reply of a pop. Each may add twice its size, because a sorted set stores its members
     /// twice, and some libraries keep a copy of a running job.
-    pub fn remember(&mut self, reply: &Reply, is_full: bool) {
+    pub fn remember(&mut self, database: Option<u8>, reply: &Reply, is_full: bool) {
         match reply {
-            Reply::Array(items) | Reply::Set(items) => items.iter().for_each(|item| self.remember(item, is_full)),
-            Reply::Map(pairs) => pairs.iter().for_each(|(_, value)| self.remember(value, is_full)),
-            Reply::Bulk(job) => self.grant(&ids_of_job(job, is_full), 2 * job.len() + SLACK_BYTES),
+            Reply::Array(items) | Reply::Set(items) => {
+                items.iter().for_each(|item| self.remember(database, item, is_full))
+            }
+            Reply::Map(pairs) => pairs.iter().for_each(|(_, value)| self.remember(database, value, is_full)),
+            Reply::Bulk(job) => self.grant(database, &ids_of_job(job, is_full), 2 * job.len(), SLACK_BYTES),
             _ => {}
         }
     }
 
     /// Remembers a job that has left a sorted set. Such a removal is never refused, so it earns only what it has freed.
-    pub fn remember_unscheduled(&mut self, job: &[u8]) {
-        self.grant(ids_of_job(job, true).last().copied().as_slice(), 2 * job.len());
+    pub fn remember_unscheduled(&mut self, database: Option<u8>, job: &[u8]) {
+        self.grant(database, ids_of_job(job, true).last().copied().as_slice(), 2 * job.len(), 0);
     }
 
-    fn grant(&mut self, ids: &[u64], bytes: usize) {
+    fn grant(&mut self, database: Option<u8>, ids: &[u64], bytes: usize, slack_bytes: usize) {
         if self.young.len() >= GENERATION_IDS {
             self.old = std::mem::take(&mut self.young);
         }
@@ -89,19 +100,29 @@ impl TakenJobs {
         for id in ids {
             let credit = self.young.entry(*id).or_insert_with(|| self.old.remove(id).unwrap_or_default());
             credit.jobs += usize::from(is_new_job);
-            credit.bytes = if credit.jobs <= MAX_JOBS { bytes.max(credit.bytes) } else { 0 };
-            credit.stores = STORES_PER_TAKE;
+            (credit.bytes, credit.slack_bytes) = match credit.jobs <= MAX_JOBS {
+                true => (bytes.max(credit.bytes), slack_bytes.max(credit.slack_bytes)),
+                false => (0, 0),
+            };
+            (credit.database, credit.stores) = (database, STORES_PER_TAKE);
         }
     }
 
-    /// Returns how many of the claimed bytes the jobs have paid.
-    pub fn pay(&mut self, claim: &Claim) -> usize {
+    /// Returns how many of the claimed bytes the jobs have paid. Their slack also counts against `slack_left`.
+    pub fn pay(&mut self, claim: &Claim, slack_left: &mut usize) -> usize {
         let mut paid = 0;
         for id in &claim.ids {
             let Some(credit) = self.young.get_mut(id).or(self.old.get_mut(id)) else { continue };
-            let part = credit.bytes.min(claim.bytes as usize - paid);
-            if let Some(stores) = credit.stores.checked_sub(u8::from(claim.stores)).filter(|_| part > 0) {
-                (credit.stores, credit.bytes, paid) = (stores, credit.bytes - part, paid + part);
+            if claim.database.is_some() && claim.database != credit.database.map(u32::from) {
+                continue;
+            }
+            let owed = claim.bytes as usize - paid;
+            let part = credit.bytes.min(owed);
+            let slack = credit.slack_bytes.min(owed - part).min(*slack_left);
+            if let Some(stores) = credit.stores.checked_sub(u8::from(claim.stores)).filter(|_| part + slack > 0) {
+                (credit.stores, credit.bytes, paid) = (stores, credit.bytes - part, paid + part + slack);
+                credit.slack_bytes -= slack;
+                *slack_left -= slack;
             }
         }
         paid
@@ -162,12 +183,23 @@ mod tests {
     #[test]
     fn a_taken_job_pays_for_its_own_retry_but_for_no_new_job() {
         let mut taken = TakenJobs::default();
-        taken.remember(&Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
-        taken.remember(&Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false);
-        let mut pay = |text: String, bytes| taken.pay(&Claim::new(1, &[text.into()], bytes, true));
+        taken.remember(None, &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
+        taken.remember(None, &Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false);
+        let mut pay = |text: String, bytes| taken.pay(&Claim::new(1, &[text.into()], bytes, true), &mut (1 << 20));
         assert_eq!([100, 7, 7, 7].map(|number| pay(job(number), 9)), [0, 9, 9, 0]);
         assert_eq!(pay(job(8), 99_000), 2 * job(8).len() + SLACK_BYTES);
         assert_eq!([8, 7].map(|id| pay(format!(r#"{{"user":"fedcba9876543210","jid":"{id}"}}"#), 9)), [0, 9]);
         assert_eq!(hash(b"a"), 0xaf63_dc4c_8601_ec8c);
+    }
+
+    #[test]
+    fn a_job_pays_for_no_other_databases_quota_and_its_slack_can_run_out() {
+        let mut taken = TakenJobs::default();
+        taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
+        let (own, mut slack_left) = (2 * job(0).len(), 10);
+        let paid = [(1, Some(1)), (1, Some(0)), (2, None)].map(|(number, database)| {
+            taken.pay(&Claim { database, ..Claim::new(1, &[job(number).into()], 99_000, true) }, &mut slack_left)
+        });
+        assert_eq!(paid, [0, own + 10, own]);
     }
 }
