@@ -9,7 +9,7 @@ use drover_socket::{Inbound, ReadError};
 use ring::digest::{Context, SHA256};
 
 use crate::error::{Error, Result};
-use crate::store::{Checksum, Digests, Writer};
+use crate::store::{CHUNK_BYTES, Checksum, Digests, Writer};
 use crate::wire::checksum::{self, Algorithm, Hasher};
 use crate::wire::chunked::Decoder;
 use crate::wire::document::Element;
@@ -84,7 +84,11 @@ impl<'a> Body<'a> {
         // Count the transfer as blocked time, because its duration depends on the size and the client, not on the
         // port's health.
         let _transfer = trace::span(Phase::Blocked);
-        writer.reserve(0).await?;
+        // Any number of short bodies may wait for memory, so they wait unread. A longer one is requested at once: the
+        // socket's buffers fill while it waits, which shortens its turn.
+        if self.size <= Some(CHUNK_BYTES as u64) {
+            writer.reserve(0).await?;
+        }
         self.read(Sink::Store(writer)).await
     }
 

@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! - A body is read only after authentication, and once it is charged to the memory budget. It has no effect until it
+//! - A body is read only after authentication, and buffered only within the memory budget. It has no effect until it
 //!   is verified.
 //! - A header or parameter that could change the meaning of a write is honoured or refused, never ignored.
 //! - An error has a status that SDKs retry only if the request had no effect.

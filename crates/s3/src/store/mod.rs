@@ -54,7 +54,6 @@ use parking_lot::Mutex;
 pub(crate) use reader::ObjectReader;
 use records::Bucket;
 pub(crate) use records::{Checksum, Digests, Metadata, Object, Part, Upload};
-use tokio::sync::Semaphore;
 use turns::Turns;
 pub(crate) use uploads::{Completion, MAX_PARTS};
 pub(crate) use writer::Writer;
@@ -69,7 +68,6 @@ pub(crate) struct Storage {
     leases: Arc<Mutex<HashMap<String, buckets::Lease>>>,
     pub uploads: Arc<Turns>,
     pub downloads: Arc<Turns>,
-    bulk_writes: Arc<Semaphore>,
 }
 
 impl Storage {
@@ -77,8 +75,7 @@ impl Storage {
         // Downloads get half of the space for large requests, which leaves the rest for storing chunks. Uploads get as
         // much of the backlog pool.
         let bytes = store.attachment().background().memory().request_capacity() / 2;
-        let bulk_writes = Arc::new(Semaphore::new(writer::BULK_WRITES));
-        Self { store, leases: Arc::default(), uploads: Turns::new(bytes), downloads: Turns::new(bytes), bulk_writes }
+        Self { store, leases: Arc::default(), uploads: Turns::new(bytes), downloads: Turns::new(bytes) }
     }
 
     /// Runs `function` in a transaction that prefetches `rows`. It queues behind this node's other writers of the first

@@ -37,6 +37,7 @@ pub(crate) struct ObjectReader {
 /// What the reads of one request share, so that a copy is not refused halfway.
 struct Admitted {
     transfer: Transfer,
+    size: u64,
     _blobs: Received,
 }
 
@@ -70,7 +71,7 @@ impl ObjectReader {
     pub fn admit(&mut self, size: u64) -> Result<()> {
         let Some(Source { storage, session, .. }) = &self.source else { return Ok(()) };
         let blobs = session.memory().receive(self.object.blobs.len() * BLOB_BYTES)?;
-        self.admitted = Some(Arc::new(Admitted { transfer: storage.downloads.admit(size)?, _blobs: blobs }));
+        self.admitted = Some(Arc::new(Admitted { transfer: storage.downloads.admit(size)?, size, _blobs: blobs }));
         Ok(())
     }
 
@@ -102,7 +103,7 @@ struct Download {
 
 impl Download {
     async fn advance(mut self) -> Result<Option<(Bytes, Self)>> {
-        let memory = self.source.session.memory();
+        let (memory, size) = (self.source.session.memory(), self.admitted.size);
         while self.reads.len() < WINDOW {
             let Some(bytes) = self.pieces.peek().map(|piece| piece.chunk_bytes) else { break };
             // Never wait while holding chunks that only this stream can pass on.
@@ -115,6 +116,7 @@ impl Download {
             let Some(turn) = turn else { break };
             let (source, piece) = (self.source.clone(), self.pieces.next().expect("it was peeked"));
             self.reads.push_back(tokio::spawn(async move {
+                let _permit = source.storage.downloads.request_permit(size).await;
                 source.fetch(piece).await.map(|data| Bytes::from_owner(Charged { data, _charge: turn }))
             }));
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use drover_kv::Reason;
 use futures::future::select_all;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::{CHUNK_BYTES, Error, Result};
@@ -33,6 +33,10 @@ const OVERHEAD_BYTES: usize = 256;
 /// and the HTTP buffers of the waiting connections.
 const BYTES_PER_TRANSFER: usize = 24 << 10;
 const MIN_TRANSFERS: usize = 128;
+/// The most reads or writes in flight for transfers of at least [`BULK_BYTES`]. Further ones would only lengthen the
+/// queues of the Raft log and the store, in which a small object waits too.
+const BULK_REQUESTS: usize = 8;
+const BULK_BYTES: u64 = 2 << 20;
 /// How long a transfer waits before stalled clients lose their turns.
 const STARVED_AFTER: Duration = Duration::from_secs(5);
 /// How long a transfer waits for its first turn. AWS's SDKs give up after 60 s.
@@ -41,6 +45,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(45);
 /// The memory for the transfers in one direction.
 pub(crate) struct Turns {
     lanes: [Lane; LANES.len()],
+    bulk_requests: Semaphore,
     /// Each starved transfer holds a clone.
     starved: Arc<()>,
 }
@@ -75,7 +80,7 @@ impl Turns {
             let capacity = (bytes / 100 * percent).max(CHUNK_BYTES + OVERHEAD_BYTES);
             Lane { capacity, memory: semaphore(capacity), transfers: semaphore(transfers) }
         });
-        Arc::new(Self { lanes, starved: Arc::default() })
+        Arc::new(Self { lanes, bulk_requests: Semaphore::new(BULK_REQUESTS), starved: Arc::default() })
     }
 
     /// Admits a transfer of `size` bytes, without waiting.
@@ -84,6 +89,11 @@ impl Turns {
         let count = u32::from(size > CHUNK_BYTES as u64);
         let admitted = Arc::clone(&self.lanes[lane].transfers).try_acquire_many_owned(count).map_err(|_| too_many())?;
         Ok(Transfer { turns: Arc::clone(self), lane, has_started: false.into(), _admitted: admitted })
+    }
+
+    /// Waits until a transfer of `size` bytes may send a request to the cluster.
+    pub(super) async fn request_permit(&self, size: u64) -> Option<SemaphorePermit<'_>> {
+        if size < BULK_BYTES { None } else { self.bulk_requests.acquire().await.ok() }
     }
 
     /// Whether a transfer has waited so long that stalled clients must give up their turns.

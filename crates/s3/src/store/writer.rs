@@ -15,7 +15,6 @@ use drover_front::budget::Charge;
 use drover_guards::{self as guards, Guard};
 use drover_kv::Reason;
 use futures::FutureExt;
-use tokio::sync::SemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,10 +30,6 @@ use super::{
 const INLINE_BYTES: u64 = 64 << 10;
 /// The most chunks that a writer holds in memory, including the one that it is filling.
 const WINDOW: usize = 4;
-/// The most writes that a node has in flight for bodies of at least [`BULK_BYTES`]. Further ones would only lengthen the
-/// Raft log's queue, in which a small object waits too.
-pub(super) const BULK_WRITES: usize = 2 * WINDOW;
-const BULK_BYTES: u64 = 2 << 20;
 const RENEW: Duration = Duration::from_millis(garbage::PENDING_MS / 8);
 /// How long the write of a chunk is retried. It outlasts an election, because a failure would make the client resend
 /// the whole body.
@@ -83,16 +78,11 @@ impl Storage {
         })
     }
 
-    /// Waits until a body of `size` bytes may start a write.
-    async fn write_permit(&self, size: u64) -> Option<SemaphorePermit<'_>> {
-        if size < BULK_BYTES { None } else { self.bulk_writes.acquire().await.ok() }
-    }
-
     /// Writes one chunk of a body of `size` bytes, and retries transient failures. Even an unknown outcome is reported
     /// as a definite failure, because the blob will then never be published.
     async fn put_chunk(self, user: Session, key: Bytes, data: Bytes, size: u64, deadline_ms: u64) -> Result<()> {
         let started = Instant::now();
-        let _permit = self.write_permit(size).await;
+        let _permit = self.uploads.request_permit(size).await;
         loop {
             let (error, is_retryable) =
                 match self.store.try_put(&user, key.clone(), data.clone(), None, timestamp(deadline_ms)).await {
@@ -210,7 +200,7 @@ impl Writer {
         T: Send + Sync + 'static,
     {
         let started = Instant::now();
-        let _permit = self.storage.write_permit(self.blob.size).await;
+        let _permit = self.storage.uploads.request_permit(self.blob.size).await;
         while self.blob.size > CHUNK_BYTES as u64 && started.elapsed() < CHUNK_TIMEOUT {
             match self.storage.run(&self.user, rows.clone(), arguments.clone(), function).await {
                 Err(Error::Cluster(error)) if error.reason == Reason::Overloaded && !error.is_unknown() => {}

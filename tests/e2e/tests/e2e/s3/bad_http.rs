@@ -250,7 +250,8 @@ async fn a_chunk_may_exceed_the_memory_budget_and_stalled_clients_lose_their_sha
 
     let mut stalled = Vec::new();
     for _ in 0..6 {
-        stalled.push(send_head(&s3, "PUT /box/k", "Content-Length: 8000000\r\nExpect: 100-continue").await);
+        stalled.push(send_head(&s3, "PUT /box/k", "Content-Length: 8000000").await);
+        stalled.last_mut().unwrap().write_all(b"x").await.unwrap();
     }
     wait_for(&s3, r#"drover_protocol_errors_total{code="SlowDown""#, |refused| refused > 0).await;
     stalled.clear();

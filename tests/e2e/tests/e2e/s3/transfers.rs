@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::bad_http::{expect, send_head, start, wait_for};
-use super::storage::assert_data;
+use super::storage::{assert_data, wait_chunks};
 use super::{Client, S3, completion, content};
 
 const CHUNK: usize = 512 << 10;
@@ -32,7 +32,7 @@ async fn uploads_take_turns_and_a_small_file_passes_stalled_transfers() {
     let builder = Cluster::builder().set("limits.inflight_bytes", "48MiB").set("server.slow_client_timeout_ms", "1h");
     let (s3, client) = start(builder).await;
     client.put("/box/large", vec![0; LARGE]).await;
-    // No upload ends, so the later ones start only if the earlier ones give their memory back after a chunk.
+    // No upload ends, so the later ones store a chunk only if the earlier ones give their memory back.
     let mut sockets = Vec::new();
     for _ in 0..12 {
         let mut socket = start_upload(&s3, LARGE).await;
@@ -40,6 +40,7 @@ async fn uploads_take_turns_and_a_small_file_passes_stalled_transfers() {
         socket.write_all(&vec![0; CHUNK]).await.unwrap();
         sockets.push(socket);
     }
+    wait_chunks(&s3, (LARGE / CHUNK + 12) as u64).await;
     for index in 0..12 {
         sockets[index].write_all(b"x").await.unwrap();
         sockets.push(send_head(&s3, "GET /box/large", "A: b").await);
