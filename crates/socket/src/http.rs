@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
+use crate::advertise::Advertiser;
 use crate::burst::{MAX_ROUND_FRAMES, Round, round_frames};
 use crate::calls::{Call, Calls};
 use crate::cork::Cork;
@@ -83,7 +84,7 @@ impl HttpSettings {
         http2
             .initial_stream_window_size(stream_window)
             .initial_connection_window_size(window)
-            .max_concurrent_streams(streams.advertised)
+            .max_concurrent_streams(streams.ceiling)
             // A cancelled request takes two frames, so no round reaches this.
             .max_pending_accept_reset_streams(MAX_PENDING_RESETS.max(MAX_ROUND_FRAMES))
             // No limit, because `h2` also counts data that was still in flight when its request was refused.
@@ -148,7 +149,8 @@ pub fn serve_http(
         Version::Http2(http2) => {
             let cork = Cork::new(stream);
             let (flow, round) = (service.service.flow(), Round::default());
-            let io = TokioIo::new(AnyAuthority::in_rounds(cork.clone(), flow.is_some().then(|| round.clone())));
+            let stream = Advertiser::new(cork.clone(), flow.as_ref().map(|flow| Arc::clone(&flow.streams().limit)));
+            let io = TokioIo::new(AnyAuthority::in_rounds(stream, flow.is_some().then(|| round.clone())));
             let mut connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
             if let Some(flow) = flow {

@@ -15,6 +15,7 @@
 //! - Nothing here knows a method, or how a protocol reports an error.
 
 mod acceptor;
+mod advertise;
 mod authority;
 mod burst;
 mod calls;
@@ -31,6 +32,7 @@ mod streams;
 mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};
+pub use advertise::LongLived;
 pub use authority::AnyAuthority;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -1,9 +1,11 @@
 //! Limits the open HTTP/2 streams of a port, and the calls that one connection runs at once.
 //!
-//! At HTTP/2's own limit a client waits for a stream to end, which a watch never does. A port therefore advertises more
-//! streams than it admits, and responds to the others with an error.
+//! At HTTP/2's own limit a client waits for a stream to end, which a watch never does. A connection's limit
+//! therefore stays ahead of its long-lived streams (`advertise`), and those that the port cannot admit get an error.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use drover_config::node::Server;
 use drover_front::Memory;
@@ -12,9 +14,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::Response;
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Outbound;
+use crate::advertise::{Limit, LongLived};
 
 /// The streams that a client may open beyond the limits, to receive their errors.
 const REFUSED_STREAMS: usize = 1024;
@@ -23,8 +27,8 @@ const REFUSED_STREAMS: usize = 1024;
 pub(super) struct StreamLimits {
     per_connection: usize,
     shared: Arc<Semaphore>,
-    /// HTTP/2's own limit for each connection.
-    pub(super) advertised: u32,
+    /// The limit that `h2` enforces on each connection.
+    pub(super) ceiling: u32,
 }
 
 /// The streams of one connection.
@@ -33,18 +37,28 @@ pub struct Streams {
     shared: Arc<Semaphore>,
     running: Arc<Semaphore>,
     memory: Memory,
+    pub(super) limit: Arc<Limit>,
+}
+
+/// The response body of an admitted stream. The stream is long-lived once its body has had to wait.
+struct OpenBody {
+    body: Outbound,
+    limit: Arc<Limit>,
+    long_lived: Option<LongLived>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl StreamLimits {
     pub(super) fn of(server: &Server) -> Self {
         let (per_connection, shared) = (server.http2_max_streams as usize, server.http2_shared_streams as usize);
-        let advertised = u32::try_from(per_connection + shared + REFUSED_STREAMS).unwrap_or(u32::MAX);
-        Self { per_connection, shared: Arc::new(Semaphore::new(shared)), advertised }
+        let ceiling = u32::try_from(per_connection + shared + REFUSED_STREAMS).unwrap_or(u32::MAX);
+        Self { per_connection, shared: Arc::new(Semaphore::new(shared)), ceiling }
     }
 
     pub(super) fn connect(&self, memory: Memory) -> Streams {
         let permits = || Arc::new(Semaphore::new(self.per_connection));
-        Streams { own: permits(), shared: Arc::clone(&self.shared), running: permits(), memory }
+        let limit = Limit::new(u32::try_from(self.per_connection).unwrap_or(u32::MAX), self.ceiling);
+        Streams { own: permits(), shared: Arc::clone(&self.shared), running: permits(), memory, limit }
     }
 }
 
@@ -63,15 +77,17 @@ impl Streams {
             return std::future::ready(refuse(Error::definite(Reason::Overloaded, message).retry_after_ms(100)))
                 .boxed();
         };
-        // The body owns the permit through this function. Unlike `map_frame`, `map_err` keeps the body's length.
-        let hold = move |error| {
-            let _open = &permit;
-            error
-        };
-        response.map(|response| response.map(|body| body.map_err(hold).boxed_unsync())).boxed()
+        let limit = Arc::clone(&self.limit);
+        let hold = move |body: Outbound| OpenBody { body, limit, long_lived: None, _permit: permit }.boxed_unsync();
+        response.map(|response| response.map(hold)).boxed()
     }
 
-    /// Waits until the connection may run another unary call, so that a burst queues instead of overloading the node.
+    /// Lets the client open another stream while a call waits indefinitely for its response, as for a lock.
+    pub fn long_lived(&self) -> LongLived {
+        self.limit.raise()
+    }
+
+    /// Waits until the connection may run another unary call, since the advertised limit is only approximate.
     /// Read the request first: unread ones would fill the flow control window that the running calls need.
     ///
     /// # Errors
@@ -81,5 +97,29 @@ impl Streams {
             self.memory.admit_queued()?;
         }
         Ok(Arc::clone(&self.running).acquire_owned().await.expect("the semaphore is never closed"))
+    }
+}
+
+impl Body for OpenBody {
+    type Data = <Outbound as Body>::Data;
+    type Error = <Outbound as Body>::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if polled.is_pending() && self.long_lived.is_none() {
+            self.long_lived = Some(self.limit.raise());
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }

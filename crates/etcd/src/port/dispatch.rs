@@ -98,6 +98,7 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
         Handler::Waiting(handler) => {
             let call = head.admit(None).await?;
             let (request, _charge) = read(body, server.message_bytes).await?;
+            let _waiting = connection.flow.streams().long_lived();
             tokio::select! {
                 biased;
                 response = handler(head.node, &call, request)? => Ok(Reply::One(response?, None)),

@@ -28,10 +28,16 @@ use fields::Fields;
 
 // Frame types and flags, from RFC 9113, section 6.
 const HEADERS: u8 = 0x1;
+pub(super) const SETTINGS: u8 = 0x4;
 const CONTINUATION: u8 = 0x9;
+/// An unassigned type, which a receiver ignores.
+const IGNORED: u8 = 0xff;
+const ACK: u8 = 0x1;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
+/// The offset of the type in a frame's header. The flags follow it.
+const TYPE_OFFSET: usize = 3;
 
 /// The server's end of an HTTP/2 connection, on which each `:authority` reads as a valid but meaningless host.
 pub struct AnyAuthority<S> {
@@ -46,9 +52,10 @@ impl<S> AnyAuthority<S> {
         Self::in_rounds(stream, None)
     }
 
-    /// Also counts the frames for `round`, and reads nothing while that is over.
+    /// Also counts the frames for `round`, and reads nothing while that is over. With a round, it hides the
+    /// acknowledgements of the settings that `advertise` adds.
     pub(super) fn in_rounds(stream: S, round: Option<Round>) -> Self {
-        Self { stream, frames: Frames::new(), round }
+        Self { stream, frames: Frames { hides_acks: round.is_some(), ..Frames::new() }, round }
     }
 }
 
@@ -67,6 +74,9 @@ struct Frames {
     fields: Fields,
     /// The frames that began in the current read.
     begun: usize,
+    hides_acks: bool,
+    /// The client has acknowledged the settings of `h2` itself.
+    has_acked: bool,
 }
 
 impl Frames {
@@ -81,15 +91,31 @@ impl Frames {
         }
     }
 
-    fn read_header(&mut self, bytes: &[u8]) -> usize {
+    /// Makes `h2` ignore the current frame if it acknowledges settings. `bytes` is the newest part of its header. An
+    /// empty `SETTINGS` frame whose flags have not arrived yet counts too, since it could change nothing.
+    fn hide_ack(&self, bytes: &mut [u8]) {
+        if let Some(at) = TYPE_OFFSET.checked_sub(self.header_bytes)
+            && at < bytes.len()
+            && self.header.starts_with(&[0, 0, 0, SETTINGS])
+            && bytes.get(at + 1).is_none_or(|flags| flags & ACK != 0)
+        {
+            bytes[at] = IGNORED;
+        }
+    }
+
+    fn read_header(&mut self, bytes: &mut [u8]) -> usize {
         let count = bytes.len().min(self.header.len() - self.header_bytes);
         self.header[self.header_bytes..][..count].copy_from_slice(&bytes[..count]);
+        if self.hides_acks && self.has_acked {
+            self.hide_ack(&mut bytes[..count]);
+        }
         self.header_bytes += count;
         if self.header_bytes == self.header.len() {
             let [high, middle, low, kind, flags, ..] = self.header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
             (self.header_bytes, self.unread) = (0, 0..length);
             self.begun += 1;
+            self.has_acked |= kind == SETTINGS && flags & ACK != 0;
             self.awaits_padding = kind == HEADERS && flags & PADDED != 0;
             self.block = match kind {
                 HEADERS => {

@@ -82,3 +82,14 @@ fn only_header_blocks_are_rewritten() {
     let headers = frame(HEADERS, END_HEADERS, 1, b"\x41\x01#");
     assert!(!fuzzing::http2_authority(&frame(0x0, PADDED, 1, &headers.repeat(10_000))));
 }
+
+#[test]
+fn only_the_first_acknowledgement_of_settings_reaches_h2_however_the_bytes_are_split() {
+    let empty = |kind: u8, flags: u8| [0, 0, 0, kind, flags, 0, 0, 0, 0];
+    let sent = |last| [PREFACE.as_slice(), &empty(SETTINGS, 0), &empty(SETTINGS, ACK), &empty(last, ACK)].concat();
+    for size in 1..=sent(SETTINGS).len() {
+        let (mut frames, mut bytes) = (Frames { hides_acks: true, ..Frames::new() }, sent(SETTINGS));
+        bytes.chunks_mut(size).for_each(|part| frames.rewrite(part));
+        assert_eq!(bytes, sent(IGNORED));
+    }
+}

@@ -44,3 +44,14 @@ async fn fifty_thousand_streams_work_in_bounded_memory_and_the_next_watch_is_ref
     drop(streams);
     wait_watches(&etcd, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_larger_than_the_request_pool_waits_in_the_client_beside_open_watches() {
+    let builder = Cluster::builder().nodes(1).set("server.http2_max_streams", 8).set("limits.inflight_bytes", "16MiB");
+    let etcd = Etcd::start(builder).await;
+    let client = etcd.client(1);
+    let mut streams = open(&client, 200).await;
+    let puts = (0..400).map(|n| client.call(put(format!("burst/{n}"), "v".repeat(32 << 10))));
+    futures::future::try_join_all(puts).await.unwrap();
+    assert_delivers(&client, &mut streams, 199).await;
+}
