@@ -75,6 +75,15 @@ impl Error {
         drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, message).into()
     }
 
+    /// Reports `no leader` and `too many requests` as a timeout. The Go client abandons its watches on those two
+    /// errors, but resumes them after a timeout.
+    pub fn resumable(self) -> Self {
+        if self == Self::NO_LEADER || self == Self::TOO_MANY_REQUESTS {
+            return Self { cause: self.cause, ..Self::TIMED_OUT };
+        }
+        self
+    }
+
     /// The reason of the underlying Drover error, if that error guarantees that nothing was written.
     pub fn refusal(&self) -> Option<Reason> {
         self.cause.as_ref().filter(|cause| !cause.is_unknown()).map(|cause| cause.reason)
@@ -155,6 +164,16 @@ impl fmt::Display for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_go_client_resumes_its_watches_after_an_outage_but_not_after_a_denial() {
+        for reason in [Reason::NotLeader, Reason::Unavailable, Reason::ReplicaStopped, Reason::Overloaded] {
+            let error = Error::from(drover_kv::node::Error::definite(reason, "refused")).resumable();
+            assert_eq!(error, Error::TIMED_OUT);
+            assert_eq!(error.refusal(), Some(reason));
+        }
+        assert_eq!(Error::PERMISSION_DENIED.resumable(), Error::PERMISSION_DENIED);
+    }
 
     #[test]
     fn an_unknown_outcome_is_a_timeout_whatever_its_reason() {

@@ -91,7 +91,7 @@ fn detached(kv: pb::KeyValue) -> pb::KeyValue {
 /// Waits to be first. Transient errors are retried, so the caller keeps its place through an outage.
 async fn wait(call: &Call, name: &[u8], own: &pb::KeyValue) -> Result<Option<Winner>> {
     loop {
-        match follow_predecessors(call, name, own).await {
+        match follow_predecessors(call, name, own).await.map_err(Error::resumable) {
             Err(error) if error.code == Code::Unavailable || error == Error::COMPACTED => {
                 tokio::time::sleep(BACKOFF).await;
             }

@@ -111,8 +111,11 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             Ok(until(head.interrupted(&call), handler(call, request)?))
         }
         Handler::Streaming(handler) => {
-            let call = head.admit(None).await?;
-            Ok(until(head.interrupted(&call), handler(call, body.into_stream(endpoint.request))))
+            // As in etcd, a stream fails with `no leader` only if its client asked for that.
+            let requires_leader = head.requires_leader();
+            let reword = move |error: Error| if requires_leader { error } else { error.resumable() };
+            let call = head.admit(None).await.map_err(reword)?;
+            Ok(until(head.interrupted(&call).map(reword).boxed(), handler(call, body.into_stream(endpoint.request))))
         }
         Handler::Authenticate => {
             let (request, _charge) = read(body, PUBLIC_BYTES).await?;

@@ -23,18 +23,9 @@ use crate::{Call, Error, Requests, Responses, Result, Store, pb};
 pub(crate) fn watch(call: Call, requests: Requests<pb::WatchRequest>) -> Responses<pb::WatchResponse> {
     let next = |mut driver: Box<Driver>| async move { Ok(Some((driver.next().await?, driver))) };
     match Driver::new(call, requests) {
-        Ok(driver) => stream::try_unfold(Box::new(driver), next).map_err(resumable).boxed(),
-        Err(error) => stream::iter([Err(resumable(error))]).boxed(),
+        Ok(driver) => stream::try_unfold(Box::new(driver), next).map_err(Error::resumable).boxed(),
+        Err(error) => stream::iter([Err(error.resumable())]).boxed(),
     }
-}
-
-/// Reports `no leader` and `too many requests` as a timeout. The Go client abandons its watches on those two errors,
-/// but resumes them after a timeout.
-fn resumable(error: Error) -> Error {
-    if error == Error::NO_LEADER || error == Error::TOO_MANY_REQUESTS {
-        return Error { cause: error.cause, ..Error::TIMED_OUT };
-    }
-    error
 }
 
 struct Driver {
