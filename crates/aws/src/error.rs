@@ -187,7 +187,8 @@ fn classify(error: &drover_kv::node::Error, dialect: Dialect) -> (u16, &'static 
         _ if error.is_unknown() => (400, "OutcomeUnknownException"),
         _ if error.is_permission_denied() => either((400, "AccessDeniedException"), (403, "AccessDenied")),
         _ if error.is_unauthenticated() => either((400, "UnrecognizedClientException"), (403, "InvalidClientTokenId")),
-        Reason::Overloaded => (400, "ThrottlingException"),
+        // Celery receives without an SDK's retries. It polls again after a 503, but raises an exception on a 400.
+        Reason::Overloaded => either((400, "ThrottlingException"), (503, "ThrottlingException")),
         _ if error.is_transient() => UNAVAILABLE,
         Reason::Timeout
         | Reason::TxnConflict
@@ -248,6 +249,14 @@ mod tests {
             assert!(!definite.is_transient() || is_retried(definite) == [true; 2], "{reason}");
         }
         assert_eq!(is_retried(drover_kv::node::Error::permission_denied("")), [false; 2]);
+    }
+
+    #[test]
+    fn celery_polls_again_after_every_temporary_failure_of_sqs() {
+        for &reason in Reason::ALL {
+            let error = drover_kv::node::Error::definite(reason, "");
+            assert!(!error.is_transient() || Error::from(error).status(Dialect::Sqs) == 503, "{reason}");
+        }
     }
 
     #[test]
