@@ -15,7 +15,7 @@ async function perform({ name }) {
 
 function work() {
   // Each of the outages can stall the same job.
-  new Worker("jobs", perform, { connection, concurrency: 4, maxStalledCount: 4 }).on("error", console.error);
+  new Worker("jobs", perform, { connection, concurrency: 4, maxStalledCount: 6 }).on("error", console.error);
 }
 
 async function produce() {

@@ -9,7 +9,7 @@
 //! | `sent` | The jobs that the library has accepted |
 //! | `done` | The jobs that have run |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -40,14 +40,28 @@ const QUEUES: [(&str, &str, &str); 7] = [
     ("bullmq", "bullmq", "with_bullmq.cjs"),
     ("sqs", "boto3", "with_sqs.py"),
 ];
-/// Each outage, and its length in seconds. Those that make clients leave their node come last.
-const OUTAGES: [(Outage, u64); 4] =
-    [(Outage::LostMajority, 25), (Outage::Pause, 30), (Outage::Partition, 40), (Outage::Kill, 0)];
+/// Each outage, its node, and its length in seconds. Those that make clients leave their node come last.
+const OUTAGES: [(Outage, NodeOf, u64); 6] = [
+    (Outage::LostMajority, NodeOf::Balancers, 25),
+    (Outage::Pause, NodeOf::Balancers, 30),
+    (Outage::Partition, NodeOf::Sentinel, 40),
+    (Outage::Partition, NodeOf::Patroni, 40),
+    (Outage::Partition, NodeOf::Balancers, 40),
+    (Outage::Kill, NodeOf::Balancers, 0),
+];
 /// How soon after an outage every program must work again.
 const RECOVERY: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
 
-/// What happens to the node that leads every group, and that the clients prefer.
+/// Whose current node an outage hits. Only the load balancers return to their first choice after an outage.
+#[derive(Debug, Clone, Copy)]
+enum NodeOf {
+    Balancers,
+    Sentinel,
+    Patroni,
+}
+
+/// What happens to a node, which first becomes the leader of every group.
 #[derive(Debug, Clone, Copy)]
 enum Outage {
     LostMajority,
@@ -167,13 +181,15 @@ async fn start_cluster() -> (Cluster, NodeId, Addresses) {
 #[ignore = "deep tier"]
 fn no_program_exits_stalls_or_loses_a_job_as_root() {
     confined(async {
-        let (cluster, victim, addresses) = start_cluster().await;
+        let (cluster, preferred, addresses) = start_cluster().await;
         let etcd = Etcd::of(cluster);
-        let (cluster, dir) = (&etcd.cluster, etcd.cluster.dir());
         let (mut patroni, kubernetes) = (Member::start(&etcd, "patroni"), ApiServer::on_drover(&etcd, &[]).await);
+        let etcd_nodes = BTreeMap::from([1, 2, 3].map(|node| (etcd.address(node), NodeId(node))));
+        let redis = Redis::of(etcd.cluster);
+        let (cluster, dir) = (&redis.cluster, redis.cluster.dir());
         let rounds = std::fs::File::create(dir.join("round")).unwrap();
         let mut queues = QUEUES.map(|row| Queue::start(dir, row, &addresses));
-        let mut wait_all_working = async |round: u64, timeout: Duration| {
+        let mut wait_all_working = async |patroni: &mut Member, round: u64, timeout: Duration| {
             rounds.set_len(round).unwrap();
             let since = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
             tokio::join!(
@@ -183,11 +199,16 @@ fn no_program_exits_stalls_or_loses_a_job_as_root() {
             );
         };
 
-        wait_all_working(0, 5 * TIMEOUT).await;
-        for (round, (outage, seconds)) in (1..).zip(OUTAGES) {
+        wait_all_working(&mut patroni, 0, 5 * TIMEOUT).await;
+        for (round, (outage, node_of, seconds)) in (1..).zip(OUTAGES) {
+            let victim = match node_of {
+                NodeOf::Balancers => preferred,
+                NodeOf::Sentinel => NodeId(agreed(&redis, &[1, 2, 3]).await),
+                NodeOf::Patroni => etcd_nodes[&patroni.etcd_address()],
+            };
             outage.run(cluster, victim, Duration::from_secs(seconds)).await;
-            eprintln!("after {outage:?}");
-            wait_all_working(round, RECOVERY).await;
+            eprintln!("after {outage:?} on the node of {node_of:?}");
+            wait_all_working(&mut patroni, round, RECOVERY).await;
         }
         join_all(queues.iter_mut().map(Queue::wait_all_done)).await;
     });

@@ -67,6 +67,13 @@ impl Member {
         self.query("create temporary table probe ()").await.map(drop)
     }
 
+    /// The `host:port` of the etcd server that Patroni selected last.
+    pub fn etcd_address(&self) -> String {
+        let log = self.process.log();
+        let (_, rest) = log.rsplit_once("Selected new etcd server http://").expect("Patroni logs its choice");
+        rest.lines().next().unwrap().to_owned()
+    }
+
     async fn query(&mut self, sql: &str) -> Result<String, String> {
         self.process.assert_running();
         let mut psql = tokio::process::Command::from(program("postgresql"));
