@@ -23,6 +23,7 @@ use super::methods::Handler;
 use super::reader::{PUBLIC_BYTES, Reader};
 use super::{Endpoint, LongResponse, Node, PROTOCOL};
 use crate::schema::decode;
+use crate::watch::OnOutage;
 use crate::{Call, Error, Responses, Result, auth};
 
 /// How long a [`Handler::Local`] without a timeout waits for the cluster.
@@ -102,20 +103,22 @@ async fn handle(connection: &Connection, endpoint: &Endpoint, headers: &HeaderMa
             tokio::select! {
                 biased;
                 response = handler(head.node, &call, request)? => Ok(Reply::One(response?, None)),
-                error = head.interrupted(&call) => Err(error),
+                error = head.interrupted(&call, OnOutage::End) => Err(error),
             }
         }
         Handler::Following(handler) => {
             let call = head.admit(None).await?;
             let (request, _charge) = read(body, server.message_bytes).await?;
-            Ok(until(head.interrupted(&call), handler(call, request)?))
+            Ok(until(head.interrupted(&call, OnOutage::End), handler(call, request)?))
         }
         Handler::Streaming(handler) => {
-            // As in etcd, a stream fails with `no leader` only if its client asked for that.
-            let requires_leader = head.requires_leader();
-            let reword = move |error: Error| if requires_leader { error } else { error.resumable() };
-            let call = head.admit(None).await.map_err(reword)?;
-            Ok(until(head.interrupted(&call).map(reword).boxed(), handler(call, body.into_stream(endpoint.request))))
+            let (call, interrupted) = head.admit_stream(OnOutage::End).await?;
+            Ok(until(interrupted, handler(call, body.into_stream(endpoint.request))))
+        }
+        Handler::Watching(handler) => {
+            let on_outage = head.on_outage();
+            let (call, interrupted) = head.admit_stream(on_outage).await?;
+            Ok(until(interrupted, handler(call, body.into_stream(endpoint.request), on_outage)))
         }
         Handler::Authenticate => {
             let (request, _charge) = read(body, PUBLIC_BYTES).await?;
@@ -168,6 +171,23 @@ impl RequestHead<'_> {
         Ok(Call::new(self.node.stores.current(remaining()).await?, &session, remaining()))
     }
 
+    /// Admits a stream in both directions. Also returns the future of [`Self::interrupted`].
+    async fn admit_stream(&self, on_outage: OnOutage) -> Result<(Call, BoxFuture<'static, Error>)> {
+        // As in etcd, a stream fails with `no leader` only if its client asked for that.
+        let requires_leader = self.requires_leader();
+        let reword = move |error: Error| if requires_leader { error } else { error.resumable() };
+        let call = self.admit(None).await.map_err(reword)?;
+        let interrupted = self.interrupted(&call, on_outage).map(reword).boxed();
+        Ok((call, interrupted))
+    }
+
+    /// Only etcd's Go client is known to resume its watches. Its metadata identifies it, whereas a plain gRPC stub has
+    /// the same user agent.
+    fn on_outage(&self) -> OnOutage {
+        let resumes = self.headers.contains_key("client-api-version");
+        if resumes || self.requires_leader() { OnOutage::End } else { OnOutage::Wait }
+    }
+
     fn requires_leader(&self) -> bool {
         ["hasleader", "grpc-metadata-hasleader"]
             .into_iter()
@@ -176,7 +196,7 @@ impl RequestHead<'_> {
     }
 
     /// Completes with an error when a stream or a blocking call must end. Clients resume a stream after `Unavailable`.
-    fn interrupted(&self, call: &Call) -> BoxFuture<'static, Error> {
+    fn interrupted(&self, call: &Call, on_outage: OnOutage) -> BoxFuture<'static, Error> {
         let (node, stopping) = (Arc::clone(self.node), self.connection.server.listener.stopping().child_token());
         let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());
         let (requires_leader, timeout) = (self.requires_leader(), self.timeout);
@@ -184,6 +204,14 @@ impl RequestHead<'_> {
             match timeout {
                 Some(timeout) => sleep(timeout).await,
                 None => pending().await,
+            }
+        };
+        let revoked = async move {
+            loop {
+                let error = Error::from(caller.until_revoked(Operation::AUTHENTICATED).await);
+                if !on_outage.outlasts(&error) {
+                    return error;
+                }
             }
         };
         async move {
@@ -195,7 +223,7 @@ impl RequestHead<'_> {
                 }
                 () = node.leader_lost(), if requires_leader => Error::NO_LEADER,
                 () = expired => Error::new(Code::DeadlineExceeded, "context deadline exceeded"),
-                error = caller.until_revoked(Operation::AUTHENTICATED) => error.into(),
+                error = revoked => error,
             }
         }
         .boxed()

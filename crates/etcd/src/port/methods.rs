@@ -47,6 +47,8 @@ pub(crate) enum Handler {
     Following(fn(Call, Bytes) -> Result<Responses<Bytes>>),
     /// Streams in both directions.
     Streaming(fn(Call, Requests<Bytes>) -> Responses<Bytes>),
+    /// Like `Streaming`, but may outlast an outage.
+    Watching(fn(Call, Requests<Bytes>, watch::OnOutage) -> Responses<Bytes>),
     /// `Authenticate`, whose credentials are in the request instead of the metadata.
     Authenticate,
 }
@@ -104,6 +106,15 @@ macro_rules! streaming {
     };
 }
 
+macro_rules! watching {
+    ($request:ident, $run:path) => {
+        method!(
+            $request,
+            Handler::Watching(|call, requests, on_outage| many($run(call, decoded::<$request>(requests), on_outage)))
+        )
+    };
+}
+
 #[rustfmt::skip]
 pub(crate) static METHODS: &[Row] = &[
     row("/etcdserverpb.KV/Range", &["kv/range"], listing!(RangeRequest, kv::range)),
@@ -112,7 +123,7 @@ pub(crate) static METHODS: &[Row] = &[
     row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], listing!(DeleteRangeRequest, kv::delete_range)),
     row("/etcdserverpb.KV/Txn", &["kv/txn"], listing!(TxnRequest, kv::txn)),
     row("/etcdserverpb.KV/Compact", &["kv/compaction"], unary!(CompactionRequest, kv::compact)),
-    row("/etcdserverpb.Watch/Watch", &["watch"], streaming!(WatchRequest, watch::watch)),
+    row("/etcdserverpb.Watch/Watch", &["watch"], watching!(WatchRequest, watch::watch)),
     row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], unary!(LeaseGrantRequest, lease::grant)),
     row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"],
         unary!(LeaseRevokeRequest, lease::revoke)),

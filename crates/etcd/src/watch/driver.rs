@@ -4,25 +4,31 @@
 use std::time::Instant;
 
 use drover_etcdtypes::row::user_key;
+use drover_front::Operation;
 use drover_front::budget::Charge;
-use drover_front::node::{WatchUpdate, WatchUpdates};
-use drover_front::{WatchCommand, WatchRequest};
+use drover_front::node::WatchUpdate;
 use drover_kv::watch::Event;
-use futures::channel::mpsc;
 use futures::stream::{self, Fuse};
 use futures::{StreamExt, TryStreamExt};
 use tokio::task::JoinSet;
 use tonic::Code;
 
+use super::native::NativeStream;
+use super::outage::OnOutage;
 use super::request::{cancel_reason, prepare};
-use super::watches::{Command, End, Input, NOTIFY_INTERVAL, NativeId, Update, Watches};
+use super::watches::{End, Input, NativeId, Update, Watches};
 use crate::pb::event::EventType;
+use crate::pb::watch_request::RequestUnion;
 use crate::{Call, Error, Requests, Responses, Result, Store, pb};
 
 /// Serves one watch stream. It runs until the responses are dropped, even if the client closes its sending side.
-pub(crate) fn watch(call: Call, requests: Requests<pb::WatchRequest>) -> Responses<pb::WatchResponse> {
+pub(crate) fn watch(
+    call: Call,
+    requests: Requests<pb::WatchRequest>,
+    on_outage: OnOutage,
+) -> Responses<pb::WatchResponse> {
     let next = |mut driver: Box<Driver>| async move { Ok(Some((driver.next().await?, driver))) };
-    match Driver::new(call, requests) {
+    match Driver::new(call, requests, on_outage) {
         Ok(driver) => stream::try_unfold(Box::new(driver), next).map_err(Error::resumable).boxed(),
         Err(error) => stream::iter([Err(error.resumable())]).boxed(),
     }
@@ -33,26 +39,29 @@ struct Driver {
     requests: Fuse<Requests<pb::WatchRequest>>,
     /// The task that does the reads for the current request, if any. As a task, it finishes even if the client stalls.
     preparing: JoinSet<Result<Input>>,
-    /// Commands to the native stream. The channel needs no bound, because that stream consumes commands even while its
-    /// updates are not read.
-    commands: mpsc::UnboundedSender<WatchCommand>,
-    updates: WatchUpdates,
+    on_outage: OnOutage,
+    native: NativeStream,
     watches: Watches,
     /// The memory charges for the events that are queued in `watches`.
     charges: Vec<Charge>,
 }
 
 impl Driver {
-    fn new(call: Call, requests: Requests<pb::WatchRequest>) -> Result<Self> {
-        let (commands, received) = mpsc::unbounded();
-        let updates = call.session.open_watches(received.map(Ok).boxed())?;
+    fn new(call: Call, requests: Requests<pb::WatchRequest>, on_outage: OnOutage) -> Result<Self> {
+        let native = NativeStream::open(&call)?;
         let watches = Watches::new(call.store.header(0).unwrap_or_default());
         let (preparing, charges) = Default::default();
-        Ok(Self { call, requests: requests.fuse(), preparing, commands, updates, watches, charges })
+        Ok(Self { call, requests: requests.fuse(), preparing, on_outage, native, watches, charges })
     }
 
     async fn next(&mut self) -> Result<pb::WatchResponse> {
         loop {
+            if self.on_outage == OnOutage::Wait
+                && self.call.session.caller().is_revocable()
+                && self.watches.has_backlog()
+            {
+                Box::pin(confirm_caller(&self.call)).await?;
+            }
             let response = self.watches.next_response();
             if !self.watches.has_backlog() {
                 self.charges.clear();
@@ -62,59 +71,89 @@ impl Driver {
             }
             let input = self.input().await?;
             for command in self.watches.apply(input, Instant::now()) {
-                self.send(command);
+                self.native.apply(&self.call, command);
             }
         }
     }
 
     async fn input(&mut self) -> Result<Input> {
         loop {
-            let timer = self.watches.timer();
-            let timer = async move {
-                tokio::time::sleep_until(timer?.into()).await;
-                Some(())
-            };
+            let (timer, resume_at) = (self.watches.timer(), self.native.resume_at);
             tokio::select! {
-                update = self.updates.next() => {
-                    let (update, charge) = update.ok_or(Error::STOPPED)??;
+                update = self.native.updates.next() => {
+                    let (update, charge) = match update.ok_or(Error::STOPPED)?.map_err(Error::from) {
+                        Ok(update) => update,
+                        // Here `too many requests` means that the client has stalled.
+                        Err(error) if error != Error::TOO_MANY_REQUESTS && self.on_outage.outlasts(&error) => {
+                            self.native.suspend_all();
+                            continue;
+                        }
+                        Err(error) => return Err(error),
+                    };
                     let native = NativeId(update.id);
                     let error = match decode(&self.call.store, update) {
                         Ok(update) => {
+                            self.native.advance(&update);
                             self.charges.push(charge);
                             return Ok(Input::Update(update));
                         }
                         Err(error) => error,
                     };
-                    return Box::pin(ended(self.call.renewed(), native, error)).await;
+                    if let Some(input) = Box::pin(self.end_or_suspend(native, error)).await? {
+                        return Ok(input);
+                    }
                 }
                 Some(request) = self.requests.next(), if self.preparing.is_empty() && self.watches.takes_requests() => {
                     // etcd ignores a request of an unknown kind.
                     if let Some(request) = request?.request_union {
-                        self.preparing.spawn(prepare(self.call.renewed(), request));
+                        self.preparing.spawn(prepare_with_retries(self.call.renewed(), request, self.on_outage));
                     }
                 }
                 Some(prepared) = self.preparing.join_next() => return prepared.map_err(|_| Error::STOPPED)?,
-                Some(()) = timer => return Ok(Input::Timer),
+                Some(()) = due(timer) => return Ok(Input::Timer),
+                Some(()) = due(resume_at) => self.native.resume(&self.call)?,
             }
         }
     }
 
-    fn send(&self, command: Command) {
-        // If the native stream has ended, its updates say why.
-        let send = |command| drop(self.commands.unbounded_send(command));
-        match command {
-            Command::Create { native: NativeId(id), keys, previous, after } => {
-                let mut request = WatchRequest::range(keys);
-                request.keyspace = self.call.store.attachment.id();
-                request.after = after.map(|revision| self.call.store.revisions.timestamp(revision));
-                request.previous = previous;
-                request.progress = Some(NOTIFY_INTERVAL);
-                request.whole_transactions = true;
-                send(WatchCommand::Create(id, request));
-                send(WatchCommand::Credit(id, u64::MAX));
+    /// Handles the error of one watch. Returns `None` if the watch will resume.
+    async fn end_or_suspend(&mut self, native: NativeId, error: Error) -> Result<Option<Input>> {
+        // At `watch.max_watchers`, a new watch is refused, but one that resumes waits for a slot.
+        let resumes = self.native.has_started(native) && self.on_outage.outlasts(&error);
+        let end = if resumes { Err(error) } else { ended(self.call.renewed(), native, error).await };
+        match end {
+            Ok(input) => {
+                self.native.cancel(native);
+                Ok(Some(input))
             }
-            Command::Cancel(NativeId(id)) => send(WatchCommand::Cancel(id)),
-            Command::Resolve(NativeId(id)) => send(WatchCommand::Progress(id)),
+            Err(error) if self.on_outage.outlasts(&error) => {
+                self.native.suspend(native);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Sleeps until `at`. Returns `None` at once if there is no such time.
+async fn due(at: Option<Instant>) -> Option<()> {
+    tokio::time::sleep_until(at?.into()).await;
+    Some(())
+}
+
+/// Waits until the node has a current policy that admits the caller. A response may have been queued before an outage.
+async fn confirm_caller(call: &Call) -> Result<()> {
+    while let Err(error) = call.session.caller().authorize_operation(Operation::AUTHENTICATED).await {
+        OnOutage::Wait.back_off(error.into()).await?;
+    }
+    Ok(())
+}
+
+async fn prepare_with_retries(call: Call, request: RequestUnion, on_outage: OnOutage) -> Result<Input> {
+    loop {
+        match prepare(call.renewed(), request.clone()).await {
+            Ok(input) => return Ok(input),
+            Err(error) => on_outage.back_off(error).await?,
         }
     }
 }

@@ -20,11 +20,14 @@
 //! - A client that resumes after the header revision of any response with events or progress misses and repeats
 //!   nothing.
 //! - The fragments of a revision are adjacent in the stream, because the Go client has one buffer for them.
-//! - A transient failure ends the stream with a status on which clients resume. Any other failure cancels only its
-//!   watch.
+//! - A transient failure ends the stream only if its client is known to resume, or has asked for that (`outage`).
+//!   Otherwise `native` creates the watches again at their cursors. Any other failure of a watch cancels only that one.
 
 mod driver;
+mod native;
+mod outage;
 mod request;
 mod watches;
 
 pub(crate) use driver::watch;
+pub(crate) use outage::OnOutage;

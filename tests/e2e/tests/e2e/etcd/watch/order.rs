@@ -116,16 +116,43 @@ async fn a_quiet_watch_gets_notifications_and_a_future_one_starts_on_time() {
 #[ignore = "deep tier"]
 async fn an_isolated_node_ends_its_streams_so_that_clients_resume_elsewhere() {
     let etcd = Etcd::start(Cluster::builder().nodes(3).with_proxies()).await;
-    let mut plain = Stream::open(&etcd.client(1), all_from(0)).await;
+    let go = etcd.client(1).with_metadata("client-api-version", "3.5".parse().unwrap());
+    let mut go = Stream::open(&go, all_from(0)).await;
     let strict = etcd.client(1).with_metadata("hasleader", "true".parse().unwrap());
     let mut strict = Stream::open(&strict, key("quiet")).await;
     write(&etcd.client(2), &["a"], 1).await;
-    let seen = revision(plain.next().await.header);
+    let seen = revision(go.next().await.header);
     etcd.cluster.isolate(NodeId(1));
-    for (stream, message) in [(&mut strict, "etcdserver: no leader"), (&mut plain, "etcdserver: request timed out")] {
+    for (stream, message) in [(&mut strict, "etcdserver: no leader"), (&mut go, "etcdserver: request timed out")] {
         let status = stream.try_next().await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, message));
     }
     write(&etcd.client(2), &["b"], 1).await;
     assert_eq!(Stream::open(&etcd.client(3), all_from(seen + 1)).await.said().await, "0 Put b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_stream_of_a_client_that_does_not_resume_outlasts_an_outage() {
+    let etcd = Etcd::start(Cluster::builder().nodes(3).with_proxies()).await;
+    let mut plain = Stream::open(&etcd.client(1), all_from(0)).await;
+    let go = etcd.client(1).with_metadata("client-api-version", "3.5".parse().unwrap());
+    let mut go = Stream::open(&go, key("quiet")).await;
+    write(&etcd.client(2), &["a"], 1).await;
+    assert_eq!(plain.said().await, "0 Put a");
+
+    etcd.cluster.isolate(NodeId(1));
+    // The end of this stream shows that the node has noticed the outage.
+    assert_eq!(go.try_next().await.unwrap_err().code(), Code::Unavailable);
+    let missed = write(&etcd.client(2), &["b", "c"], 1).await;
+    plain.create(Create { start_revision: missed, ..key("c") });
+    let response = tokio::time::timeout(std::time::Duration::from_secs(12), plain.responses.message()).await;
+    assert!(response.is_err(), "{response:?}");
+
+    etcd.cluster.heal();
+    let mut said = [plain.said().await, plain.said().await, plain.said().await];
+    said.sort();
+    assert_eq!(said, ["0 Put b Put c", "1 Put c", "1 created"]);
+    write(&etcd.client(2), &["d"], 1).await;
+    assert_eq!(plain.said().await, "0 Put d");
 }
