@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Large, Session};
+use drover_front::{Large, Session, pause};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::node::{Error, Mutation};
@@ -49,12 +49,16 @@ fn rolled_back() -> Error {
 
 /// Rolls the transaction back unless it has committed. Returns `None` if its group does not answer in time.
 async fn settle(store: &Store, session: &Session, id: TxnId, start_ts: Timestamp, primary: Bytes) -> Option<TxnStatus> {
-    let deadline = Instant::now() + store.attachment().default_timeout();
+    let timeout = store.attachment().default_timeout();
+    let deadline = Instant::now() + timeout;
     loop {
-        let remaining = deadline.checked_duration_since(Instant::now())?;
+        let started = Instant::now();
+        let remaining = pause::extend(deadline, timeout).checked_duration_since(started)?;
         match session.abort_txn(store.attachment().id(), id, primary.clone(), start_ts, Some(remaining)).await {
             Ok(status) => return Some(status),
-            Err(error) if error.is_unknown() || error.is_transient() => tokio::time::sleep(SETTLE_BACKOFF).await,
+            Err(error) if error.is_unknown() || error.is_transient() || pause::explains(&error, started) => {
+                tokio::time::sleep(SETTLE_BACKOFF).await
+            }
             Err(_) => return None,
         }
     }

@@ -95,7 +95,7 @@ pub(crate) struct Pipeline {
     /// The client's session, bound to the store's keyspace.
     pub session: Session,
     pub arrived: Instant,
-    /// No run starts after this time. It is extended while a large transaction delays the pipeline.
+    /// No run starts after this time. It is extended after a pause, and while a large transaction delays the pipeline.
     pub deadline: Instant,
     pub jobs: Vec<ErasedJob>,
     pub cost: Cost,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::node::{Answer, Request};
 use drover_front::trace::{self, Phase};
-use drover_front::{Attachment, Reader, Session};
+use drover_front::{Attachment, Reader, Session, pause};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::node::{Error, Mutation};
@@ -150,7 +150,7 @@ impl Store {
     pub async fn get(&self, session: &Session, key: Bytes) -> Result<Option<Row>> {
         let (session, arrived) = (self.attachment.bind(session), Instant::now());
         loop {
-            match session.reader(self.attachment.id(), None).get(key.clone()).await {
+            match pause::retry(|| session.reader(self.attachment.id(), None).get(key.clone())).await {
                 Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
                 result => return Ok(result?.map(Row::from)),
             }
@@ -167,10 +167,11 @@ impl Store {
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
         let session = if crate::is_internal(&mutation.key) { session.freeing() } else { session };
         let (arrived, mut max_age) = (Instant::now(), BLIND_SNAPSHOT_AGE);
-        let deadline = arrived + self.attachment.default_timeout();
+        let timeout = self.attachment.default_timeout();
+        let has_time = || Instant::now() < pause::extend(arrived + timeout, timeout);
         loop {
-            match self.commit_blind(&session, mutation.clone(), max_age, None).await {
-                Err(error) if !error.is_unknown() && is_conflict(error.reason) && Instant::now() < deadline => {}
+            match pause::retry(|| self.commit_blind(&session, mutation.clone(), max_age, None)).await {
+                Err(error) if !error.is_unknown() && is_conflict(error.reason) && has_time() => {}
                 Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
                 result => return result,
             }
@@ -178,8 +179,8 @@ impl Store {
         }
     }
 
-    /// Like [`Store::put`], but makes one attempt, which commits at or before `not_after`. Returns false if it was too
-    /// late or had a conflict, and so had no effect.
+    /// Like [`Store::put`], but retries only after a pause, and commits at or before `not_after`. Returns false if it
+    /// was too late or had a conflict, and so had no effect.
     ///
     /// # Errors
     /// As in [`Store::run`].
@@ -192,7 +193,9 @@ impl Store {
         not_after: Timestamp,
     ) -> Result<bool> {
         let mutation = Mutation { key, update: drover_wire::node::checked_put(value, None, expire_at)? };
-        match self.commit_blind(&self.attachment.bind(session), mutation, BLIND_SNAPSHOT_AGE, Some(not_after)).await {
+        let session = self.attachment.bind(session);
+        match pause::retry(|| self.commit_blind(&session, mutation.clone(), BLIND_SNAPSHOT_AGE, Some(not_after))).await
+        {
             Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
             result => result.map(|()| true),
         }

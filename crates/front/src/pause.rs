@@ -14,11 +14,14 @@
 //! | work that another task does for a client, such as a batch | awaits [`caught_up`], then checks for its client |
 //! | a write on a shared stream, whose sender gives up silently | fails [`check`]; a sender that still waits retries |
 //!
+//! Deadlines keep running during a pause, but a client that still waits expects its command to succeed. Work without a
+//! deadline from its client therefore uses [`retry`] and [`extend`].
+//!
 //! # Invariants
 //!
 //! - A thread renews a deadline, and a pause lets it lapse. Whichever thread resumes first thus sees the pause.
 //! - That thread does nothing else, so a busy runtime or a slow disk does not look like a pause.
-//! - A simulation has no such thread, and reads no clock here.
+//! - A simulation has no such thread, and reads no real clock here.
 
 use std::io;
 use std::sync::OnceLock;
@@ -29,10 +32,12 @@ use std::time::{Duration, Instant};
 
 use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_txn::is_conflict;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tokio::time;
 
 /// The process counts as paused if the thread does not run for this long.
 const MIN_PAUSE_MS: u64 = 1000;
@@ -48,6 +53,8 @@ const MAX_TICKS: u32 = 200;
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 /// Counted from [`ORIGIN`].
 static DEADLINE_MS: AtomicU64 = AtomicU64::new(MIN_PAUSE_MS);
+/// When the node last finished catching up, counted from [`ORIGIN`]. It is zero until the first pause.
+static RESUMED_MS: AtomicU64 = AtomicU64::new(0);
 static HAS_BACKLOG: AtomicBool = AtomicBool::new(false);
 static RENEWED: Notify = Notify::const_new();
 
@@ -83,6 +90,7 @@ fn renew_forever(runtime: &Handle) {
                 tracing::info!(gap_ms, "this node was paused; dropping the requests of clients that have left");
             });
             renewed_ms = catch_up(runtime);
+            RESUMED_MS.store(renewed_ms, Ordering::SeqCst);
         }
         DEADLINE_MS.store(renewed_ms + MIN_PAUSE_MS, Ordering::SeqCst);
         RENEWED.notify_waiters();
@@ -126,6 +134,42 @@ pub async fn caught_up() {
         if is_catching_up() {
             renewed.await;
         }
+    }
+}
+
+/// When the latest pause ended. While the node catches up, that is the current time.
+fn resumed_at() -> Option<time::Instant> {
+    let resumed_ms = if is_catching_up() { now_ms() } else { RESUMED_MS.load(Ordering::SeqCst) };
+    let origin = ORIGIN.get().filter(|_| resumed_ms > 0)?;
+    Some(time::Instant::from_std(*origin + Duration::from_millis(resumed_ms)))
+}
+
+/// Returns `deadline`, or the time `timeout` after the latest pause if that is later.
+pub fn extend(deadline: time::Instant, timeout: Duration) -> time::Instant {
+    resumed_at().map_or(deadline, |resumed| deadline.max(resumed + timeout))
+}
+
+/// Whether `error` is definite and temporary, and a pause overlapped its attempt, which began at `started`. Await
+/// [`caught_up`] before the next attempt, because the client may have left.
+pub fn explains(error: &Error, started: time::Instant) -> bool {
+    let is_late = matches!(error.reason, Reason::Timeout | Reason::SnapshotTooOld);
+    let is_temporary = is_late || error.is_transient() || is_conflict(error.reason);
+    !error.is_unknown() && is_temporary && resumed_at().is_some_and(|resumed| resumed > started)
+}
+
+/// Runs `attempt`, and repeats it once for each pause that [`explains`] its failure. Call it in the client's task, which
+/// is dropped if the client has left.
+///
+/// # Errors
+/// That of the last attempt.
+pub async fn retry<T, F: Future<Output = Result<T, Error>> + Send>(mut attempt: impl FnMut() -> F) -> Result<T, Error> {
+    loop {
+        let started = time::Instant::now();
+        match attempt().boxed().await {
+            Err(error) if explains(&error, started) => {}
+            result => return result,
+        }
+        caught_up().await;
     }
 }
 

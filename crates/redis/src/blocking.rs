@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_adapter::Forwardable;
 use drover_adapter::node::{Command, Job, Store, Txn};
-use drover_front::Session;
 use drover_front::trace::{self, Phase};
+use drover_front::{Session, pause};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -55,7 +55,7 @@ async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
 async fn try_once(client: &Client, first: &FirstRun) -> Result<(Option<Arc<Store>>, Attempt, Timestamp)> {
     let session = client.session()?;
     let Some(store) = client.node.databases.existing(client.db).await? else {
-        let mut txn = Txn::empty(session.next_timestamp(None).await?);
+        let mut txn = Txn::empty(pause::retry(|| session.next_timestamp(None)).await?);
         return Ok((None, first.run(&mut txn).await?, Timestamp::ZERO));
     };
     let ((mut reads, writes), mut first) = (table::resolve(&first.command)?.rows(&first.command), first.clone());

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use drover_adapter::node::Store;
-use drover_front::{PerAttachment, ServedKeyspace, Session};
+use drover_front::{PerAttachment, ServedKeyspace, Session, pause};
 use drover_keys::{Interval, KeyspaceId};
 use futures::future::join_all;
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ impl Databases {
 
     /// Makes [`Databases::known`] include every database that was attached before the call.
     pub async fn refresh(&self) -> Result<()> {
-        self.database(0).keyspace().reload(None).await?;
+        pause::retry(|| self.database(0).keyspace().reload(None)).await?;
         self.all.iter().for_each(|database| drop(database.known()));
         Ok(())
     }
@@ -58,7 +58,7 @@ impl Databases {
     pub async fn existing(&self, index: u8) -> Result<Option<Arc<Store>>> {
         Ok(match index {
             0 => Some(self.database(0).current(None).await?),
-            _ => self.database(index).existing(None).await?,
+            _ => pause::retry(|| self.database(index).existing(None)).await?,
         })
     }
 
@@ -74,7 +74,7 @@ impl Databases {
             )))?,
             checked => checked?,
         }
-        Ok(self.database(index).current(None).await?)
+        Ok(pause::retry(|| self.database(index).current(None)).await?)
     }
 
     /// Creates database 0. While a database is attached, sweeps it and runs other nodes' commands. Never returns.

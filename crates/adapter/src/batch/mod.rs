@@ -122,12 +122,18 @@ impl Batch {
     }
 
     /// Removes the pipelines whose callers have left or whose deadlines have passed, and returns whether any remain.
-    /// Deadlines are extended while a large transaction may be the cause of the delay.
+    /// Deadlines are extended after a pause, and while a large transaction may be the cause of the delay.
     async fn prune(&mut self) -> bool {
-        let now = Instant::now();
+        pause::caught_up().await;
+        let (now, timeout) = (Instant::now(), self.store.attachment().default_timeout());
+        if self.pipelines.iter().any(|pipeline| pipeline.deadline <= now) {
+            self.pipelines
+                .iter_mut()
+                .for_each(|pipeline| pipeline.deadline = pause::extend(pipeline.deadline, timeout));
+        }
         let is_late = self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now);
         if is_late && ((self.needs_large && self.large.is_none()) || self.store.has_large().await) {
-            let extended = now + self.store.attachment().default_timeout();
+            let extended = now + timeout;
             self.pipelines
                 .iter_mut()
                 .for_each(|pipeline| pipeline.deadline = extended.min(pipeline.arrived + MAX_LARGE_TIME));
@@ -183,13 +189,15 @@ impl Batch {
         self.pipelines.iter_mut().take(job_count).for_each(|pipeline| pipeline.cost.reads += took);
         let mut txn = match begun {
             Ok(txn) => txn,
+            Err(error) if pause::explains(&error, started) => return,
             Err(error) if self.store.is_delayed_by_large(&error, started).await => return,
             Err(error) => return self.answer(usize::MAX, &Err(error)),
         };
         let mut woken = Woken::new(&self.store);
         let (job_count, pipelines) = self.run_jobs(&mut txn, &mut woken).await;
         pause::caught_up().await;
-        if self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn)
+        if self.forget_paused_failures(started)
+            || self.pipelines.iter().take(pipelines).any(Pipeline::is_withdrawn)
             || woken.is_withdrawn()
             || self.needs_large != txn.is_large()
             || self.forget_timeouts(started).await
@@ -212,6 +220,7 @@ impl Batch {
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
                 return woken.finish(None);
             }
+            Err(error) if pause::explains(&error, started) => return woken.finish(None),
             Err(error) if self.store.is_delayed_by_large(&error, started).await => return woken.finish(None),
             Err(error) if size > 1 && !error.is_transient() && error.reason != Reason::Timeout => {
                 self.max_jobs = size / 2;
@@ -221,6 +230,15 @@ impl Batch {
         };
         woken.finish(Some(&outcome));
         self.answer(job_count, &outcome);
+    }
+
+    /// Clears the errors that a pause explains, so that their jobs run again. Returns whether it cleared any.
+    fn forget_paused_failures(&mut self, started: Instant) -> bool {
+        let mut has_cleared = false;
+        for job in self.pipelines.iter_mut().flat_map(|pipeline| &mut pipeline.jobs) {
+            has_cleared |= job.failure.take_if(|error| pause::explains(error, started)).is_some();
+        }
+        has_cleared
     }
 
     /// Clears the timeout errors of jobs whose reads were delayed by a large transaction, so that they run again.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::pause;
 use drover_hlc::Timestamp;
 use drover_keys::NodeId;
 use drover_kv::Reason;
@@ -163,7 +164,8 @@ impl Store {
     }
 
     async fn settle(self: &Arc<Self>, ticket: &Ticket) -> Result<Option<Bytes>> {
-        let deadline = Instant::now() + self.attachment().default_timeout() * SETTLE_TIMEOUTS;
+        let timeout = self.attachment().default_timeout() * SETTLE_TIMEOUTS;
+        let deadline = Instant::now() + timeout;
         loop {
             let job = Job::new(Vec::new(), vec![ticket.row.clone()], Settle(ticket.clone()));
             let error = match self.run_one(&self.background, job).await {
@@ -171,7 +173,7 @@ impl Store {
                 Err(error) => error,
             };
             let may_pass = error.is_unknown() || error.is_transient() || error.reason == Reason::Timeout;
-            if !may_pass || Instant::now() >= deadline {
+            if !may_pass || Instant::now() >= pause::extend(deadline, timeout) {
                 tracing::debug!(%error, "failed to settle a forwarded request");
                 let message =
                     "the leader of the command's keys did not respond; it may have taken effect; read them to check";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_adapter::Forwardable;
 use drover_adapter::node::{Command, Job, Store, Txn};
-use drover_front::Session;
+use drover_front::{Session, pause};
 use drover_kv::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
@@ -133,7 +133,7 @@ pub(crate) async fn run(client: &Client, store: Option<Arc<Store>>, work: impl W
     let store = match store {
         Some(store) => store,
         None => {
-            let mut txn = Txn::empty(session.next_timestamp(None).await?);
+            let mut txn = Txn::empty(pause::retry(|| session.next_timestamp(None)).await?);
             match work.run(&mut Db::new(&mut txn, &client.context())).await {
                 // The node's limits may be higher than those of an empty transaction.
                 Err(Error::Cluster(error)) if matches!(error.reason, KeyTooLarge | ValueTooLarge | BatchTooLarge) => {}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_adapter::node::{Store, Txn};
+use drover_front::pause;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
@@ -95,7 +96,7 @@ async fn add(client: &mut Client, names: &[Bytes]) -> Result<()> {
     let session = client.session()?.clone();
     client.multi.hold(session.memory(), &meta_rows)?;
     // A write with a lower timestamp may still be in flight, but the client's next read waits for it.
-    let since = session.next_timestamp(None).await?;
+    let since = pause::retry(|| session.next_timestamp(None)).await?;
     let store = client.node.databases.existing(client.db).await?;
     if let Some(store) = &store {
         for name in names {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_adapter::node::{Result, Store};
 use drover_front::node::WatchUpdates;
-use drover_front::{WatchCommand, WatchRequest};
+use drover_front::{WatchCommand, WatchRequest, pause};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
@@ -38,6 +38,10 @@ impl Feed {
 
     /// Waits until all messages up to the issued timestamp `at` are in the inboxes.
     pub async fn reach(&self, at: Timestamp) -> Result<()> {
+        pause::retry(|| self.try_reach(at)).await
+    }
+
+    async fn try_reach(&self, at: Timestamp) -> Result<()> {
         self.wants_progress.notify_one();
         let mut resolved = self.resolved.subscribe();
         let reached = resolved.wait_for(|resolved| !matches!(resolved, Ok(resolved) if *resolved < Some(at)));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_front::pause;
 use drover_hlc::Timestamp;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -113,7 +114,8 @@ impl Relay {
     /// Takes a timestamp, and then starts the missing feeds.
     async fn discover(&mut self, node: &Arc<Node>) -> Result<Checkpoint> {
         let first = node.databases.existing(0).await?.expect("database 0 is never missing");
-        let at = first.attachment().background().next_timestamp(None).await?;
+        let session = first.attachment().background();
+        let at = pause::retry(|| session.next_timestamp(None)).await?;
         node.databases.refresh().await?;
         while self.tasks.try_join_next().is_some() {}
         self.feeds.retain(|feed| !feed.has_failed());

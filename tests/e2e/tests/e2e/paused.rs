@@ -1,5 +1,6 @@
-//! A node that was paused or cut off starts no request whose client has left.
+//! A node that was paused or cut off starts no request whose client has left, and finishes the others.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drover_keys::NodeId;
@@ -229,4 +230,57 @@ async fn jobs_survive_the_pops_that_timed_out_on_a_paused_or_isolated_node() {
         wait_metric(&node.admin_address(), &series, |closed| closed >= 6).await;
         assert_eq!(pipeline(&mut redis.client(1).await, "LPOP jobs 5; GET state").await, "[a, b, c, d, e]; done");
     }
+}
+
+/// Repeats a pipeline until `is_done`, and checks every reply. `#` stands for the number of the round.
+async fn repeat_until(redis: &Redis, is_done: &AtomicBool, commands: &str, replies: &str) {
+    let (mut client, mut round) = (redis.client(3).await, 0_u64);
+    while !is_done.load(Ordering::SeqCst) {
+        round += 1;
+        let [commands, replies] = [commands, replies].map(|template| template.replace('#', &round.to_string()));
+        assert_eq!(pipeline(&mut client, &commands).await, replies, "{commands}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn commands_in_flight_outlast_a_pause_and_take_effect_once() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).with_proxies()).await;
+    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(3)));
+    for group in cluster.groups() {
+        cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
+    }
+    let (mut subscriber, mut leaving) = (redis.client(3).await, redis.client(3).await);
+    assert_eq!(text(&mut subscriber, "SUBSCRIBE news").await, "[subscribe, news, 1]");
+    let is_done = AtomicBool::new(false);
+    let clients = [
+        ("GET absent", "nil"),
+        ("SET plain #", "OK"),
+        ("INCR single", "#"),
+        ("INCR first; INCR second; GET first", "#; #; #"),
+        ("WATCH multi; MULTI; INCR multi; EXEC", "OK; OK; QUEUED; [#]"),
+        ("EVAL return(redis.call('incr',KEYS[1])) 1 forwarded", "#"),
+        ("EVAL return(redis.call('incr','undeclared')) 0", "#"),
+        ("RPUSH list #; BLPOP list 0", "1; [list, #]"),
+        ("SELECT 5; GET absent", "OK; nil"),
+        ("SUBSCRIBE brief; UNSUBSCRIBE brief", "[subscribe, brief, 1]; [unsubscribe, brief, 0]"),
+    ]
+    .map(|(commands, replies)| repeat_until(&redis, &is_done, commands, replies));
+    let fault = async {
+        sleep(Duration::from_secs(2)).await;
+        // An isolated node finishes no command, so each client has one in flight when the pause begins.
+        cluster.isolate(node.id());
+        sleep(CLIENT_TIMEOUT).await;
+        give_up(leaving.call(["INCR", "abandoned"])).await;
+        pause(node).await;
+        drop(leaving);
+        cluster.heal();
+        sleep(Duration::from_secs(21)).await;
+        is_done.store(true, Ordering::SeqCst);
+        node.resume().unwrap();
+    };
+    tokio::join!(join_all(clients), fault);
+
+    assert_eq!(pipeline(&mut redis.client(3).await, "INCR abandoned; PUBLISH news back").await, "1; 1");
+    assert_eq!(show(&timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap()), "[message, news, back]");
 }
