@@ -111,7 +111,7 @@ async fn an_outcome_that_cannot_be_settled_closes_the_connection() {
     leader.arm(None, None).unwrap();
     leader.start().unwrap();
     let read =
-        async || Some(text(&mut client, "GET count").await).filter(|text| !text.starts_with("TRY")).ok_or("none");
+        async || Some(text(&mut client, "GET count").await).filter(|text| !text.starts_with("LOADING")).ok_or("none");
     assert_eq!(wait_until("a majority", TIMEOUT, read).await.unwrap(), "1");
 }
 
