@@ -342,7 +342,9 @@ async fn a_replica_that_lost_its_log_and_votes_does_not_open() {
     fixture.group.fsm().flush().await.unwrap();
     fixture.close().await;
     std::fs::remove_dir_all(dir.path().join("log")).unwrap();
-    let error = Fixture::try_open(dir.path()).await.err().expect("its votes are gone");
+    // If the replica opens, the fixture waits for it to serve, which it may never do.
+    let opened = tokio::time::timeout(Duration::from_secs(30), Fixture::try_open(dir.path())).await;
+    let error = opened.expect("the replica was not refused").err().expect("its votes are gone");
     assert!(error.to_string().contains("Raft log of this replica is missing"), "{error}");
 }
 
