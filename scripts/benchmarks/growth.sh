@@ -33,8 +33,8 @@ export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1500ms}"
 source "$ROOT/scripts/benchmarks/ports.sh"
 source "$ROOT/scripts/benchmarks/planned.sh"
 source "$ROOT/scripts/benchmarks/quota.sh"
-# By ROW:NODES, the seconds until the last change, and the table's cells about the layout.
-declare -A SETTLED LAYOUT
+# By ROW:NODES, the seconds until the last change, and the table's cells about the layout. By NODES, those about idle work.
+declare -A SETTLED LAYOUT IDLE
 
 # Replaces the calling subshell with the load generator.
 #   exec_load SYSTEM ROW SECONDS NODES
@@ -76,20 +76,34 @@ planner_actions() {
     cat "$NODES"/node-*.log | sed -n 's/ .*\(the planner started an action\|commits are slow;\)//p' | sort
 }
 
-# Prints the data groups, the share of the load that the oracle's node leads, and the percentage of their quota that it
-# and the other nodes have used since $WORK/cpu was written.
-describe_layout() {
-    local oracle share
+# Prints the percentage of their quota that the oracle's node and the other nodes have used since $WORK/cpu was written.
+describe_cpu() {
+    local oracle
     oracle="$(leader_of 1)"
     paste "$WORK/cpu" <(cpu_times) |
         awk -v quota="$MILLICORES" '
             NR == 1 { ms = $2 - $1 }
             NR == 2 && $2 - $1 < ms / 5 { print "warning: the machine is full, so the quotas are not the limit" | "cat >&2" }
             NR > 2 { print 1e5 * ($2 - $1) / ms / quota }' >"$WORK/busy"
+    printf '%.0f | %s' "$(sed -n "${oracle}p" "$WORK/busy")" "$(sed "${oracle}d" "$WORK/busy" | DECIMALS=0 spread)"
+}
+
+# Prints the data groups, the share of the load that the oracle's node leads, and `describe_cpu`.
+describe_layout() {
+    local cpu oracle share
+    cpu="$(describe_cpu)" oracle="$(leader_of 1)"
     share="$(query ".routes | select(all(.load)) | 100 * (map(select(.leader == $oracle).load) | add // 0) / (map(.load) | add) | round" \
         route hot --limit 1000)" || share=unknown
-    printf '%s | %s | %.0f | %s' "$(data_groups)" "$share" "$(sed -n "${oracle}p" "$WORK/busy")" \
-        "$(sed "${oracle}d" "$WORK/busy" | DECIMALS=0 spread)"
+    printf '%s | %s | %s' "$(data_groups)" "$share" "$cpu"
+}
+
+# Measures the work that a node has without requests. It ends before the groups sleep, which they cannot do under load.
+#   measure_idle NODES
+measure_idle() {
+    cpu_times >"$WORK/cpu"
+    sleep 4
+    IDLE[$1]="$(describe_cpu)"
+    say "idle, $1 nodes: ${IDLE[$1]}"
 }
 
 # Adds nodes under a workload, and keeps it running until nothing has changed for REST_SECONDS.
@@ -130,6 +144,7 @@ run_drover() {
         for row in $ROWS; do
             settle "$row" "$size"
             measure drover "$row"
+            [[ "$row" != "${ROWS%% *}" ]] || measure_idle "$size"
         done
     done
     remove_nodes
