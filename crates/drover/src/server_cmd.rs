@@ -26,6 +26,9 @@ pub const USAGE: u8 = 2;
 const DRAIN_TIMED_OUT: u8 = 124;
 /// Below this open file limit, the stores of even a few groups are likely to run out of descriptors.
 const FEW_OPEN_FILES: u64 = 4096;
+/// Each replica's apply and duties may wait for the disk at once. A worker that is handed off needs a thread of the same
+/// pool, so tokio's default of 512 is too few. Threads start on demand.
+const BLOCKING_THREADS: usize = 4096;
 
 const CHECK: &str = "check";
 const CONFIG: &str = "config";
@@ -216,7 +219,11 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         tracing::warn!(ms, "the clock of this node is shifted; for testing only");
         node::shift_clock(ms);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .max_blocking_threads(BLOCKING_THREADS)
+        .enable_all()
+        .build()
+        .context("cannot start threads")?;
     let ended = runtime.block_on(async {
         let shutdown =
             Shutdown::on_signals(startup.config().server.drain_timeout).context("cannot listen for signals")?;

@@ -7,7 +7,6 @@ use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::{StoreError, StoreSnapshot};
 use parking_lot::{RwLock, RwLockReadGuard};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::ApplyError;
 use crate::apply::{Committed, Prepared};
@@ -63,12 +62,9 @@ impl StateCell {
 
     /// Takes the read lock. While a long batch is written, hands the worker's other tasks to another thread.
     fn read(&self) -> RwLockReadGuard<'_, Current> {
-        self.current.try_read_for(SHORT_WAIT).unwrap_or_else(|| {
-            match Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
-                true => drover_seams::blocking::here(|| self.current.read()),
-                false => self.current.read(),
-            }
-        })
+        self.current
+            .try_read_for(SHORT_WAIT)
+            .unwrap_or_else(|| drover_seams::blocking::anywhere(|| self.current.read()))
     }
 
     /// Returns the published value.
@@ -98,21 +94,22 @@ impl StateCell {
     pub(crate) fn commit_batch(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
         let differs = prepared.state.differs_for_readers(&self.state());
         let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
-        let committed = self.publish(differs, || prepared.commit())?;
+        let committed = self.publish(differs, |before_write| prepared.commit_after(before_write))?;
         if has_hints {
             self.watch.wake();
         }
         Ok(committed)
     }
 
-    /// Runs `write` and publishes the result. If `differs` is set, blocks new views until both are done.
+    /// Runs `write` and publishes the result. If `differs` is set, blocks new views from when `write` calls its
+    /// argument until both are done. Readers thus do not wait while `write` reads the disk.
     fn publish(
         &self,
         differs: bool,
-        write: impl FnOnce() -> Result<Committed, StoreError>,
+        write: impl FnOnce(&mut dyn FnMut()) -> Result<Committed, StoreError>,
     ) -> Result<Committed, ApplyError> {
-        let guard = (differs && guards::on(Guard::OneView)).then(|| self.current.write());
-        let committed = write()?;
+        let mut guard = None;
+        let committed = write(&mut || guard = (differs && guards::on(Guard::OneView)).then(|| self.current.write()))?;
         if differs {
             drover_seams::blocking::reached(Place::ApplyWritten);
         }
@@ -157,7 +154,9 @@ mod tests {
             replies: Vec::new(),
         };
         for differs in [false, true] {
-            let write = || {
+            let write = |before_write: &mut dyn FnMut()| {
+                assert!(cell.current.try_read().is_some());
+                before_write();
                 assert_eq!(cell.current.try_read().is_none(), differs, "only a reader-visible change blocks readers");
                 Ok(committed())
             };
@@ -165,7 +164,7 @@ mod tests {
             assert_eq!(cell.view().state, after);
         }
 
-        let failed = cell.publish(true, || Err(StoreError::Io { message: "disk".into() }));
+        let failed = cell.publish(true, |_| Err(StoreError::Io { message: "disk".into() }));
         assert!(failed.is_err());
         assert_eq!(cell.state(), after, "a failed write publishes nothing");
     }

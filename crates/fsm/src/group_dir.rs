@@ -59,13 +59,16 @@ impl StoreHome {
 
 impl Drop for StoreHome {
     fn drop(&mut self) {
-        drop(self.store.take());
-        if self.retired.load(Ordering::Acquire)
-            && let Err(error) = self.env.destroy(&self.dir)
-        {
-            let dir = self.dir.display();
-            tracing::warn!(%dir, %error, "failed to remove a replaced store; will retry at the next startup");
-        }
+        // The last reference may belong to a read on a runtime worker.
+        drover_seams::blocking::anywhere(|| {
+            drop(self.store.take());
+            if self.retired.load(Ordering::Acquire)
+                && let Err(error) = self.env.destroy(&self.dir)
+            {
+                let dir = self.dir.display();
+                tracing::warn!(%dir, %error, "failed to remove a replaced store; will retry at the next startup");
+            }
+        });
     }
 }
 

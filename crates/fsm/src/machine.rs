@@ -40,6 +40,7 @@ const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
 
 /// The openraft state machine of one replica. It applies a short batch directly on openraft's task, because a batch
 /// only writes to memory and does not sync. A long batch runs on a blocking thread, so that it delays no heartbeat.
+/// If a lookup of a short batch needs the disk, the store hands the worker off.
 pub struct FsmStateMachine {
     shared: Arc<Shared>,
     omitted: OmittedCommands,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, KeyFamily, LogicalKey, ShardId, key_prefix, split_versioned_key};
+use drover_seams::blocking;
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
@@ -163,10 +164,16 @@ impl<'a> Batch<'a> {
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
-        let under =
-            MaskedCursor { rows: self.base.rows(Family::Data, &range, Caching::Fill), hidden: &self.hidden_versions };
-        let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
-        scan::forward(&mut rows, &range, at, decode_value, &mut |key, version| scan::visit_version(visit, key, version))
+        blocking::anywhere(|| {
+            let under = MaskedCursor {
+                rows: self.base.rows(Family::Data, &range, Caching::Fill),
+                hidden: &self.hidden_versions,
+            };
+            let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
+            scan::forward(&mut rows, &range, at, decode_value, &mut |key, version| {
+                scan::visit_version(visit, key, version)
+            })
+        })
     }
 
     /// Declares that no committed version is newer than `max_commit_ts`. A write above it cannot replace a committed
@@ -483,12 +490,21 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// Disk errors from this write or from an earlier background flush. None of the batch's writes become visible.
     pub fn commit(self) -> Result<(), StoreError> {
+        self.commit_after(&mut || ())
+    }
+
+    /// Like [`Batch::commit`], but calls `before_write` after the last read of the disk. It may lock readers out, and
+    /// must not use the store.
+    ///
+    /// # Errors
+    /// See [`Batch::commit`].
+    pub fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<(), StoreError> {
         let db = self.store.db();
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len());
         let (data, mut earliest_garbage) = (handle(db, Family::Data), Timestamp::MAX);
         for (family, range) in &self.deleted_ranges {
             batch.delete_range_cf(handle(db, *family), &range.lower, &range.end());
-            if *family == Family::Data && engine::file_bytes(db, *family, range) > 0 {
+            if *family == Family::Data && blocking::anywhere(|| engine::file_bytes(db, *family, range)) > 0 {
                 earliest_garbage = Timestamp::ZERO;
             }
         }
@@ -515,6 +531,7 @@ impl<'a> Batch<'a> {
         }
         let mut derived = self.store.derived();
         derived.usage.writing(&self.base, &self.data);
+        before_write();
         self.store.write(batch)?;
         if let Some(kept) = &self.kept {
             self.store.publish_kept(Arc::clone(kept));

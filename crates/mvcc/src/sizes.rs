@@ -33,6 +33,7 @@ impl GroupStore {
     /// # Errors
     /// If the memtables cannot be read.
     pub fn size_estimator(&self) -> Result<SizeEstimator<'_>, StoreError> {
+        self.open_tables();
         let db = self.db();
         let marks = memtable_marks(db)?;
         let file_bytes = engine::file_bytes(db, Family::Data, &PhysicalRange::ALL);

@@ -4,12 +4,14 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
-use parking_lot::{Mutex, MutexGuard};
+use drover_seams::blocking;
+use parking_lot::{Mutex, MutexGuard, Once};
 use rocksdb::{FlushOptions, WriteBatch, properties};
 
 use crate::batch::Batch;
@@ -29,6 +31,9 @@ use crate::stats::{IntervalSize, StoreStats};
 use crate::sweep::{Changes, SweepProgress, Sweeper};
 use crate::view::{Caching, View};
 
+/// How long a runtime worker waits for a lock whose holder may be reading the disk.
+const SHORT_WAIT: Duration = Duration::from_micros(100);
+
 /// The RocksDB database that holds one group replica's state. It closes when the last handle or snapshot is dropped.
 /// Closing discards unflushed writes, just like a crash.
 pub struct GroupStore {
@@ -44,6 +49,7 @@ pub struct GroupStore {
     durable_commits: AtomicU64,
     flushing: Mutex<()>,
     writing: AtomicBool,
+    tables_opened: Once,
     resources: Arc<EnvResources>,
     /// Declared last, so the directory is released after all other fields are dropped.
     dir: OpenDir,
@@ -82,6 +88,7 @@ impl GroupStore {
             durable_commits: AtomicU64::new(0),
             flushing: Mutex::new(()),
             writing: AtomicBool::new(false),
+            tables_opened: Once::new(),
             resources: resources.clone(),
             dir,
         };
@@ -271,6 +278,7 @@ impl GroupStore {
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
     pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
+        self.open_tables();
         self.derived().trim(&self.gc.effective());
         self.sweeper.advance(self, &self.gc, bytes)
     }
@@ -301,8 +309,24 @@ impl GroupStore {
 
     /// Estimates the size of an interval's versions, excluding memtables.
     pub fn approximate_size(&self, shard: ShardId, interval: &Interval) -> IntervalSize {
+        self.open_tables();
         let file_bytes = engine::file_bytes(&self.db, Family::Data, &PhysicalRange::new(shard, interval));
         IntervalSize::of(file_bytes, &engine::table_properties(&self.db, Family::Data))
+    }
+
+    /// Opens the table files that the store started with. Call it before asking for table properties: RocksDB reads
+    /// those of a closed file under the mutex that every snapshot takes, and leaves the file closed.
+    pub(crate) fn open_tables(&self) {
+        self.tables_opened.call_once(|| {
+            // If a file cannot be opened, reads of it report the error.
+            for file in self.db.live_files().unwrap_or_default() {
+                if let (Some(family), Some(first)) = (self.db.cf_handle(&file.column_family_name), file.start_key) {
+                    // Measuring a part of a file opens it.
+                    let next = [&first[..], &[0]].concat();
+                    self.db.get_approximate_sizes_cf(family, &[rocksdb::Range::new(&first, &next)]);
+                }
+            }
+        });
     }
 
     /// Returns statistics for metrics.
@@ -316,7 +340,7 @@ impl GroupStore {
     }
 
     pub(crate) fn derived(&self) -> MutexGuard<'_, Derived> {
-        self.derived.lock()
+        self.derived.try_lock_for(SHORT_WAIT).unwrap_or_else(|| blocking::anywhere(|| self.derived.lock()))
     }
 
     pub(crate) fn db(&self) -> &Arc<Db> {
@@ -337,7 +361,7 @@ impl GroupStore {
     }
 
     fn meta_row(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.db.get_pinned_cf(handle(&self.db, Family::Meta), key)?.map(|value| Bytes::copy_from_slice(&value)))
+        View::latest(&self.db).get(Family::Meta, key)
     }
 }
 

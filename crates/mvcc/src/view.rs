@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
+use drover_seams::blocking;
 use parking_lot::Mutex;
-use rocksdb::{DBPinnableSlice, ReadOptions};
+use rocksdb::{ReadOptions, ReadTier};
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::Cursor;
@@ -12,6 +13,7 @@ use crate::derived::Sequence;
 use crate::engine::{Db, Family, RawIter, Snapshot, handle};
 use crate::error::StoreError;
 use crate::scan::{Decode, decode_value, version_key};
+use crate::tier::look_up;
 use crate::value::Stored;
 
 /// Whether a scan adds the blocks it reads to the block cache.
@@ -24,9 +26,9 @@ pub(crate) enum Caching {
 
 /// A read view of a database.
 pub(crate) struct View<'a> {
-    /// A lazily created iterator that point reads reuse. Declared first because it refers to the snapshot and must be
-    /// dropped before it.
-    point: Mutex<Option<RawIter<'a>>>,
+    /// Lazily created iterators that point reads reuse: one reads only the cache, and one also the disk. Declared first
+    /// because they refer to the snapshot and must be dropped before it.
+    point: [Mutex<Option<RawIter<'a>>>; 2],
     snapshot: Option<Snapshot<'a>>,
     db: &'a Db,
 }
@@ -35,12 +37,12 @@ impl<'a> View<'a> {
     /// Creates a snapshot view that ignores later commits.
     pub fn frozen(db: &'a Db) -> Self {
         let snapshot = guards::on(Guard::SnapshotsHeld).then(|| db.snapshot());
-        Self { point: Mutex::new(None), snapshot, db }
+        Self { point: Default::default(), snapshot, db }
     }
 
     /// Creates a view of the latest state. Its reads are only consistent if there are no concurrent writes.
     pub fn latest(db: &'a Db) -> Self {
-        Self { point: Mutex::new(None), snapshot: None, db }
+        Self { point: Default::default(), snapshot: None, db }
     }
 
     /// The last write that the view contains.
@@ -58,20 +60,22 @@ impl<'a> View<'a> {
 
     /// Reads a row by its exact physical key.
     pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let cf = handle(self.db, family);
-        let found: Option<DBPinnableSlice<'_>> = match &self.snapshot {
-            Some(_) => self.db.get_pinned_cf_opt(cf, key, &self.read_options())?,
-            None => self.db.get_pinned_cf(cf, key)?,
-        };
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        self.get_with(family, key, Caching::Fill)
     }
 
     /// Like [`View::get`], but does not fill the block cache. For callers that read many rows once each.
     pub fn get_uncached(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let mut options = self.read_options();
-        options.fill_cache(false);
-        let found = self.db.get_pinned_cf_opt(handle(self.db, family), key, &options)?;
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        self.get_with(family, key, Caching::Bypass)
+    }
+
+    fn get_with(&self, family: Family, key: &[u8], caching: Caching) -> Result<Option<Bytes>, StoreError> {
+        look_up(|tier| {
+            let mut options = self.read_options();
+            options.set_read_tier(tier);
+            options.fill_cache(caching == Caching::Fill);
+            let found = self.db.get_pinned_cf_opt(handle(self.db, family), key, &options)?;
+            Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        })
     }
 
     /// The newest version at or below `at` of the row whose versions start with `prefix`.
@@ -86,34 +90,36 @@ impl<'a> View<'a> {
         at: Timestamp,
         decode: Decode<V>,
     ) -> Result<Option<(Timestamp, V)>, StoreError> {
-        let kept = self.point.lock().take();
-        let mut rows = kept.unwrap_or_else(|| self.point_iterator());
         let target = version_key(prefix, at);
-        rows.seek(&target);
+        let (slot, rows) = look_up(|tier| {
+            let slot = &self.point[usize::from(matches!(tier, ReadTier::All))];
+            let kept = slot.lock().take();
+            let mut rows = kept.unwrap_or_else(|| self.point_iterator(tier));
+            rows.seek(&target);
+            // An iterator that has missed or failed is not reused.
+            rows.status().map(|()| (slot, rows))
+        })?;
         let found = match rows.item() {
             Some((key, value)) if key.len() == target.len() && key.starts_with(prefix) => {
                 let (_, commit_ts) = crate::scan::split(key)?;
                 Some((commit_ts, decode(key, value)?))
             }
-            Some(_) => None,
-            None => {
-                rows.status()?;
-                None
-            }
+            Some(_) | None => None,
         };
-        *self.point.lock() = Some(rows);
+        *slot.lock() = Some(rows);
         Ok(found)
     }
 
     /// Creates an iterator over the versions of one row at a time. It uses the prefix Bloom filters and stops after the
     /// row's last version.
-    fn point_iterator(&self) -> RawIter<'a> {
+    fn point_iterator(&self, tier: ReadTier) -> RawIter<'a> {
         let mut options = self.read_options();
+        options.set_read_tier(tier);
         options.set_prefix_same_as_start(true);
         self.db.raw_iterator_cf_opt(handle(self.db, Family::Data), options)
     }
 
-    /// Creates an iterator over all rows in `range`, in key order.
+    /// Creates an iterator over all rows in `range`, in key order. It waits for the disk, so no runtime worker may use it.
     pub fn rows(&self, family: Family, range: &PhysicalRange, caching: Caching) -> RawIter<'a> {
         let mut options = self.read_options();
         options.set_total_order_seek(true);
@@ -133,15 +139,17 @@ impl<'a> View<'a> {
         caching: Caching,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<std::ops::ControlFlow<B>, StoreError>,
     ) -> Result<Option<B>, StoreError> {
-        let mut rows = self.rows(family, range, caching);
-        rows.seek_to_first();
-        while let Some((key, value)) = rows.entry() {
-            if let std::ops::ControlFlow::Break(result) = visit(key, value)? {
-                return Ok(Some(result));
+        blocking::anywhere(|| {
+            let mut rows = self.rows(family, range, caching);
+            rows.seek_to_first();
+            while let Some((key, value)) = rows.entry() {
+                if let std::ops::ControlFlow::Break(result) = visit(key, value)? {
+                    return Ok(Some(result));
+                }
+                rows.next();
             }
-            rows.next();
-        }
-        rows.status()?;
-        Ok(None)
+            rows.status()?;
+            Ok(None)
+        })
     }
 }

@@ -33,7 +33,8 @@ impl Group {
         // The lookup must be linearizable: a leader with another setting may have accepted an earlier attempt.
         let key = op.kind.record_key();
         self.admit_read(&Scope::Key(key), None, deadline).await?;
-        if self.fsm.has_outcome(key, idempotency).map_err(|error| self.read_error(error))? {
+        let record = idempotency.clone();
+        if self.read_keys(key, deadline, move |fsm, key| fsm.has_outcome(key, &record)).await? {
             return Ok(());
         }
         let message = format!(

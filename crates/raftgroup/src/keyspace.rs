@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 
 use crate::group::Group;
 use crate::load::Request;
-use crate::read::{MAX_INLINE_KEYS, Scope, read_store};
+use crate::read::{MAX_INLINE_KEYS, Scope};
 
 impl Group {
     /// Proposes a step and waits until it is applied. A map with keyspaces proves that the cluster version allows it.
@@ -63,9 +63,13 @@ impl Group {
                 }
                 let _turn =
                     if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
-                read_store(keys.len(), 0, || self.fsm.primary_get(&keys, read_ts, observed, &self.options.limits))
-                    .inspect(|versions| self.record_load(&Request::batch_get(&keys, versions)))
-                    .map(|versions| ReadReply::BatchGet { versions })
+                let limits = self.options.limits;
+                let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
+                    fsm.primary_get(keys, read_ts, observed, &limits)
+                });
+                let versions = read.await?;
+                self.record_load(&Request::batch_get(&keys, &versions));
+                Ok(ReadReply::BatchGet { versions })
             }
             ReadOp::PrimaryScan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
@@ -76,7 +80,9 @@ impl Group {
             }
             ReadOp::HasOutcome { key, idempotency } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
-                self.fsm.may_have_outcome(&key, &idempotency, observed).map(ReadReply::HasOutcome)
+                let read =
+                    self.read_keys(&key, deadline, move |fsm, key| fsm.may_have_outcome(key, &idempotency, observed));
+                Ok(ReadReply::HasOutcome(read.await?))
             }
             ReadOp::Export(query) => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;

@@ -28,6 +28,7 @@
 mod arrival;
 mod catalog;
 mod chunk_order;
+mod cold;
 mod commit_delay;
 mod compared;
 mod contact;

@@ -8,7 +8,7 @@ use drover_kv::Limits;
 use crate::watch::WatchBudget;
 
 /// Bulk reads may wait for the disk, so a small machine runs more of them than it has cores.
-const MIN_BULK_READS: usize = 8;
+const MIN_BULK_READS: usize = 16;
 
 /// Settings of a Raft group.
 #[derive(Debug, Clone)]

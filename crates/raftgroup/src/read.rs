@@ -17,7 +17,7 @@ use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_keys::Interval;
 use drover_kv::node::{Error, ReadOp, ReadReply, WriteKind};
-use drover_kv::{ReadSet, Reason, Versioned};
+use drover_kv::{ReadSet, Reason};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -36,7 +36,7 @@ use crate::step::reached;
 pub(crate) const MAX_INLINE_KEYS: usize = 16;
 
 /// Runs a store read of `keys` keys and `intervals` intervals. Treats it as blocking work unless it has few keys and no
-/// interval.
+/// interval. Unlike [`Group::read_sized`], it runs `read` only once, and a cache miss takes a thread without queueing.
 pub(crate) fn read_store<T>(keys: usize, intervals: usize, read: impl FnOnce() -> T) -> T {
     match (keys, intervals) {
         (..=MAX_INLINE_KEYS, 0) => read(),
@@ -95,17 +95,18 @@ impl Group {
             ReadOp::LatestCommitTs { key } => {
                 self.admit_read(&Scope::Key(&key), None, deadline).await?;
                 self.record_load(&Request::get(&key, None));
-                Ok(ReadReply::LatestCommitTs(
-                    self.fsm.latest_commit_ts(&key, observed).map_err(|error| self.read_error(error))?,
-                ))
+                let newest = self.read_keys(&key, deadline, move |fsm, key| fsm.latest_commit_ts(key, observed));
+                Ok(ReadReply::LatestCommitTs(newest.await?))
             }
             ReadOp::BatchGet { keys, read_ts } => {
                 self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, deadline).await?;
                 let _turn =
                     if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
-                let limits = &self.options.limits;
-                let versions = read_store(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
-                let versions = versions.map_err(|error| self.read_error(error))?;
+                let limits = self.options.limits;
+                let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
+                    fsm.batch_get(keys, read_ts, observed, &limits)
+                });
+                let versions = read.await?;
                 self.record_load(&Request::batch_get(&keys, &versions));
                 Ok(ReadReply::BatchGet { versions })
             }
@@ -131,15 +132,17 @@ impl Group {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let _turn = self.validation_turn(keys > MAX_INLINE_KEYS || intervals > 0, deadline).await?;
-                let refresh = || self.fsm.check_refresh(&request, primary.as_ref(), self.options.validation, observed);
-                let unchanged = read_store(keys, intervals, refresh);
                 self.record_load(&Request::refresh(&request.reads));
-                unchanged.map_err(|error| self.read_error(error))?;
+                let limits = self.options.validation;
+                self.read_sized((keys, intervals), &request, deadline, move |fsm, request| {
+                    fsm.check_refresh(request, primary.as_ref(), limits, observed)
+                })
+                .await?;
                 Ok(ReadReply::Refreshed)
             }
             ReadOp::TxnStatus { id, primary, role } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
-                let rows = self.fsm.txn_rows(id, &primary, observed).map_err(|error| self.read_error(error))?;
+                let rows = self.read_keys(&primary, deadline, move |fsm, key| fsm.txn_rows(id, key, observed)).await?;
                 Ok(match rows.other_primary(role) {
                     Some(primary) => ReadReply::TxnOtherPrimary { primary },
                     None => ReadReply::TxnStatus(rows.status(role)),
@@ -187,7 +190,7 @@ impl Group {
         let waited = self.admit_read(&Scope::Key(key), None, deadline).await?;
         if !(waited && guards::on(Guard::FreshAfterWait))
             && let ReadOutcome::Version(version) =
-                self.fsm.get(key, At::Latest, observed).map_err(|error| self.read_error(error))?
+                self.read_keys(key, deadline, move |fsm, key| fsm.get(key, At::Latest, observed)).await?
         {
             self.record_load(&Request::get(key, version.as_ref()));
             return Ok(ReadReply::Get { version, read_ts: None });
@@ -204,7 +207,11 @@ impl Group {
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
         self.admit_snapshot(&Scope::Key(key), Snapshot { at, observed }, deadline).await?;
-        let version = self.snapshot_get(key, at, observed)?;
+        let read = self.read_keys(key, deadline, move |fsm, key| fsm.get(key, At::Ts(at), observed));
+        let ReadOutcome::Version(version) = read.await? else {
+            let message = "a snapshot read unexpectedly required a timestamp; nothing happened";
+            return Err(Error::definite(Reason::Internal, message));
+        };
         self.record_load(&Request::get(key, version.as_ref()));
         Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
@@ -217,21 +224,6 @@ impl Group {
                 "too many scans and batch gets are running; nothing happened, try again later",
             )
         })
-    }
-
-    fn snapshot_get(
-        &self,
-        key: &Bytes,
-        at: Timestamp,
-        observed: Option<CatalogVersion>,
-    ) -> Result<Option<Versioned>, Error> {
-        match self.fsm.get(key, At::Ts(at), observed).map_err(|error| self.read_error(error))? {
-            ReadOutcome::Version(version) => Ok(version),
-            ReadOutcome::NeedTimestamp => Err(Error::definite(
-                Reason::Internal,
-                "a snapshot read unexpectedly required a timestamp; nothing happened",
-            )),
-        }
     }
 
     /// Converts a state machine read error into the caller's error. Also reports an unreadable store, which stops the

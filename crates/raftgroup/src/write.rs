@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::load::Request;
-use crate::read::{read_store, scans_before_proposal};
+use crate::read::scans_before_proposal;
 use crate::{Group, arrival, stamps};
 
 impl Group {
@@ -46,7 +46,7 @@ impl Group {
             Box::pin(self.prove_leadership(&leadership, deadline)).await?;
         }
         let turn = self.validation_turn(scans_before_proposal(&op.kind), deadline).await?;
-        self.fail_fast(&op)?;
+        self.fail_fast(&op, deadline).await?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
             let bounded = blocking::here(|| {
                 self.fsm.bound_delete_range(interval, Timestamp::ZERO, self.options.delete_range, op.observed_version)
@@ -77,7 +77,7 @@ impl Group {
     /// Rejects a write that apply would currently refuse (a fenced range or a locked key) or that would occupy apply
     /// for too long (a transaction that read too many rows). A write blocked by a lock thus gets no timestamp and does
     /// not block other requests. Safety does not depend on this check: apply validates the write again.
-    fn fail_fast(&self, op: &WriteOp) -> Result<(), Error> {
+    async fn fail_fast(&self, op: &WriteOp, deadline: Instant) -> Result<(), Error> {
         let state = self.fsm.state();
         if state.locks == 0 && state.moves.sources.is_empty() && !matches!(op.kind, WriteKind::Txn(_)) {
             return Ok(());
@@ -86,21 +86,27 @@ impl Group {
         if !matches!(op.kind, WriteKind::DeleteRange { .. }) {
             self.fsm.check_unfenced(&op.kind).map_err(|error| self.read_error(error))?;
         }
-        let checked = match &op.kind {
+        match &op.kind {
             WriteKind::Put { key, .. }
             | WriteKind::Delete { key }
             | WriteKind::CompareAndSet { key, .. }
-            | WriteKind::Atomic { key, .. } => self.fsm.key_unlocked(key, observed),
+            | WriteKind::Atomic { key, .. } => {
+                self.read_keys(key, deadline, move |fsm, key| fsm.key_unlocked(key, observed)).await
+            }
             WriteKind::Txn(step) => match step.as_ref() {
                 TxnWrite::Commit(commit) if commit.reads.intervals.is_empty() && state.locks == 0 => Ok(()),
-                TxnWrite::Commit(commit) => read_store(commit.mutations.len(), commit.reads.intervals.len(), || {
-                    self.fsm.check_commit_unlocked(commit, observed)?;
-                    self.fsm.check_reads_bounded(commit, self.options.validation, observed)
-                }),
+                TxnWrite::Commit(commit) => {
+                    let (size, limits) =
+                        ((commit.mutations.len(), commit.reads.intervals.len()), self.options.validation);
+                    self.read_sized(size, commit, deadline, move |fsm, commit| {
+                        fsm.check_commit_unlocked(commit, observed)?;
+                        fsm.check_reads_bounded(commit, limits, observed)
+                    })
+                    .await
+                }
                 _ => Ok(()),
             },
             WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } => Ok(()),
-        };
-        checked.map_err(|error| self.read_error(error))
+        }
     }
 }

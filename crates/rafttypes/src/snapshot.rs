@@ -21,6 +21,6 @@ impl SnapshotDir {
 impl Drop for SnapshotDir {
     fn drop(&mut self) {
         // Drop cannot return an error. A leftover directory only wastes space, and the next startup removes it.
-        let _ = std::fs::remove_dir_all(&self.path);
+        let _ = drover_seams::blocking::anywhere(|| std::fs::remove_dir_all(&self.path));
     }
 }

@@ -78,7 +78,8 @@ impl PeerIdentities {
 
     /// Returns the recorded store id of a peer.
     pub fn get(&self, node: NodeId) -> Option<StoreId> {
-        self.known.lock().get(&node).copied()
+        // The lock is held while the file is written.
+        drover_seams::blocking::anywhere(|| self.known.lock().get(&node).copied())
     }
 
     /// Forgets a peer, so that it may return with another data directory. The operator must first make sure that the

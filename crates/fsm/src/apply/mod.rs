@@ -123,8 +123,13 @@ impl Prepared<'_> {
     /// # Panics
     /// If a table file was not taken.
     pub fn commit(self) -> Result<Committed, StoreError> {
+        self.commit_after(&mut || ())
+    }
+
+    /// See [`Batch::commit_after`].
+    pub(crate) fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<Committed, StoreError> {
         assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
-        self.batch.commit()?;
+        self.batch.commit_after(before_write)?;
         let Self { state, catalog, applied, replies, .. } = self;
         Ok(Committed { state: Arc::new(state), catalog, applied, replies })
     }

@@ -35,10 +35,9 @@ impl FsmHandle {
     ) -> Result<(), ReadError> {
         let view = self.view();
         // The transaction limits already bound the number of point reads. Only ranges need a limit here.
-        let no_limits = ValidationLimits { max_rows: u64::MAX, max_keys: u64::MAX };
-        let (mut keys, mut ranges) = (ValidationBudget::new(no_limits), ValidationBudget::new(limits));
+        let mut ranges = ValidationBudget::new(limits);
         for key in &request.reads.keys {
-            self.refresh_interval(&view, request, primary, &Interval::point(key.clone()), &mut keys, observed)?;
+            self.refresh_key(&view, request, primary, key, observed)?;
         }
         for interval in &request.reads.intervals {
             self.refresh_interval(&view, request, primary, interval, &mut ranges, observed)?;
@@ -116,6 +115,30 @@ impl FsmHandle {
         Ok((locks, resume))
     }
 
+    /// Like [`FsmHandle::refresh_interval`], with point lookups, which a runtime worker may run.
+    fn refresh_key(
+        &self,
+        view: &View,
+        request: &RefreshRequest,
+        primary: Option<&Bytes>,
+        key: &Bytes,
+        observed: Option<CatalogVersion>,
+    ) -> Result<(), ReadError> {
+        let (interval, row) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
+        let owned = Admitted::check(view, &interval, observed, None)?.owned;
+        gate::check_snapshot_age(owned, request.start_ts)?;
+        if view.state.locks > 0
+            && let Some(lock) = view.snapshot.lock(owned[0].shard, &row)?
+        {
+            check_lock(request, primary, key.clone(), &Lock::decode(lock)?)?;
+        }
+        let version = view.snapshot.visible(owned[0].shard, &row, request.commit_ts)?;
+        if let Some(changed_at) = gate::changed(version.as_ref(), request.start_ts, request.commit_ts) {
+            return Err(Refusal::Conflict { key: key.clone(), changed_at }.into());
+        }
+        self.recheck_snapshot(&interval, request.start_ts)
+    }
+
     fn refresh_interval(
         &self,
         view: &View,
@@ -125,18 +148,20 @@ impl FsmHandle {
         budget: &mut ValidationBudget,
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
-        let RefreshRequest { id, start_ts, commit_ts, .. } = request;
+        let RefreshRequest { start_ts, commit_ts, .. } = request;
         let admitted = Admitted::check(view, interval, observed, None)?;
         gate::check_snapshot_age(admitted.owned, *start_ts)?;
-        let is_own = |lock: &Lock| lock.txn.id == *id && primary.is_none_or(|primary| lock.primary == *primary);
-        admitted.each_lock(&mut |key, lock| match !is_own(&lock) && lock.start_ts < *commit_ts {
-            true => conditions::unlocked(Some(lock.info(key))).map_err(ReadError::from),
-            false => Ok(()),
-        })?;
+        admitted.each_lock(&mut |key, lock| check_lock(request, primary, key, &lock))?;
         if let Some((key, changed_at)) = first_change(&admitted, *start_ts, (*commit_ts, *commit_ts), budget)? {
             return Err(Refusal::Conflict { key, changed_at }.into());
         }
         // If the safe point passed `start_ts` during the scan, garbage collection may have hidden a change.
         self.recheck_snapshot(interval, *start_ts)
     }
+}
+
+/// Refuses a refresh if `lock` belongs to another transaction that could commit below it.
+fn check_lock(request: &RefreshRequest, primary: Option<&Bytes>, key: Bytes, lock: &Lock) -> Result<(), ReadError> {
+    let is_own = lock.txn.id == request.id && primary.is_none_or(|primary| lock.primary == *primary);
+    Ok(conditions::unlocked((!is_own && lock.start_ts < request.commit_ts).then(|| lock.info(key)))?)
 }

@@ -16,6 +16,7 @@ mod bench_move;
 mod catch_up;
 mod cli;
 mod clock_jumps;
+mod cold_reads;
 mod compat;
 mod connect;
 mod coordination;

@@ -33,10 +33,15 @@ const FAILED_CALL: u64 = 10;
 const SUSPENDED_NS: u64 = 11;
 const HANG: u64 = 12;
 const HUNG: u64 = 13;
+const TABLE_MODE: u64 = 32;
+const TABLE_READS: u64 = 34;
 const FAILED_PATH: u64 = 64;
 const ONLY: u64 = 128;
 const HANG_SUFFIX: u64 = 192;
 const PAGE_LEN: u64 = 512;
+// Values of `TABLE_MODE`, which the delay follows.
+const COUNTED: u64 = 1;
+const HELD: u64 = 2;
 // Offsets within a clock's fields.
 const SEQUENCE: u64 = 0;
 const BEFORE: u64 = 1;
@@ -117,6 +122,20 @@ pub struct Failed {
     pub call: Call,
     /// The affected file.
     pub file: PathBuf,
+}
+
+/// A node's reads of table files, since they were first slowed or held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableReads {
+    /// The completed reads.
+    pub reads: u64,
+    /// The bytes that they returned.
+    pub bytes: u64,
+    /// The reads in flight now.
+    pub in_flight: u64,
+    /// The most reads that were in flight at once.
+    pub most_in_flight: u64,
 }
 
 /// The shared page that controls one node's faults.
@@ -212,6 +231,31 @@ impl ControlPage {
     /// If the page cannot be read.
     pub fn hung_syncs(&self) -> Result<u64> {
         Ok(self.get::<1>(HUNG)?[0])
+    }
+
+    /// Counts the reads of table files, and delays each `by` a time that may be zero. Releases held reads.
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn slow_table_reads(&self, by: Duration) -> Result<()> {
+        self.put(TABLE_MODE, &[COUNTED, micros(by)])
+    }
+
+    /// Counts the reads of table files, and blocks them until [`ControlPage::slow_table_reads`].
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn hold_table_reads(&self) -> Result<()> {
+        self.put(TABLE_MODE, &[HELD])
+    }
+
+    /// Returns the counted reads of table files.
+    ///
+    /// # Errors
+    /// If the page cannot be read.
+    pub fn table_reads(&self) -> Result<TableReads> {
+        let [reads, bytes, in_flight, most_in_flight] = self.get(TABLE_READS)?;
+        Ok(TableReads { reads, bytes, in_flight, most_in_flight })
     }
 
     /// Stops injecting delays and failures. Keeps the counters.

@@ -40,11 +40,18 @@ enum place {
     HUNG = 13,              /* number of syncs that have hung */
     CLOCK = 16,             /* the monotonic clock */
     DAY = 24,               /* the wall clock */
+    TABLE_MODE = 32,        /* what happens to reads of table files */
+    TABLE_DELAY_US = 33,    /* delay of each such read */
+    TABLE_READS = 34,       /* their number */
+    TABLE_BYTES = 35,       /* the bytes that they returned */
+    TABLE_IN_FLIGHT = 36,   /* how many are in flight */
+    TABLE_MOST = 37,        /* the most that were in flight at once */
     FAILED_PATH = 64,       /* file of the first failed call */
     ONLY = 128,             /* substring that a path must contain to fail */
     HANG_SUFFIX = 192,      /* suffix that a path must have to hang */
     PAGE_LEN = 512
 };
+enum table_mode { IGNORED, COUNTED, HELD };
 enum { TEXT_LEN = 512 };
 
 /* Offsets within a clock's fields. */
@@ -82,6 +89,8 @@ __attribute__((constructor)) static void begin(void) {
     if (mapped == MAP_FAILED) return;
     below_len = (size_t)sprintf(below, "%s/", dir);
     page = mapped;
+    /* An earlier process may have been killed during a read. */
+    page[TABLE_IN_FLIGHT] = 0;
 }
 
 /* Files. */
@@ -137,6 +146,11 @@ static int takes_one(_Atomic uint64_t *left) {
     return 0;
 }
 
+static void sleep_us(uint64_t us) {
+    struct timespec pause = {(time_t)(us / 1000000), (long)(us % 1000000 * 1000)};
+    real_clock_nanosleep(CLOCK_MONOTONIC, 0, &pause, NULL);
+}
+
 enum verdict { PROCEEDS, FAILS, DOES_NOTHING };
 
 static enum verdict decide(int fd, enum call call) {
@@ -149,9 +163,8 @@ static enum verdict decide(int fd, enum call call) {
     errno = before;
     if (!is_target) return PROCEEDS;
     if (delay_us) {
-        struct timespec pause = {(time_t)(delay_us / 1000000), (long)(delay_us % 1000000 * 1000)};
         page[DELAYED]++;
-        real_clock_nanosleep(CLOCK_MONOTONIC, 0, &pause, NULL);
+        sleep_us(delay_us);
     }
     if (call == SYNC && is_lost(fd, path)) return DOES_NOTHING;
     memcpy(only, (const void *)(page + ONLY), sizeof only);
@@ -203,8 +216,25 @@ ssize_t read(int fd, void *bytes, size_t count) {
     return decide(fd, READ) == PROCEEDS ? RAW(SYS_read, fd, bytes, count) : eio();
 }
 
+static int is_counted_table(int fd) {
+    char path[TEXT_LEN];
+    /* The path of a deleted file has a further suffix. */
+    return page && page[TABLE_MODE] != IGNORED && path_of(fd, path) && strstr(strrchr(path, '/'), ".sst");
+}
+
+/* RocksDB reads table files only with this call. */
 ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
-    return decide(fd, READ) == PROCEEDS ? RAW(SYS_pread64, fd, bytes, count, at) : eio();
+    if (decide(fd, READ) != PROCEEDS) return eio();
+    if (!is_counted_table(fd)) return RAW(SYS_pread64, fd, bytes, count, at);
+    uint64_t in_flight = ++page[TABLE_IN_FLIGHT], most = page[TABLE_MOST];
+    while (most < in_flight && !atomic_compare_exchange_weak(page + TABLE_MOST, &most, in_flight)) {}
+    while (page[TABLE_MODE] == HELD) sleep_us(10000);
+    if (page[TABLE_DELAY_US]) sleep_us(page[TABLE_DELAY_US]);
+    ssize_t done = RAW(SYS_pread64, fd, bytes, count, at);
+    page[TABLE_READS]++;
+    if (done > 0) page[TABLE_BYTES] += (uint64_t)done;
+    page[TABLE_IN_FLIGHT]--;
+    return done;
 }
 
 ssize_t pread(int fd, void *bytes, size_t count, off_t at) { return pread64(fd, bytes, count, at); }
