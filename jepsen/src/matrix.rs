@@ -18,7 +18,7 @@ use crate::workload::Kind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS and S3.
+    /// Redis, DynamoDB, SQS, S3, and 100 groups.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -114,7 +114,14 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             });
             let s3 = Test { s3: true, watch: false, ..light(true, Kind::S3, &[Move, Kill, Partition]) };
             let ports = [etcd].into_iter().chain(redis).chain(aws).chain([s3]);
-            safety.chain(liveness).chain([planner, tls, adoption, watch, both]).chain(ports).collect()
+            let idle = Test {
+                nodes: 3,
+                rate: 80,
+                targets: vec!["one".to_owned()],
+                net: Some("loopback".to_owned()),
+                ..cell(&[Kind::Sparse, Append], &[Kill, Partition, Fault::Pause], 60)
+            };
+            safety.chain(liveness).chain([planner, tls, adoption, watch, both]).chain(ports).chain([idle]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -293,7 +300,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 35);
+        assert_eq!(ci.len(), 36);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 162);
@@ -321,7 +328,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=35).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=36).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -337,7 +344,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 35);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 36);
     }
 
     /// Returns the results of an empty run.

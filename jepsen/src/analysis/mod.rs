@@ -32,7 +32,7 @@ use crate::{plot, timeline};
 pub use availability::too_few_successes;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
-pub(crate) use required::never_moved;
+pub(crate) use required::{never_moved, never_woken};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
 use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
@@ -144,6 +144,7 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     let nemeses = actions(history);
     problems.extend(never_happened(test, &nemeses, history));
     problems.extend(never_moved(test, history));
+    problems.extend(never_woken(test, history));
     problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
     problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws && !test.s3));

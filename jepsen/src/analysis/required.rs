@@ -11,6 +11,9 @@ use crate::workload::{BUCKET, CHUNKS, Kind};
 
 /// Until this many large objects are written, a route of chunks may well be empty.
 const OBJECTS_BEFORE_MOVES: usize = 10;
+/// A group that has served nothing for this long is idle.
+const IDLE_NS: u64 = 10_000_000_000;
+const MIN_WAKES: usize = 10;
 
 /// Reports the requested faults, targets and probes that never happened.
 pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, history: &[Event]) -> Vec<String> {
@@ -38,6 +41,27 @@ pub(crate) fn never_moved(test: &Test, history: &[Event]) -> Option<String> {
     let rows = [("objects", BUCKET.to_owned()), ("chunks", CHUNKS.escape_ascii().to_string())];
     let (name, _) = rows.iter().find(|(_, prefix)| !starts.iter().any(|start| start.contains(prefix)))?;
     Some(format!("no range of {name} moved"))
+}
+
+/// Reports a run of `sparse` in which too few idle groups served a request during a fault.
+pub(crate) fn never_woken(test: &Test, history: &[Event]) -> Option<String> {
+    let workload = Kind::Sparse.name();
+    if test.nemeses.is_empty() || !test.workloads.iter().any(|name| name == workload) {
+        return None;
+    }
+    let (mut faults, mut last_served, mut woken) = (BTreeSet::new(), BTreeMap::new(), 0);
+    for event in history {
+        if event.value["outcome"] == "installed" {
+            faults.insert(event.value["number"].as_u64());
+        } else if event.f.starts_with("stop-") {
+            faults.remove(&event.value["number"].as_u64());
+        } else if event.kind == Type::Ok && event.workload.as_deref() == Some(workload) {
+            let before = last_served.insert(event.value["key"].as_str(), event.time);
+            woken += usize::from(!faults.is_empty() && before.is_some_and(|time| time + IDLE_NS <= event.time));
+        }
+    }
+    (woken < MIN_WAKES)
+        .then(|| format!("idle groups woke {woken} times during faults, but a valid run needs {MIN_WAKES}"))
 }
 
 /// Counts the planner's work.

@@ -24,12 +24,16 @@ impl Cluster {
             table([("id", int(other)), ("grpc", addresses.advertise.into()), ("admin", addresses.admin.into())])
         });
         put(&mut root, "bootstrap.nodes", nodes.collect::<Vec<_>>().into());
-        let groups = Self::groups().into_iter().map(|group| {
-            let holders: Vec<Value> = self.replicas(group.0).into_iter().map(int).collect();
-            table([("id", int(group.0)), ("replicas", holders.into())])
+        let groups = (1..=1 + DATA_GROUPS + self.plan.extra_groups.len() as u64).map(|group| {
+            let holders: Vec<Value> = self.replicas(group).into_iter().map(int).collect();
+            table([("id", int(group)), ("replicas", holders.into())])
         });
         put(&mut root, "bootstrap.groups", groups.collect::<Vec<_>>().into());
-        put(&mut root, "bootstrap.routes", routes(self.plan.prefix, &self.plan.extra_splits).into());
+        put(
+            &mut root,
+            "bootstrap.routes",
+            routes(self.plan.prefix, &self.plan.extra_splits, &self.plan.extra_groups).into(),
+        );
         for (name, value) in &self.plan.settings {
             put(&mut root, name, value.clone());
         }
@@ -53,11 +57,13 @@ pub(super) fn replicas(nodes: u64, count: u64, group: u64) -> Vec<u64> {
     holders
 }
 
-fn routes(prefix: &str, extra_splits: &[String]) -> Vec<Value> {
-    let cuts = || SPLITS.into_iter().chain(extra_splits.iter().map(String::as_str)).map(|cut| format!("{prefix}{cut}"));
+fn routes(prefix: &str, extra_splits: &[String], extra_groups: &[String]) -> Vec<Value> {
+    let extra = || extra_splits.iter().chain(extra_groups).map(String::as_str);
+    let cuts = || SPLITS.into_iter().chain(extra()).map(|cut| format!("{prefix}{cut}"));
     let starts = std::iter::once(String::new()).chain(cuts());
     let ends = cuts().map(Some).chain(std::iter::once(None));
-    let groups = (0..).map(|n| 2 + n % DATA_GROUPS);
+    let groups =
+        (0..).map(|n| 2 + n % DATA_GROUPS).take(1 + SPLITS.len() + extra_splits.len()).chain(2 + DATA_GROUPS..);
     let routes = starts.zip(ends).zip(groups);
     routes
         .map(|((start, end), group)| {
@@ -89,7 +95,7 @@ mod tests {
 
     use super::super::RANGES;
     use super::*;
-    use crate::workload::{set_prefix, set_splits};
+    use crate::workload::{set_prefix, set_splits, sparse};
 
     #[test]
     fn groups_are_spread_over_three_nodes_each() {
@@ -101,7 +107,7 @@ mod tests {
 
     #[test]
     fn routes_tile_the_keys_and_the_prefixes_lie_in_different_groups() {
-        let routes = routes("", &set_splits(4_000));
+        let routes = routes("", &set_splits(4_000), &sparse::keys());
         let ends: Vec<Option<&str>> = routes.iter().map(|route| route.get("end").and_then(Value::as_str)).collect();
         let starts: Vec<&str> = routes.iter().filter_map(|route| route["start"].as_str()).collect();
         assert_eq!(starts[0], "");
@@ -110,6 +116,7 @@ mod tests {
             let at = starts.partition_point(|start| *start <= key) - 1;
             routes[at]["group"].as_integer()
         };
+        assert!(sparse::keys().iter().map(|key| group(key)).eq((5..=100).map(Some)));
         let of_set = |set| ["a", "m", "z"].map(|letter| set_prefix(set) + letter);
         for keys in [RANGES.map(str::to_owned), of_set(0), of_set(1), of_set(2)] {
             let groups: BTreeSet<_> = keys.iter().map(|key| group(key)).collect();

@@ -50,6 +50,8 @@ pub struct Plan {
     pub replicas: u64,
     /// Additional initial split keys, which sort after [`SPLITS`].
     pub extra_splits: Vec<String>,
+    /// The first key of each group beyond [`DATA_GROUPS`]. They sort after all split keys.
+    pub extra_groups: Vec<String>,
     /// Precedes every initial split key.
     pub prefix: &'static str,
     /// The server binary.

@@ -134,6 +134,9 @@ pub struct Pace {
 }
 
 impl Pace {
+    /// A fault activates many groups, which need long rests to become idle again.
+    pub const SPARSE: Self = Self { hold_ms: (3_000, 6_000), rest_ms: (5_000, 20_000), operations: 0 };
+
     /// Returns the pace of a run with these faults. The planner needs longer rests: it starts no split or merge while a
     /// node is silent, and each election restarts its timers or statistics. Adoptions and watches must make progress
     /// amid the faults, however slowly the machine recovers from each.

@@ -35,7 +35,7 @@ use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
     AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
-    bound_to, final_reads, set_splits, set_up,
+    bound_to, final_reads, set_splits, set_up, sparse,
 };
 use crate::{diagnostic, edn};
 
@@ -192,12 +192,13 @@ impl Test {
     }
 
     fn kinds(&self) -> Result<Vec<Kind>> {
+        let native = [Kind::NATIVE, &[Kind::Sparse]].concat();
         let (valid, with) = match self.protocol() {
             Some("etcd") => (Kind::ETCD, "with --etcd"),
             Some("redis") => (Kind::REDIS, "with --redis"),
             Some("s3") => (Kind::S3, "with --s3"),
             Some(_) => (Kind::AWS, "with --aws"),
-            None => (Kind::NATIVE, "without --etcd, --redis, --aws or --s3"),
+            None => (&native[..], "without --etcd, --redis, --aws or --s3"),
         };
         let known = valid.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
         let kinds = self.workloads.iter().map(|name| {
@@ -316,6 +317,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         nodes: test.nodes,
         replicas: if test.checks_liveness() { test.nodes } else { 3 },
         extra_splits: set_splits(of_sets),
+        extra_groups: if kinds.contains(&Kind::Sparse) { sparse::keys() } else { Vec::new() },
         prefix: test.prefix(),
         binary: paths.drover.clone(),
         settings: settings(test)?,
@@ -411,6 +413,9 @@ async fn drive(
     let mut clients = JoinSet::new();
     let mut keys: Vec<(Kind, Arc<AtomicU64>)> = Vec::new();
     let processes = Arc::new(AtomicU64::new(test.clients * kinds.len() as u64));
+    if kinds.contains(&Kind::Sparse) {
+        sparse::fill(&sides[0], recorder, processes.fetch_add(1, Ordering::Relaxed)).await?;
+    }
     for (place, kind) in kinds.iter().enumerate() {
         let shared = Arc::new(AtomicU64::new(0));
         keys.push((*kind, Arc::clone(&shared)));
@@ -461,7 +466,7 @@ async fn drive(
             steps: test.steps.iter().filter_map(|name| name.parse().ok()).collect(),
             probes: test.probes.iter().filter_map(|name| Probe::by_name(name)).collect(),
             turns: Arc::default(),
-            pace: Pace::of(&test.nemeses, test.watch),
+            pace: if kinds.contains(&Kind::Sparse) { Pace::SPARSE } else { Pace::of(&test.nemeses, test.watch) },
             hot: Arc::clone(&hot),
             prefixes: prefixes.clone(),
             sampled: sampled.clone(),

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
-use crate::analysis::{actions, never_moved, too_few_successes};
+use crate::analysis::{actions, never_moved, never_woken, too_few_successes};
 use crate::check::objects::missing_race;
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
@@ -126,7 +126,7 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
 }
 
 /// Extends the run, with its faults, until enough operations have succeeded. A run with such a minimum also waits for
-/// the races and moves that the S3 workloads require.
+/// the races and moves that the S3 workloads require, and for idle groups to wake.
 async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     const OVERTIME: Duration = Duration::from_secs(300);
     let until = Instant::now() + OVERTIME;
@@ -134,6 +134,7 @@ async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
         let history = recorder.history();
         too_few_successes(&history, test.min_successes).is_some()
             || never_moved(test, &history).is_some()
+            || never_woken(test, &history).is_some()
             || test
                 .workloads
                 .iter()

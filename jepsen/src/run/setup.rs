@@ -26,6 +26,9 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("storage.flush_interval_ms", "500ms".into());
         set("limits.default_deadline_ms", "3s".into());
     }
+    if test.workloads.iter().any(|name| name == Kind::Sparse.name()) {
+        set("raft.idle_after_ms", "1500ms".into());
+    }
     if test.protocol().is_some() {
         set("limits.default_deadline_ms", "3s".into());
     }

@@ -75,6 +75,8 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Stream => all("stream"),
             // `Nemesis::sampled` has their keys.
             Kind::Index | Kind::Fifo | Kind::Swap | Kind::Create | Kind::Overwrite => Vec::new(),
+            // Its routes have one key each.
+            Kind::Sparse => Vec::new(),
             Kind::Clear => ["d", "k", "r"].map(|letter| format!("{CLEARED}{letter}")).to_vec(),
             Kind::Counter => all("count"),
             Kind::Monotonic => all("mono"),

@@ -11,8 +11,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use super::Kind;
 use super::redis::stream::GROUPS;
+use super::{Kind, sparse};
 use crate::cluster::RANGES;
 
 /// Keys per range in the `monotonic` workload.
@@ -129,6 +129,7 @@ impl Generator {
             }
             Kind::Delete => self.register("del", [5, 3, 4, 1]),
             Kind::Stale => self.register("stale", [5, 4, 1, 2]),
+            Kind::Sparse => self.register_at(sparse::visited(self.keys), [6, 3, 0, 2]),
             Kind::Bank => self.bank(),
             Kind::Set => match self.rng.random_ratio(1, 8) {
                 true => Request { f: "read", value: json!([self.keys, null]) },
@@ -254,8 +255,12 @@ impl Generator {
         Request { f: "txn", value: operations.collect() }
     }
 
-    fn register(&mut self, name: &str, [read, write, delete, cas]: [u32; 4]) -> Request {
+    fn register(&mut self, name: &str, weights: [u32; 4]) -> Request {
         let key = self.range(name, self.keys);
+        self.register_at(key, weights)
+    }
+
+    fn register_at(&mut self, key: String, [read, write, delete, cas]: [u32; 4]) -> Request {
         let dice = self.rng.random_range(0..read + write + delete + cas);
         let value = self.unique();
         let (f, action) = match dice {

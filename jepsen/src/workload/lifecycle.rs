@@ -12,7 +12,7 @@ use super::aws::fifo::drain;
 use super::generate::{Request, object};
 use super::perform::{account, perform};
 use super::redis::stream;
-use super::{Clients, Kind};
+use super::{Clients, Kind, sparse};
 use crate::cluster::RANGES;
 
 /// How long to retry a final read.
@@ -72,9 +72,8 @@ pub async fn final_reads(
 fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
     let sets = 0..=keys;
     let all = |name: &'static str| (0..=keys).flat_map(move |n| RANGES.map(|range| format!("{range}/{name}/{n:06}")));
-    let read = |name: &'static str| -> Vec<Request> {
-        all(name).map(|key| Request { f: "read", value: json!({"key": key, "action": Action::Read}) }).collect()
-    };
+    let read_key = |key: String| Request { f: "read", value: json!({"key": key, "action": Action::Read}) };
+    let read = |name: &'static str| -> Vec<Request> { all(name).map(read_key).collect() };
     let transaction = |name: &'static str| -> Vec<Request> {
         let of_set = |n: u64| RANGES.map(|range| json!(["r", format!("{range}/{name}/{n:06}"), null])).to_vec();
         (0..=keys).map(|n| Request { f: "txn", value: of_set(n).into() }).collect()
@@ -85,6 +84,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::Register => read("reg"),
         Kind::Delete => read("del"),
         Kind::Stale => read("stale"),
+        Kind::Sparse => sparse::keys().into_iter().map(read_key).collect(),
         Kind::Swap => read("swap"),
         Kind::Create | Kind::Overwrite => sets
             .map(|n| Request { f: "read", value: json!({"key": object(kind, n, n), "action": Action::Read}) })

@@ -20,6 +20,7 @@ mod redis;
 mod rotation;
 mod s3;
 mod settle;
+pub mod sparse;
 mod watch;
 
 use drover_client::Client;
@@ -86,11 +87,13 @@ pub enum Kind {
     Create,
     /// Puts and reads of an S3 object of several chunks.
     Overwrite,
+    /// Registers in 96 more groups, which are idle nearly all the time.
+    Sparse,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 23] = [
+    pub const ALL: [Kind; 24] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -114,9 +117,10 @@ impl Kind {
         Kind::Swap,
         Kind::Create,
         Kind::Overwrite,
+        Kind::Sparse,
     ];
-    /// The workloads that run through the native client.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 8).0;
+    /// The workloads that run through the native client, on the usual groups.
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 9).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
     /// The workloads that run through the Redis port.
@@ -152,6 +156,7 @@ impl Kind {
             Kind::Swap => "swap",
             Kind::Create => "create",
             Kind::Overwrite => "overwrite",
+            Kind::Sparse => "sparse",
         }
     }
 
@@ -176,7 +181,7 @@ impl Kind {
         let all = match self {
             Kind::Append | Kind::Wr | Kind::Overwrite => 120,
             Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry | Kind::Swap => 200,
-            Kind::LongFork | Kind::Lease | Kind::Create => 40,
+            Kind::LongFork | Kind::Lease | Kind::Create | Kind::Sparse => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,

@@ -31,7 +31,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Append if clients.aws.is_some() => append(clients.aws(), &request.value).await,
         Kind::Append => transaction(clients.protocol(), clients.prefix, Datatype::List, &request.value).await,
         Kind::Wr => transaction(clients.protocol(), clients.prefix, Datatype::Register, &request.value).await,
-        Kind::Register | Kind::Delete | Kind::Stale => {
+        Kind::Register | Kind::Delete | Kind::Stale | Kind::Sparse => {
             register(clients.protocol(), clients.prefix, &request.value).await
         }
         Kind::Bank => bank(clients, request).await,
