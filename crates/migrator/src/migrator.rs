@@ -1,6 +1,6 @@
 //! Starts and supervises the job drivers while this node leads the default group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,19 +54,26 @@ impl Migrator {
         .boxed()
     }
 
-    /// Makes every group drop the markers of finished jobs as the lowest unfinished job id rises. That id never
-    /// decreases, so a deposed leader's request is harmless.
+    /// Makes each job's source and target drop their markers of it once the lowest unfinished job id has passed it.
+    /// That id never decreases, so a deposed leader's request is harmless.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn forget(&self, group: &Arc<Group>) {
         let mut catalog = group.fsm().catalog();
-        let mut acknowledged: BTreeMap<GroupId, JobId> = BTreeMap::new();
+        // The catalog may prune a job before its markers are due, so they are remembered here.
+        let (mut markers, mut unseen) = (BTreeSet::<(JobId, GroupId)>::new(), FIRST_JOB);
         loop {
-            let horizon = catalog.borrow_and_update().job_horizon();
-            for id in self.cluster.directory().groups() {
-                if acknowledged.get(&id).copied().unwrap_or(FIRST_JOB) < horizon
-                    && self.cluster.forget(id, horizon, Instant::now() + FORGET_TIMEOUT).await.is_ok()
+            let known = Arc::clone(&catalog.borrow_and_update());
+            for job in known.jobs().filter(move |job| job.id >= unseen) {
+                markers.extend([(job.id, job.source), (job.id, job.target)]);
+                unseen = JobId(job.id.0 + 1);
+            }
+            let due = markers.range(..(known.job_horizon(), GroupId(0)));
+            let horizons: BTreeMap<GroupId, JobId> = due.map(|(job, id)| (*id, JobId(job.0 + 1))).collect();
+            for (id, horizon) in horizons {
+                if known.group(id).is_none()
+                    || self.cluster.forget(id, horizon, Instant::now() + FORGET_TIMEOUT).await.is_ok()
                 {
-                    acknowledged.insert(id, horizon);
+                    markers.retain(|(job, holder)| *holder != id || *job >= horizon);
                 }
             }
             tokio::select! {

@@ -87,6 +87,13 @@ impl Group {
                 continue;
             }
             reached(Place::MembersDiffer).await;
+            // A copy takes minutes, and `advance` reads all groups from the catalog. Once the log is purged, so that
+            // the learner gets a snapshot, waiting needs no such read.
+            let is_purged = self.raft.metrics().borrow_watched().purged.is_some();
+            if is_purged && matches!(step, Some(MembershipStep::WaitForLearner { .. })) {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
             match self.advance(leadership, plan).await {
                 Ok(true) => {}
                 Ok(false) => tokio::time::sleep(PAUSE).await,

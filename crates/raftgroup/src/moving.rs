@@ -66,6 +66,10 @@ impl Group {
     /// As for [`Group::propose`].
     pub async fn forget_jobs(&self, below: JobId, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
+        // Each new leader of the default group repeats this request for all recent jobs.
+        if below <= self.fsm.state().moves.horizon {
+            return Ok(false);
+        }
         self.move_command(&leadership, &Command::AdvanceJobHorizon(below), None, deadline).await
     }
 

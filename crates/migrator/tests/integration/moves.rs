@@ -100,6 +100,8 @@ async fn groups_drop_markers_of_finished_jobs_and_still_reject_their_late_steps(
     for group in [LEFT, RIGHT] {
         fixture.state(group, |state| state.moves.horizon == JobId(4) && state.moves.retired.is_empty()).await;
     }
+    let bystander = fixture.groups[&drover_keys::GroupId::DEFAULT].fsm().state();
+    assert_eq!(bystander.moves.horizon, JobId(0), "a move writes nothing to other groups");
 }
 
 #[tokio::test(flavor = "multi_thread")]

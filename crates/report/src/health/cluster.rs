@@ -52,7 +52,14 @@ impl<'a> Cluster<'a> {
             Some(groups) => ids.extend(groups.iter().map(|group| group.group_id)),
             None => ids.extend(up.values().flat_map(|node| &node.replicas).map(|replica| replica.group_id)),
         }
-        let groups = ids.into_iter().map(|id| Group::new(id, observed, &up)).collect();
+        let mut reported: BTreeMap<u64, BTreeMap<u64, &ReplicaStatus>> = BTreeMap::new();
+        for node in up.values().copied() {
+            for replica in &node.replicas {
+                reported.entry(replica.group_id).or_default().insert(node.node_id, replica);
+            }
+        }
+        let group = |id: u64| Group::new(id, reported.remove(&id).unwrap_or_default(), observed, &up);
+        let groups = ids.into_iter().map(group).collect();
         Self { observed, up, groups }
     }
 
@@ -77,9 +84,13 @@ impl<'a> Cluster<'a> {
 }
 
 impl<'a> Group<'a> {
-    fn new(id: u64, observed: &Observation, up: &BTreeMap<u64, &'a NodeStatus>) -> Self {
-        let replicas: BTreeMap<_, _> = up.values().filter_map(|node| replica_of(node, id)).collect();
-        let leader = leader_of(up.values().copied(), id);
+    fn new(
+        id: u64,
+        replicas: BTreeMap<u64, &'a ReplicaStatus>,
+        observed: &Observation,
+        up: &BTreeMap<u64, &'a NodeStatus>,
+    ) -> Self {
+        let leader = leader_of(replicas.keys().map(|node| up[node]), id);
         let listed = || observed.groups.iter().flatten().filter(|one| one.group_id == id).flat_map(|one| &one.replicas);
         // Raft's membership decides what a majority is. The catalog's may be ahead of it or behind.
         let newest =

@@ -124,8 +124,9 @@ pub async fn list_hot_ranges(Extension(call): Extension<Call>, query: InQuery<Ho
     }
     let status = call.services.cluster.status(v1::GetStatusRequest { statistics: true }).await;
     let (map, mut ranges, mut groups) = (routes.current(), Vec::new(), Vec::new());
-    for group in view.topology.current().groups.keys() {
-        let leader = leader_of(&status.nodes, group.0);
+    for (group, descriptor) in &view.topology.current().groups {
+        let members = status.nodes.iter().filter(|node| descriptor.replicas.keys().any(|id| id.0 == node.node_id));
+        let leader = leader_of(members, group.0);
         let measured = leader.and_then(|(_, replica)| replica.statistics.clone()).unwrap_or_default();
         groups.push(GroupLoad { group_id: group.0, load: measured.load, bytes: measured.bytes });
         ranges.extend(measured.routes.into_iter().filter_map(|one| {

@@ -24,6 +24,10 @@ pub(super) async fn find(nodes: &Nodes, groups: &[GroupId], timeout: Duration) -
     let calls: FuturesUnordered<_> =
         members.into_iter().map(|node| async move { nodes.statuses(&[node]).await }).collect();
     let reports = calls.take_until(tokio::time::sleep(timeout)).concat().await;
-    leaders.extend(unknown.into_iter().filter_map(|group| Some((group, NodeId(leader_of(&reports, group.0)?.0)))));
+    leaders.extend(unknown.into_iter().filter_map(|group| {
+        let members = directory.members(group);
+        let reports = reports.iter().filter(|status| members.contains(&NodeId(status.node_id)));
+        Some((group, NodeId(leader_of(reports, group.0)?.0)))
+    }));
     leaders
 }
