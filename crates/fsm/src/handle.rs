@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) reply_slots: ReplySlots,
+    pub(crate) apply_time: Mutex<Duration>,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) applied: watch::Sender<Option<LogId>>,
     pub(crate) flushed: watch::Sender<Option<LogId>>,
@@ -78,6 +80,11 @@ impl FsmHandle {
     /// Watches the last log id whose effects are known to be durable. The log may be purged up to it, never past it.
     pub fn flushed_log_id(&self) -> watch::Receiver<Option<LogId>> {
         self.shared.flushed.subscribe()
+    }
+
+    /// Returns the time spent applying entries since the replica was opened, including waits for the disk.
+    pub fn apply_time(&self) -> Duration {
+        *self.shared.apply_time.lock()
     }
 
     /// Returns the index of watched spans.

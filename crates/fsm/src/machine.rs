@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Moment, Place};
@@ -63,6 +64,7 @@ impl FsmStateMachine {
             durable_imports: Default::default(),
             digests: DigestCache::new(),
             reply_slots: Default::default(),
+            apply_time: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
             applied: watch::Sender::new(current.applied.log_id),
             flushed: watch::Sender::new(current.applied.log_id),
@@ -219,11 +221,14 @@ impl RaftStateMachine<TypeConfig> for FsmStateMachine {
         Ok((applied.log_id, applied.membership.stored().clone()))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "times apply from outside, for statistics")]
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
+        let began = Instant::now();
         let applied = self.apply_all(std::pin::pin!(self.omitted.restore(entries))).await;
+        *self.shared.apply_time.lock() += began.elapsed();
         self.shared.report_if_failed(applied)
     }
 

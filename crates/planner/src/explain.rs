@@ -6,6 +6,7 @@ use bytesize::ByteSize;
 use drover_catalog::{Catalog, Policy, PolicySetting, ReplicaState, Route};
 
 use crate::cluster::{Cluster, Group, Node};
+use crate::observations::APPLY_SATURATED_PERCENT;
 use crate::round::Round;
 use crate::targets::summarize;
 use crate::{Observations, Rule, Step, Subject, rules};
@@ -118,6 +119,9 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
         format!("group {} is {}{pinned}", group.id, group.placement.state.name()),
         format!("routes: {}, {} (limits: {limits})", group.routes.len(), group.figures),
     ];
+    lines.extend(group.record.apply.percent.map(|percent| {
+        format!("its leader applies entries {percent}% of the time (limit: {APPLY_SATURATED_PERCENT}%)")
+    }));
     if group.figures.load.is_none() && !group.routes.is_empty() {
         lines.push("the load counts once the leader has measured all its ranges for six statistics windows".to_owned());
     }

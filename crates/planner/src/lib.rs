@@ -20,6 +20,7 @@
 //! This crate knows nothing about clocks, randomness, the network or Raft.
 
 mod action;
+mod budget;
 mod checks;
 mod cluster;
 mod cpu;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use drover_catalog::{GroupState, PolicySetting, ReplicaState};
+use drover_catalog::ReplicaState;
 use drover_keys::{GroupId, NodeId};
 
+use crate::budget::Budget;
 use crate::cluster::{Cluster, Group, Node, is_running};
 use crate::observations::Attempt;
 use crate::{Action, Blocked, Plan, Rule, Step, Subject};
@@ -15,13 +16,11 @@ pub(crate) type Proposal = Result<Step, String>;
 pub(crate) struct Round<'a> {
     pub cluster: &'a Cluster<'a>,
     pub plan: Plan,
+    pub budget: Budget<'a>,
     /// The groups that wait to split.
     pub splitting: BTreeSet<GroupId>,
     usage: Vec<Usage>,
     acted: BTreeSet<GroupId>,
-    /// The groups that count against `replica_changes`.
-    changing: BTreeSet<GroupId>,
-    moves: usize,
 }
 
 /// A node's state once the running and planned changes are complete.
@@ -37,11 +36,10 @@ impl<'a> Round<'a> {
         let mut round = Self {
             cluster,
             plan: Plan::default(),
+            budget: Budget::new(cluster),
             splitting: BTreeSet::new(),
             usage: vec![Usage::default(); cluster.nodes.len()],
             acted: BTreeSet::new(),
-            changing: BTreeSet::new(),
-            moves: 0,
         };
         for group in cluster.groups.values() {
             let bytes = group.record.state_bytes.unwrap_or(0);
@@ -53,11 +51,13 @@ impl<'a> Round<'a> {
             }
             // Work that cannot advance takes no slot, or it would stop all other work.
             if group.descriptor.in_change().is_some() && !group.is_lost() && !cluster.is_stalled(group) {
-                round.take_slot(group);
+                round.budget.add_change(group, group.joining());
             }
             for job in group.jobs.iter().filter(|job| job.target == group.id && is_running(job)) {
                 let source = &cluster.groups[&job.source];
-                round.moves += usize::from(!group.is_lost() && !source.is_lost());
+                if !group.is_lost() && !source.is_lost() {
+                    round.budget.add_move(source, group);
+                }
                 let route = source.routes.iter().find(|route| route.interval.covers(&job.interval));
                 round.reserve(group, route.and_then(|route| source.route_bytes(route).ok()).unwrap_or(0));
             }
@@ -90,31 +90,21 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// A new group has nothing to copy, so it takes no slot.
-    fn take_slot(&mut self, group: &Group) {
-        if group.placement.state != GroupState::Creating {
-            self.changing.insert(group.id);
-        }
-    }
-
     pub fn has_acted(&self, group: &Group) -> bool {
         self.acted.contains(&group.id)
-    }
-
-    pub fn check_change_budget(&self, rule: Rule) -> Result<(), String> {
-        let limit = self.cluster.policy.count(PolicySetting::ReplicaChanges);
-        match self.changing.len() < limit + usize::from(rule <= Rule::Rebuild) {
-            true => Ok(()),
-            false => Err(format!("waiting for other replica changes (replica_changes is {limit})")),
-        }
     }
 
     /// Refuses unless a range can start to move out of `source`.
     pub fn check_move_from(&self, source: &Group) -> Result<(), String> {
         self.check_free(source)?;
         self.cluster.check_backoff(Attempt::Move(source.id))?;
-        let limit = self.cluster.policy.count(PolicySetting::Moves);
-        if self.moves < limit { Ok(()) } else { Err(format!("waiting for other moves (moves is {limit})")) }
+        self.budget.check_move(source.leader.as_slice())
+    }
+
+    /// Refuses unless a range can start to move into `target`.
+    pub fn check_move_to(&self, target: &Group) -> Result<(), String> {
+        self.check_free(target)?;
+        self.budget.check_move(&target.members)
     }
 
     /// Refuses unless the group can take part in a new move.
@@ -174,7 +164,7 @@ impl<'a> Round<'a> {
                 let source = &groups[&source];
                 let route = source.routes.iter().find(|other| other.id == route);
                 self.reserve(&groups[&target], route.and_then(|route| source.route_bytes(route).ok()).unwrap_or(0));
-                self.moves += 1;
+                self.budget.add_move(source, &groups[&target]);
             }
             _ => {}
         }
@@ -188,6 +178,6 @@ impl<'a> Round<'a> {
         if let Some(node) = removed.filter(|node| group.members.contains(node)) {
             self.depart(node, bytes);
         }
-        self.take_slot(group);
+        self.budget.add_change(group, added);
     }
 }

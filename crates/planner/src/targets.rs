@@ -82,6 +82,7 @@ impl<'a> Round<'a> {
                 is_substitute,
                 zones.sharing(node.zone),
                 is_tight,
+                self.budget.check_join(node.id, rule).is_err(),
                 self.usage(node).replicas,
             )
         };
@@ -98,10 +99,14 @@ impl<'a> Round<'a> {
     /// Proposes a new replica on the best node.
     pub fn addition(&self, group: &Group, replaces: Option<NodeId>, rule: Rule) -> Proposal {
         group.check_quorum()?;
-        if group.placement.state != GroupState::Creating {
-            self.check_change_budget(rule)?;
+        let copies = group.placement.state != GroupState::Creating;
+        if copies {
+            self.budget.check_change(group, rule)?;
         }
         let node = self.choose_node(group, &group.members, replaces, rule)?;
+        if copies {
+            self.budget.check_join(node, rule)?;
+        }
         Ok(Step::AddReplica { group: group.id, node, replaces })
     }
 
@@ -128,7 +133,8 @@ impl<'a> Round<'a> {
             let fit = cluster.nodes.iter().filter(|node| !chosen.contains(&node.id) && check(node).is_ok());
             let best = fit.min_by_key(|node| {
                 let is_tight = self.check_disk(node, bytes, Rule::Disk).is_err();
-                (zones.sharing(node.zone), is_tight, self.usage(node).replicas, node.leads.len())
+                let delays_split = rule == Rule::Split && self.budget.check_move(&[node.id]).is_err();
+                (zones.sharing(node.zone), is_tight, delays_split, self.usage(node).replicas, node.leads.len())
             });
             chosen.extend(best.map(|node| node.id));
         }
@@ -188,7 +194,15 @@ impl<'a> Round<'a> {
         let best = self.other_groups(source.id).filter(|target| check(target).is_ok()).min_by_key(|target| {
             let is_weaker = self.check_target(source, target, bytes, Rule::Split).is_err();
             let is_full = self.fits(target, figures) == Some(false);
-            (self.check_free(target).is_err(), is_weaker, is_full, target.placement.pinned, target.record.state_bytes)
+            let waits = self.check_move_to(target).is_err();
+            (
+                self.check_free(target).is_err(),
+                is_weaker,
+                is_full,
+                target.placement.pinned,
+                waits,
+                target.record.state_bytes,
+            )
         });
         best.ok_or_else(|| {
             let rejections = self.other_groups(source.id).filter_map(|target| check(target).err());

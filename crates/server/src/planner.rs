@@ -40,8 +40,8 @@ pub(crate) struct Inputs {
 }
 
 impl Inputs {
-    fn new(term: u64) -> Self {
-        let (catalog, observations) = Default::default();
+    fn new(term: u64, jobs_at_once: usize) -> Self {
+        let (catalog, observations) = (Arc::default(), Observations::new(jobs_at_once));
         Self { term, began: Instant::now(), catalog, observations, now: Duration::ZERO }
     }
 }
@@ -50,12 +50,13 @@ impl Inputs {
 pub struct PlannerDriver {
     pub(crate) nodes: Arc<Nodes>,
     job_options: JobOptions,
+    jobs_at_once: usize,
     inputs: Mutex<Inputs>,
 }
 
 impl PlannerDriver {
-    pub(crate) fn new(nodes: Arc<Nodes>, job_options: JobOptions) -> Arc<Self> {
-        Arc::new(Self { nodes, job_options, inputs: Mutex::new(Inputs::new(0)) })
+    pub(crate) fn new(nodes: Arc<Nodes>, job_options: JobOptions, jobs_at_once: usize) -> Arc<Self> {
+        Arc::new(Self { nodes, job_options, jobs_at_once, inputs: Mutex::new(Inputs::new(0, jobs_at_once)) })
     }
 
     /// Plans whenever `group`, the local replica of the default group, is the leader. Runs until `stop`.
@@ -101,7 +102,7 @@ impl PlannerDriver {
     async fn observe(&self, group: &Group, term: u64, always_poll: bool) -> MutexGuard<'_, Inputs> {
         let mut inputs = self.inputs.lock().await;
         if inputs.term < term {
-            *inputs = Inputs::new(term);
+            *inputs = Inputs::new(term, self.jobs_at_once);
         }
         // Read the catalog first. Apply refuses an action planned on an old catalog, but not one planned on old statuses.
         let catalog = Arc::clone(&group.fsm().catalog().borrow());

@@ -9,6 +9,7 @@ use drover_keys::{NodeId, ReplicaId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::replica_status::Role;
 
+use super::apply::ApplyShare;
 use crate::figures::Figures;
 
 /// A follower that has not responded to its leader for this long does not count towards a majority.
@@ -16,10 +17,15 @@ const MAX_FOLLOWER_SILENCE_MS: u64 = 5_000;
 /// Other replicas also fill a joining node's disk, so its growth counts as progress only up to this many times the
 /// size of the group.
 const MAX_SNAPSHOT_GROWTH: u64 = 4;
+/// A node that cannot measure all its groups in time for one poll reports them in turn. A group's statistics stay
+/// valid for this long meanwhile.
+const MAX_STATISTICS_AGE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupRecord {
     pub leader: Option<(NodeId, v1::ReplicaStatus)>,
+    statistics_age: Duration,
+    pub apply: ApplyShare,
     /// The size of the largest running replica.
     pub state_bytes: Option<u64>,
     /// The replicas that run and are in contact with the leader.
@@ -51,6 +57,8 @@ struct Change {
     node: NodeId,
     replica: Replica,
     applied_index: u64,
+    /// The most of a snapshot that the leader has reported as sent.
+    sent_bytes: u64,
     disk_bytes: Option<u64>,
     disk_growth: u64,
     stalled: Duration,
@@ -70,7 +78,7 @@ impl GroupRecord {
         let led = reports.iter().filter(|(_, report)| matches!(report.role(), Role::Leader | Role::Follower));
         let term = led.map(|(_, report)| report.term).max();
         let leader = reports.iter().find(|(_, report)| report.role() == Role::Leader && Some(report.term) == term);
-        self.leader = leader.map(|&(node, report)| (node, report.clone()));
+        self.observe_leader(leader.map(|&(node, report)| (node, report.clone())), elapsed);
         self.state_bytes = None;
         self.running.clear();
         let faults = mem::take(&mut self.faults);
@@ -96,6 +104,17 @@ impl GroupRecord {
         self.observe_change(descriptor, reports, answers, elapsed);
     }
 
+    fn observe_leader(&mut self, leader: Option<(NodeId, v1::ReplicaStatus)>, elapsed: Duration) {
+        let before = mem::replace(&mut self.leader, leader);
+        let Some((node, report)) = self.leader.as_mut().filter(|(_, report)| report.statistics.is_none()) else {
+            self.statistics_age = Duration::ZERO;
+            return;
+        };
+        self.statistics_age += elapsed;
+        let before = before.filter(|(old, _)| *old == *node && self.statistics_age <= MAX_STATISTICS_AGE);
+        report.statistics = before.and_then(|(_, old)| old.statistics);
+    }
+
     fn observe_change(
         &mut self,
         descriptor: &GroupDescriptor,
@@ -109,12 +128,19 @@ impl GroupRecord {
         let replica = descriptor.replicas[&node];
         let applied_index = report_of(reports, node).map_or(0, |report| report.applied_index);
         let disk_bytes = answers.get(&node).map(|status| status.disk_used_bytes);
-        let mut change = Change { node, replica, applied_index, disk_bytes, disk_growth: 0, stalled: Duration::ZERO };
+        let snapshots = self.leader.iter().flat_map(|(leader, _)| &answers[leader].snapshots);
+        let snapshots = snapshots.filter(|one| (one.group_id, one.to_node) == (descriptor.id.0, node.0));
+        let sent_bytes = snapshots.map(|one| one.sent_bytes).max().unwrap_or(0);
+        let mut change =
+            Change { node, replica, applied_index, sent_bytes, disk_bytes, disk_growth: 0, stalled: Duration::ZERO };
         if let Some(before) = before.filter(|before| before.replica == replica) {
             let growth = disk_bytes.zip(before.disk_bytes).map_or(0, |(now, then)| now.saturating_sub(then));
             let expected = self.state_bytes.unwrap_or(0).saturating_mul(MAX_SNAPSHOT_GROWTH);
-            let advanced = applied_index > before.applied_index || (growth > 0 && before.disk_growth < expected);
+            let advanced = applied_index > before.applied_index
+                || sent_bytes > before.sent_bytes
+                || (growth > 0 && before.disk_growth < expected);
             change.applied_index = applied_index.max(before.applied_index);
+            change.sent_bytes = sent_bytes.max(before.sent_bytes);
             change.disk_growth = before.disk_growth.saturating_add(growth);
             if !advanced || replica.state == ReplicaState::Leaving {
                 let could_advance = self.leader.is_some() || descriptor.founder().is_some();

@@ -3,6 +3,7 @@
 //! Timers that lead to an action, such as a node's silence, add up the time between observations. They skip a gap in
 //! which the planner did not run. Timers that prevent an action, such as cooldowns, compare instants.
 
+mod apply;
 mod backoff;
 mod group;
 mod node;
@@ -16,6 +17,8 @@ use drover_catalog::{Catalog, GroupState, PLANNER_ACTOR, PolicySetting, ReplicaS
 use drover_keys::{GroupId, JobId, NodeId, RouteId};
 use drover_wire::proto::v1;
 
+use apply::Reading;
+pub(crate) use apply::{APPLY_SATURATED_PERCENT, APPLY_SPARE_PERCENT};
 pub(crate) use backoff::Attempt;
 use backoff::Backoff;
 pub(crate) use group::GroupRecord;
@@ -43,6 +46,8 @@ pub struct Observations {
     /// How long the routes on both sides of a boundary that the planner made have been small and idle.
     pub(crate) cold: BTreeMap<(RouteId, RouteId), Duration>,
     pub(crate) backoff: Backoff,
+    /// `None` stands for the migrator's default.
+    pub(crate) jobs_at_once: Option<usize>,
 }
 
 /// The progress of a move.
@@ -75,6 +80,11 @@ impl Stopwatch {
 }
 
 impl Observations {
+    /// The memory of a planner on a node whose migrator copies `jobs_at_once` ranges at a time.
+    pub fn new(jobs_at_once: usize) -> Self {
+        Self { jobs_at_once: Some(jobs_at_once), ..Self::default() }
+    }
+
     /// Adds the catalog's heartbeats and a poll of all nodes. A status with `error` set is a failed poll. `statuses`
     /// is empty if the driver did not poll.
     pub fn observe(&mut self, catalog: &Catalog, statuses: &[v1::NodeStatus], now: Duration) {
@@ -97,6 +107,7 @@ impl Observations {
             node.observe_cpu(catalog.policy(), elapsed);
         }
         self.observe_groups(catalog, &answers, elapsed);
+        self.observe_apply(catalog, &answers);
         self.observe_jobs(catalog, elapsed);
         self.observe_routes(catalog, elapsed);
         self.observe_departures(catalog);
@@ -139,6 +150,20 @@ impl Observations {
                     node.silence = node.silence.min(Duration::from_millis(*ms));
                 }
             }
+        }
+    }
+
+    /// A move adds entries of its own and changes the load, so both of its groups are measured again after it.
+    fn observe_apply(&mut self, catalog: &Catalog, answers: &BTreeMap<NodeId, &v1::NodeStatus>) {
+        let running = catalog.jobs().filter(|job| is_running(job));
+        let moving: BTreeSet<GroupId> = running.flat_map(|job| [job.source, job.target]).collect();
+        for (id, record) in &mut self.groups {
+            let reading = record.leader.as_ref().filter(|_| !moving.contains(id)).map(|(node, replica)| Reading {
+                leader: (*node, replica.term),
+                uptime_ms: answers[node].uptime_ms,
+                apply_ms: replica.apply_ms,
+            });
+            record.apply.observe(reading, shortage_wait(catalog.policy()));
         }
     }
 
@@ -217,7 +242,9 @@ impl Observations {
                 (Step::TransferLeader { .. }, _) => record.leader_moved = Some(now),
                 (Step::AddReplica { .. }, Rule::ReplicaBalance) => record.replica_moved = Some(now),
                 (Step::Move { .. } | Step::MoveIntoNeighbour { .. }, Rule::Split | Rule::Merge) => {
-                    record.range_moved = Some(now)
+                    record.range_moved = Some(now);
+                    // A small move can end before the next poll sees it.
+                    record.apply = Default::default();
                 }
                 (Step::RemoveReplica { node, .. }, _) if record.is_joining(*node) => {
                     record.failed_joins.insert(*node, now);
@@ -237,7 +264,8 @@ impl Observations {
         self.groups.get(&group)?.leader.as_ref().map(|(node, _)| *node)
     }
 
-    /// Whether merging two routes would move load between busy nodes. On small nodes, a low load may need both.
+    /// Whether merging two routes would move load between busy nodes or groups. On small nodes, or if its requests are
+    /// costly, a low load may need both.
     fn spread_cpu(&self, left: &Route, right: &Route) -> bool {
         let leaders: BTreeSet<NodeId> = [left, right].iter().filter_map(|route| self.leader(route.group)).collect();
         let cpus = leaders.iter().filter_map(|node| Cpu::of(self.nodes.get(node)?.status()?));
@@ -246,7 +274,9 @@ impl Observations {
             let whole = self.groups.get(&route.group).and_then(|group| group.statistics()?.load);
             self.figures(route).load.zip(whole).is_some_and(|(load, whole)| !is_below(load, GAIN_PERCENT, whole.max(1)))
         };
-        left.shard != right.shard && percent >= SPARE_PERCENT && (matters(left) || matters(right))
+        let apply: u64 = [left, right].iter().filter_map(|route| self.groups.get(&route.group)?.apply.percent).sum();
+        let is_busy = percent >= SPARE_PERCENT || apply >= APPLY_SPARE_PERCENT;
+        left.shard != right.shard && is_busy && (matters(left) || matters(right))
     }
 
     fn figures(&self, route: &Route) -> Figures {

@@ -77,6 +77,6 @@ fn grow(round: &Round, group: &Group) -> Proposal {
 fn evict(round: &Round, source: &Group, route: &Route) -> Proposal {
     round.check_move_from(source)?;
     let target = round.choose_successor(source, route)?;
-    round.check_free(target)?;
+    round.check_move_to(target)?;
     Ok(Step::Move { route: route.id, interval: route.interval.clone(), source: source.id, target: target.id })
 }

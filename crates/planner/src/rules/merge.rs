@@ -107,7 +107,7 @@ fn check_target(round: &Round, route: &Route, target: &Group) -> Result<(), Stri
     if round.fits(target, figures(round.cluster, route)) != Some(true) {
         return Err(format!("group {} might not stay below 75% of its limits", target.id));
     }
-    round.check_free(target)?;
+    round.check_move_to(target)?;
     round.cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)?;
     round.check_target(source, target, source.route_bytes(route)?, Rule::Merge)
 }

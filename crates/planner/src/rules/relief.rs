@@ -89,7 +89,6 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
     if !round.plan.actions.is_empty() || cluster.groups.values().any(is_new) {
         return None;
     }
-    round.check_change_budget(rule).ok()?;
     let before = replicated_load(cluster, from).filter(|load| donor.share.cpu.is_due_to(*load))?;
     for to in spare.filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
         let Some(held) = replicated_load(cluster, to) else { continue };
@@ -97,6 +96,7 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
             let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
             if is_below((before - load).max(held.saturating_add(load)), 100 - GAIN_PERCENT, before)
                 && zones.sharing(to.zone) <= zones.sharing(from.zone)
+                && round.budget.check_join(to.id, rule).is_ok()
                 && replica_balance::accepts(round, to, group)
                 && replica_balance::check_ready(round, group).is_ok()
             {
@@ -157,7 +157,7 @@ fn place(round: &Round, source: &Group, piece: Piece, receiver: &Node) -> Result
 }
 
 fn check_ready(round: &Round, target: &Group) -> Result<(), String> {
-    round.check_free(target)?;
+    round.check_move_to(target)?;
     if target.is_empty() {
         return Ok(());
     }

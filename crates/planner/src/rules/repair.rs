@@ -22,7 +22,8 @@ pub(super) fn replace_failed(round: &mut Round) {
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
         let proposal = replacement(round, group, node.id, Rule::Repair);
         let must_rebuild = proposal.is_err()
-            && round.check_change_budget(Rule::Rebuild).is_ok()
+            && round.budget.check_change(group, Rule::Rebuild).is_ok()
+            && round.choose_node(group, &group.members, Some(node.id), Rule::Repair).is_err()
             && group.replica_bytes().is_ok_and(|bytes| round.check_node(node, bytes, Rule::Rebuild).is_ok());
         match round.removal(group, node.id) {
             Ok(step) if must_rebuild => round.propose(Rule::Rebuild, Subject::Group(group.id), need, Ok(step)),
@@ -79,7 +80,7 @@ fn can_start(round: &Round, group: &Group) -> bool {
 
 fn replacement(round: &Round, group: &Group, old: NodeId, rule: Rule) -> Proposal {
     if round.cluster.surplus(group) > 0 && !round.cluster.is_stalled(group) {
-        round.check_change_budget(rule)?;
+        round.budget.check_change(group, rule)?;
         return round.removal(group, old);
     }
     round.addition(group, Some(old), rule)

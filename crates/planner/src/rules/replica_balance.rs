@@ -41,10 +41,14 @@ pub(super) fn run(round: &mut Round) {
         let Some(emptiest) = emptier.first() else { continue };
         let need =
             format!("node {} has {held} replicas and node {} has {}", donor.id, emptiest.id, count(round, emptiest));
-        if let Err(obstacle) = round.check_change_budget(RULE) {
+        let free: Vec<&Node> =
+            emptier.iter().copied().filter(|node| round.budget.check_join(node.id, RULE).is_ok()).collect();
+        if free.is_empty()
+            && let Err(obstacle) = round.budget.check_join(emptiest.id, RULE)
+        {
             return round.block(RULE, Subject::Cluster, format!("{need}; {obstacle}"));
         }
-        if let Some(proposal) = relocation(round, donor, emptier)
+        if let Some(proposal) = relocation(round, donor, &free)
             && round.propose(RULE, Subject::Node(donor.id), need, proposal)
         {
             donors.push((held - 1, index));
@@ -94,6 +98,7 @@ pub(super) fn check_ready(round: &Round, group: &Group) -> Result<(), String> {
     if !can_relocate(round, group) || group.is_moving() {
         return Err(format!("group {} is changing or not fully live", group.id));
     }
+    round.budget.check_change(group, RULE)?;
     round.cluster.check_backoff(Attempt::Add(group.id))?;
     round.cluster.check_cooldown(group.record.replica_moved, PolicySetting::GroupCooldown)
 }

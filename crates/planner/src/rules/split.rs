@@ -7,7 +7,9 @@ use drover_catalog::{GroupState, Policy, PolicySetting};
 
 use super::piece::{self, Piece};
 use crate::cluster::{Cluster, Group, Node};
+use crate::cpu::SHORT_PERCENT;
 use crate::figures::{Figures, TARGET_PERCENT, is_below};
+use crate::observations::{APPLY_SATURATED_PERCENT, APPLY_SPARE_PERCENT};
 use crate::round::{Proposal, Round};
 use crate::{Rule, Step, Subject};
 
@@ -58,7 +60,22 @@ fn need(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, Strin
         .bytes
         .filter(|bytes| *bytes > max_bytes)
         .map(|bytes| (size(bytes), piece::half_of_size(group, bytes)));
-    [by_tail, by_load, by_size].into_iter().flatten().min_by_key(|(_, piece)| piece.is_err())
+    [by_tail, by_load, by_apply(cluster, group), by_size].into_iter().flatten().min_by_key(|(_, piece)| piece.is_err())
+}
+
+/// The need of a group that applies entries nearly as fast as it can, on a node with cores to spare.
+fn by_apply(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, String>)> {
+    let percent = group.record.apply.percent.filter(|percent| *percent >= APPLY_SATURATED_PERCENT)?;
+    let (node, load) = (cluster.node(group.leader?), group.figures.load?);
+    // Waiting for a CPU looks the same, and `relief` handles that.
+    let cpu = node.cpu.filter(|_| node.peak_percent < SHORT_PERCENT)?;
+    // So does waiting for an overloaded disk, which no split helps. One busy group per core bounds those splits.
+    let node_percent: u64 = node.leads.iter().filter_map(|id| cluster.groups[id].record.apply.percent).sum();
+    let piece = match 10 * (node_percent + percent) <= cpu.limit {
+        true => piece::half_of_load(group, load),
+        false => Err(format!("node {} has no core for another busy group", node.id)),
+    };
+    Some((format!("group {} applies entries {percent}% of the time, at a load of {load}/s", group.id), piece))
 }
 
 /// Finds or creates a group for the piece. The outer error is an obstacle that waiting does not remove.
@@ -66,7 +83,7 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
     let cluster = round.cluster;
     let bytes = piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok)?;
     let check_ready = |target: &Group| {
-        round.check_free(target)?;
+        round.check_move_to(target)?;
         if target.is_empty() {
             return Ok(());
         }
@@ -75,9 +92,13 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
             .ok_or_else(|| format!("waiting for statistics to tell whether group {} has capacity", target.id))?;
         cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)
     };
+    // A split waits to learn a target's load, but not its size: among thousands of groups, some size is always unknown.
+    let may_fit = |target: &Group| {
+        target.figures.bytes.is_some()
+            && target.record.apply.percent.is_none_or(|percent| percent < APPLY_SPARE_PERCENT)
+            && [piece.figures, Figures::ZERO].iter().all(|added| round.fits(target, *added) != Some(false))
+    };
     // An empty group takes a piece of any size: the piece can split again from there.
-    let may_fit =
-        |target: &Group| [piece.figures, Figures::ZERO].iter().all(|added| round.fits(target, *added) != Some(false));
     let is_small = piece.figures.are_below(TARGET_PERCENT, cluster.policy) != Some(false);
     let mut targets: Vec<&Group> = (round.other_groups(source.id))
         .filter(|target| {

@@ -22,7 +22,7 @@ pub(super) fn resize(round: &mut Round) {
     for group in groups {
         let proposal = match best_to_remove(round, group, |_| true) {
             Some(node) if group.members.len() > wanted => {
-                round.check_change_budget(Rule::Replicas).and_then(|()| round.removal(group, node.id))
+                round.budget.check_change(group, Rule::Replicas).and_then(|()| round.removal(group, node.id))
             }
             _ => round.addition(group, None, Rule::Replicas),
         };

@@ -7,4 +7,5 @@ mod hazards;
 mod ranges;
 mod replicas;
 mod requests;
+mod scale;
 mod world;

@@ -274,7 +274,7 @@ pub(crate) async fn run_node(
     let listeners = optional.into_iter().map(|port| port.join(&config, &nodes, &peers)).collect();
     let leaving = CancellationToken::new();
     ports::report::start(&config, &data, &nodes, &readiness, leaving.clone());
-    let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options());
+    let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options(), config.migrator_options().jobs_at_once);
     if admin.is_some() {
         api.start(&config, &planner, &peers, stop.clone());
     }

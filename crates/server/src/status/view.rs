@@ -257,6 +257,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         voters: metrics.membership_config.membership().voter_ids().collect(),
         learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
         state_bytes: sample.state_bytes,
+        apply_ms: group.fsm().apply_time().as_millis() as u64,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
         follower_silence_ms: silences.map(|(node, time)| (node.0, time.as_millis() as u64)).collect(),
         ..Default::default()

@@ -126,3 +126,17 @@ async fn disabled_statistics_are_unknown_and_not_zero() {
     assert_eq!((json["routes"][0].get("load"), &json["unknown_routes"]), (Some(&Value::Null), &1.into()));
     assert_eq!(load_metric(&cluster, 2).await, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_add_to_the_apply_time_of_their_group() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let client = cluster.client().await.unwrap();
+    let write = async || {
+        client.put("k", vec![0; 256 << 10]).await.unwrap();
+        let replicas = cluster.node_status(NodeId(1)).await.unwrap().replicas;
+        replicas.iter().find(|replica| replica.group_id == 2).unwrap().apply_ms
+    };
+    let before = write().await;
+    let grown = async || if write().await > before { Ok(()) } else { Err(format!("still {before} ms")) };
+    wait_until("more apply time", TIMEOUT, grown).await.unwrap();
+}

@@ -1,4 +1,4 @@
-//! What the load costs each node. Clients run in a closed loop, so the busiest node slows them all.
+//! What the load costs each node. Clients run in a closed loop, so the busiest node or group slows them all.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +34,20 @@ impl World {
         demand
     }
 
+    /// The share of the time that each group would need to apply its whole load.
+    pub(super) fn apply_demand(&self) -> BTreeMap<GroupId, f64> {
+        let mut demand = BTreeMap::new();
+        for route in self.catalog.routes().unwrap().routes().filter(|_| self.apply_us > 0) {
+            let load: u64 = self.keys[self.keys_of(&route.interval)].iter().map(|key| key.load).sum();
+            *demand.entry(route.group).or_default() += (load * self.apply_us) as f64 / 1e6;
+        }
+        demand
+    }
+
     /// The part of the load that the cluster serves.
     pub fn served(&self) -> f64 {
         let parts = self.demand().into_iter().map(|(node, need)| self.machines[&node].millicores as f64 / need as f64);
-        parts.fold(1.0, f64::min)
+        parts.chain(self.apply_demand().into_values().map(f64::recip)).fold(1.0, f64::min)
     }
 
     /// The true figures of the nodes that report any.

@@ -65,6 +65,8 @@ pub struct World {
     pub is_steady: bool,
     /// Without these, nodes report no CPU.
     pub costs: Option<Costs>,
+    /// The time that a group takes to apply a unit of load, in microseconds.
+    pub apply_us: u64,
     pub noise_percent: u64,
     /// The chance that a replica change or a job advances in a round.
     pub speed: f64,
@@ -76,6 +78,8 @@ pub struct World {
     pub rng: StdRng,
     term_began: Duration,
     requests: u128,
+    /// The time that each group has spent applying.
+    apply_times: BTreeMap<GroupId, Duration>,
 }
 
 fn key(index: usize) -> Vec<u8> {
@@ -108,6 +112,7 @@ impl World {
             tail: None,
             is_steady: true,
             costs: None,
+            apply_us: 0,
             noise_percent: 0,
             speed: 1.0,
             refuses: |_| false,
@@ -117,6 +122,7 @@ impl World {
             rng: StdRng::seed_from_u64(0),
             term_began: MINUTE,
             requests: 0,
+            apply_times: BTreeMap::new(),
         };
         let node = |n| (NodeId(n), BootstrapNode { address: format!("node-{n}"), admin_address: String::new() });
         world.apply(Kind::Bootstrap(Box::new(Bootstrap {

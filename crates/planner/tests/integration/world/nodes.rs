@@ -11,7 +11,11 @@ use super::{MINUTE, World};
 impl World {
     /// Lets one interval pass.
     pub fn advance(&mut self) {
-        self.time += self.catalog.policy().duration(PolicySetting::Interval);
+        let (interval, served) = (self.catalog.policy().duration(PolicySetting::Interval), self.served());
+        self.time += interval;
+        for (group, share) in self.apply_demand() {
+            *self.apply_times.entry(group).or_default() += interval.mul_f64(share * served);
+        }
         self.leaders.retain(|group, _| self.catalog.group(*group).is_some());
         for group in self.catalog.groups().cloned().collect::<Vec<_>>() {
             self.advance_group(&group);

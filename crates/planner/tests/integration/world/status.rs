@@ -32,6 +32,7 @@ impl World {
                     _ if !self.works(group, *node) => status.set_role(Role::Stopped),
                     Some((leader, complete_at)) if leader == node => {
                         status.set_role(Role::Leader);
+                        status.apply_ms = self.apply_times.get(&group.id).map_or(0, |time| time.as_millis() as u64);
                         status.follower_lag = group.replicas.keys().map(|node| (node.0, 0)).collect();
                         status.statistics = Some(v1::GroupStatistics {
                             load: routes.iter().map(|route| route.load).sum(),

@@ -88,6 +88,7 @@ fn statistics() -> Vec<Case> {
         case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
         case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
         case("ReplicaStatus/statistics", leader),
+        case("ReplicaStatus/apply", ReplicaStatus { apply_ms: 7, ..ReplicaStatus::default() }),
         case(
             "RouteStatistics/quantiles",
             RouteStatistics { load_quantiles: Vec::from_iter(split()), ..Default::default() },

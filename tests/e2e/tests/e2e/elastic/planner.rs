@@ -43,6 +43,7 @@ async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
     shows("balance plan", "node 2").await;
     shows("balance why group 2", "pinned").await;
     shows("balance why node 2", "cores is busy").await;
+    shows("balance why group 2", "its leader applies entries").await;
     assert_eq!(cli.json("balance show").await["paused"], true);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(planner_actions(&client).await, [""; 0]);
