@@ -26,10 +26,14 @@ const STAMP_BYTES: usize = 8;
 /// them to flush early. Memory is allocated as the memtable fills.
 const MEMTABLE_BYTES: usize = 32 << 20;
 /// Allocation unit of a memtable.
-const ARENA_BLOCK_BYTES: usize = 256 << 10;
-/// Size of a memtable's Bloom filter, as a fraction of the memtable. It is allocated up front, so idle groups pay
-/// for it too.
-const MEMTABLE_FILTER_RATIO: f64 = 0.01;
+const ARENA_BLOCK_BYTES: usize = 32 << 10;
+/// Size of the Bloom filter of a memtable of data or records. It is allocated up front, so idle groups pay for it too.
+/// The allocator would round a larger one up to 192 KiB.
+const MEMTABLE_FILTER_BYTES: usize = (160 << 10) - 256;
+/// Size of a store's memtables without rows. Each includes its first 2 KiB.
+pub(crate) const EMPTY_MEMTABLES_BYTES: usize = 2 * MEMTABLE_FILTER_BYTES + Family::ALL.len() * (2 << 10);
+/// The most that a store's memtables take besides their rows.
+pub(crate) const MEMTABLES_OVERHEAD_BYTES: usize = EMPTY_MEMTABLES_BYTES + Family::ALL.len() * ARENA_BLOCK_BYTES;
 const MEMTABLES_PER_FAMILY: i32 = 4;
 /// Number of L0 files in a column family that triggers a compaction. Each such compaction rewrites the whole level
 /// below. This is twice RocksDB's default because a node's stores share their write buffers, so flushed files are a
@@ -55,6 +59,8 @@ const FILTER_BITS_PER_KEY: f64 = 10.0;
 const INFO_LOG_BYTES: usize = 2 << 20;
 const INFO_LOG_FILES: usize = 2;
 const MANIFEST_BYTES: usize = 16 << 20;
+/// RocksDB's default makes even an empty store take 4 MiB of the disk.
+const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 /// Bytes to write before asking the kernel to start writeback, which shortens the later fsync.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// Since format 6, a block's checksum covers its position, so RocksDB detects a misplaced block.
@@ -168,7 +174,7 @@ fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
     options.set_env(&env.env);
-    options.set_write_buffer_manager(&env.write_buffers);
+    options.set_write_buffer_manager(&env.memtables.accounting);
     options.set_max_open_files(i32::try_from(env.options.max_open_files).unwrap_or(i32::MAX));
     options.set_max_background_jobs(i32::try_from(env.options.background_threads).unwrap_or(i32::MAX));
     options.set_max_file_opening_threads(1);
@@ -183,6 +189,7 @@ fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
     options.set_max_log_file_size(INFO_LOG_BYTES);
     options.set_keep_log_file_num(INFO_LOG_FILES);
     options.set_max_manifest_file_size(MANIFEST_BYTES);
+    options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
     Ok(options)
 }
 
@@ -215,6 +222,8 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
     table.set_partition_filters(true);
     // Long keys make the top level large too, so only flushed files pin it.
     table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
+    // An idle store keeps its flushed files, so the pinned partitions of a few hundred stores could fill the cache.
+    table.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
 
     let mut options = Options::default();
     options.set_write_buffer_size(MEMTABLE_BYTES);
@@ -229,7 +238,7 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
     options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
     // A write's idempotency record is looked up first, and is normally absent.
     if matches!(family, Family::Data | Family::Records) {
-        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_BYTES as f64 / MEMTABLE_BYTES as f64);
         options.set_memtable_whole_key_filtering(true);
     }
     if family == Family::Data {

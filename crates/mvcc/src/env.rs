@@ -6,20 +6,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use rocksdb::{Cache, Env, LruCacheOptions, Options, WriteBufferManager};
+use rocksdb::{Cache, Env, LruCacheOptions, Options};
 
 use crate::derived::Pools;
 use crate::error::StoreError;
 use crate::install;
+use crate::memtables::MemtableBudget;
 use crate::store::GroupStore;
 
 /// Resource limits. Each applies to all of a node's stores combined, unless stated otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEnvOptions {
     /// Memory for cached data, index and filter blocks, and for memtables. The heads of large values may take another
-    /// half of this, and the keys of recent writes an eighth.
+    /// half of this, and the keys of recent writes an eighth. Each store adds half a MiB for its empty memtables.
     pub block_cache_bytes: usize,
-    /// The share of the block cache that memtables may use. Above it, a write triggers a flush of its store.
+    /// The share of the block cache for unflushed rows. The largest stores are flushed to stay within it.
     pub write_buffer_bytes: usize,
     /// Number of flush threads, and also of compaction threads.
     pub background_threads: u32,
@@ -50,7 +51,7 @@ impl Default for StoreEnvOptions {
 pub(crate) struct EnvResources {
     pub options: StoreEnvOptions,
     pub block_cache: Cache,
-    pub write_buffers: WriteBufferManager,
+    pub memtables: Arc<MemtableBudget>,
     pub derived: Pools,
     pub env: Env,
     /// Every store's options start as a copy of these, so all stores share one background write rate limiter.
@@ -85,12 +86,7 @@ impl EnvResources {
             common.set_ratelimiter(rate, REFILL_US, FAIRNESS);
         }
         Ok(Self {
-            // Each store stalls only on its own memtables, so a busy group does not block the others.
-            write_buffers: WriteBufferManager::new_write_buffer_manager_with_cache(
-                options.write_buffer_bytes,
-                false,
-                block_cache.clone(),
-            ),
+            memtables: MemtableBudget::new(&options, &block_cache)?,
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
             env: Env::new()?,

@@ -53,6 +53,7 @@ mod install;
 mod kept;
 mod lock;
 mod marks;
+mod memtables;
 mod meta;
 mod record;
 mod released;

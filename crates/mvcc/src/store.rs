@@ -25,6 +25,7 @@ use crate::format::{self, Contents};
 use crate::gc::{GcRules, GcState};
 use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
+use crate::memtables::{self, Registration};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
 use crate::stats::{IntervalSize, StoreStats};
@@ -37,8 +38,9 @@ const SHORT_WAIT: Duration = Duration::from_micros(100);
 /// The RocksDB database that holds one group replica's state. It closes when the last handle or snapshot is dropped.
 /// Closing discards unflushed writes, just like a crash.
 pub struct GroupStore {
-    /// Shared only with the sweeper's compaction thread, which ends when the sweeper is dropped.
+    /// Shared only with the sweeper's compaction thread and the memtable budget, until their fields are dropped.
     db: Arc<Db>,
+    _memtables: Registration,
     gc: Arc<GcState>,
     sweeper: Sweeper,
     derived: Mutex<Derived>,
@@ -63,7 +65,7 @@ impl std::fmt::Debug for GroupStore {
 
 impl Drop for GroupStore {
     fn drop(&mut self) {
-        // The sweeper would otherwise wait for its compaction to finish.
+        // The sweeper would otherwise wait for its compaction to finish, and the memtable budget for a flush to start.
         self.db.cancel_all_background_work(false);
     }
 }
@@ -77,9 +79,10 @@ impl GroupStore {
             format::write(path)?;
         }
         let gc = Arc::new(GcState::default());
-        let db = engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?;
+        let db = Arc::new(engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?);
         let store = Self {
-            db: Arc::new(db),
+            _memtables: resources.memtables.register(&db),
+            db,
             gc,
             sweeper: Sweeper::default(),
             derived: Mutex::new(Derived::new(&resources.derived)),
@@ -229,10 +232,12 @@ impl GroupStore {
         checkpoint::create(&self.db, dir, &self.resources)
     }
 
-    /// Whether RocksDB is stalling writes because flushes or compactions cannot keep up.
+    /// Whether writes are stalled because flushes or compactions cannot keep up.
     pub fn is_write_stalled(&self) -> bool {
         let is_nonzero = |name| engine::property(&self.db, Family::Data, name) != 0;
-        is_nonzero(properties::IS_WRITE_STOPPED) || is_nonzero(properties::ACTUAL_DELAYED_WRITE_RATE)
+        is_nonzero(properties::IS_WRITE_STOPPED)
+            || is_nonzero(properties::ACTUAL_DELAYED_WRITE_RATE)
+            || self.resources.memtables.is_exceeded_by(&self.db)
     }
 
     /// Whether a flush or compaction is running. A compaction counts until its input files are deleted.
@@ -249,6 +254,9 @@ impl GroupStore {
     /// # Errors
     /// Disk errors from a background flush.
     pub fn wait_until_writable(&self) -> Result<(), StoreError> {
+        if self.resources.memtables.is_exceeded_by(&self.db) {
+            memtables::start_flush(&self.db);
+        }
         // RocksDB delays a write by the size of the previous one, so an empty write absorbs the delay.
         Ok(self.db.write_opt(WriteBatch::default(), &engine::without_wal())?)
     }
@@ -349,7 +357,7 @@ impl GroupStore {
 
     /// Writes a batch without making it durable.
     pub(crate) fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
-        self.db.write_opt(batch, &engine::without_wal())?;
+        self.resources.memtables.write(&self.db, batch)?;
         // Increment after the write, so a flush covers every commit that it has counted.
         self.commits.fetch_add(1, Ordering::Release);
         Ok(())

@@ -9,6 +9,7 @@ mod derived;
 mod durability;
 mod footprint;
 mod kill;
+mod memtables;
 mod moving;
 mod read_cost;
 mod reads;
