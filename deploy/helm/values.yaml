@@ -36,6 +36,7 @@ storage:
   size: 50Gi
   className: ""
 
+# A node sizes its caches and its replica limit for the memory limit, and will use it. Raise the request with it.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}

@@ -109,7 +109,7 @@ settings! {
     DeadAfter "dead_after" Millis 5 * MINUTE, SECOND..=MONTH, "silence after which a node's replicas are replaced";
     GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits";
     GroupLoad "group_load" Rate 5_000, 1..=1_000_000_000, "load above which a group splits, once set; until then, CPU decides";
-    MaxReplicasPerNode "max_replicas_per_node" Count 32, 1..=10_000, "replicas at which a node gets no new groups";
+    MaxReplicasPerNode "max_replicas_per_node" Count 32, 1..=10_000, "replicas at which a node gets no new groups, once set; until then, its memory may raise it";
     ReplicaChanges "replica_changes" Count 2, 1..=1_000, "replica changes at once: in the cluster if set, otherwise per node; repair gets one more";
     Moves "moves" Count 1, 1..=64, "range moves at once: in the cluster if set, otherwise per node";
     Interval "interval" Millis 5 * SECOND, 100..=10 * MINUTE, "time between planning rounds";

@@ -26,6 +26,7 @@ pub fn configurations() -> Vec<Vec<u8>> {
 [node]
 id = 1
 data_dir = "d"
+memory = "90%"
 [cluster]
 id = "0123456789abcdef0123456789abcdef"
 [raft]

@@ -33,6 +33,7 @@ mod read;
 mod released;
 pub mod render;
 mod rules;
+mod sizing;
 mod startup;
 mod table;
 mod tiling;

@@ -7,6 +7,7 @@ use drover_catalog::job::MigratorOptions;
 
 use crate::file::read_file;
 use crate::read::Reader;
+pub use crate::sizing::{Machine, Memory};
 pub use crate::startup::{Startup, WithoutIds};
 pub use crate::table::{Config, Log, Node, Server};
 use crate::{Address, ConfigError, Sources, rules};

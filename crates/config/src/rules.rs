@@ -109,6 +109,8 @@ fn elections(config: &Config, reader: &mut Reader<'_>) {
 fn sizes(config: &Config, reader: &mut Reader<'_>) {
     let (limits, raft, storage, txn) = (&config.limits, &config.raft, &config.storage, &config.txn);
     let (key, value, batch) = (limits.key_bytes.0, limits.value_bytes.0, limits.batch_bytes.0);
+    // `Config::fit` makes such a cache large enough.
+    let cache_follows = config.node.memory.is_some() && !reader.is_given("storage.block_cache_bytes");
     let table: [(_, &[_], _, _); 10] = [
         (
             "limits.batch_bytes",
@@ -148,8 +150,8 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
         ),
         (
             "storage.write_buffer_bytes",
-            &["storage.block_cache_bytes"],
-            storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
+            &["storage.block_cache_bytes", "node.memory"],
+            cache_follows || storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
             format!(
                 "{} is more than half of storage.block_cache_bytes ({}), which includes it: too little cache would \
                  remain for reads",

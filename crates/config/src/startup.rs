@@ -54,6 +54,12 @@ pub static SHORT_FLAGS: &[ShortFlag] = &[
         help: "Nodes of the cluster to join, or of the one that `drover init` will found",
     },
     ShortFlag { name: "zone", path: "node.zone", value_name: "NAME", help: "Failure domain, such as a rack" },
+    ShortFlag {
+        name: "memory",
+        path: "node.memory",
+        value_name: "SIZE",
+        help: "Memory to size the caches for, such as 16GiB or 90% [default: the container's limit]",
+    },
 ];
 
 /// How a node starts.
@@ -259,6 +265,9 @@ mod tests {
             ("", "listen=0.0.0.0:80 advertise=a", "flag --advertise"),
             ("", "join=a:1,", "flag --join"),
             ("", "zone=a,b", "is not a zone"),
+            ("", "memory=16", "flag --memory: node.memory: \"16\" is neither a size of at least 256MiB"),
+            ("", "memory=0%", "nor 1% to 100%"),
+            ("", "memory=101%", "nor 1% to 100%"),
             ("", &long_zone, "is not a zone"),
             ("node.admin_advertise = 'a:1'", "advertise=a:1", "also the advertised gRPC address"),
             ("etcd.listen = '0.0.0.0:7401'", "", "is taken by node.admin_listen"),

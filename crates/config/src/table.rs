@@ -16,6 +16,7 @@ use super::patterns::KeyPatterns;
 use super::ports::{KeyspaceName, MasterName};
 use super::preset::PRESET;
 use super::read::Reader;
+use super::sizing::{Explicit, Memory};
 use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
@@ -127,12 +128,13 @@ macro_rules! settings {
         #[non_exhaustive]
         pub struct Config {
             $( $(#[doc = $section_doc])+ pub $section: $Section, )+
+            pub(super) explicit: Explicit,
         }
 
         impl Config {
             /// Reads all settings. Invalid ones get placeholders, and `reader` records their problems.
             pub(super) fn read(reader: &mut Reader<'_>) -> Self {
-                Self { $( $section: $Section::read(reader), )+ }
+                Self { $( $section: $Section::read(reader), )+ explicit: Explicit::of(reader) }
             }
 
             /// Appends a line for each setting.
@@ -194,6 +196,9 @@ settings! {
         /// Failure domain, such as a rack or an availability zone. The planner spreads each group's replicas over
         /// zones. Up to 63 letters, digits, dots, dashes and underscores.
         "zone" => zone: Option<Zone>;
+        /// Memory of this node: at least 256MiB, or a percentage such as `90%`. Defaults to its container's limit. Unset
+        /// caches and buffers, and the replica limit, follow from it; see `docs/operating/memory.md`.
+        "memory" => memory: Option<Memory>;
     }
 
     /// The cluster that this node belongs to.
@@ -306,7 +311,7 @@ group = 3
         "block_cache_bytes" => block_cache_bytes: ByteSize, default "128MiB", range MIB..=u64::MAX;
         /// Part of `block_cache_bytes` available to unflushed writes; at most half.
         "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "64MiB", range MIB..=u64::MAX;
-        /// Flush and compaction threads per node.
+        /// Flush and compaction threads per node. If unset, a quarter of the cores, from 2 to 32.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;
         /// Flush and compaction write rate per node. Use about two thirds of the disk's throughput, divided among the
         /// nodes that share it. A saturated disk stalls the Raft log.

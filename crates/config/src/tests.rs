@@ -630,3 +630,23 @@ fn a_wildcard_on_either_side_takes_the_port() {
         }
     }
 }
+
+#[test]
+fn unset_budgets_follow_the_memory_and_threads_follow_the_cores() {
+    let fit = |memory_mib: u64, is_container: bool, flags: &[(&'static str, &str)]| {
+        let mut config = parse(&render::example(), &[], flags).unwrap();
+        config.fit(&node::Machine { cores: 32, memory_bytes: Some(memory_mib << 20), is_container });
+        let Config { storage, limits, .. } = config;
+        assert_eq!(storage.background_threads, 8);
+        [storage.block_cache_bytes, storage.write_buffer_bytes, limits.inflight_bytes].map(|size| size.0 >> 20)
+    };
+    let (half, buffers) = (("node.memory", "50%"), "storage.write_buffer_bytes");
+    assert_eq!(fit(131_072, false, &[]), [128, 64, 384]);
+    assert_eq!(fit(131_072, true, &[]), [32_384, 256, 4_096]);
+    assert_eq!(fit(2_048, true, &[("node.memory", "1TiB")]), [128, 64, 384]);
+    assert_eq!(fit(512, true, &[]), [64, 32, 384]);
+    assert_eq!(fit(512, true, &[(buffers, "64MiB")]), [128, 64, 384]);
+    assert_eq!(fit(12_288, false, &[half]), [1_152, 256, 640]);
+    assert_eq!(fit(12_288, true, &[half, ("storage.block_cache_bytes", "128MiB")]), [128, 64, 640]);
+    assert_eq!(fit(12_288, true, &[half, (buffers, "1GiB")]), [2_048, 1_024, 640]);
+}

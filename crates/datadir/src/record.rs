@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::node::Config;
+use drover_config::node::{Config, Memory};
 use drover_config::{Address, Addresses, HostNames, TlsStage, Zone};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,7 @@ pub struct StartRecord {
     admin_listen: SocketAddr,
     admin_advertise: Option<Address>,
     zone: Option<Zone>,
+    memory: Option<Memory>,
     #[serde(flatten)]
     ports: RecordedPorts,
     etcd_timestamp_step: Option<u64>,
@@ -66,6 +67,7 @@ impl StartRecord {
             admin_listen,
             admin_advertise,
             zone,
+            memory: config.node.memory,
             ports: RecordedPorts::of(config),
             etcd_timestamp_step: config.etcd.timestamp_step,
             s3_domains: s3_domains(config),
@@ -83,6 +85,7 @@ impl StartRecord {
             (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
+            node.memory = node.memory.or(self.memory);
         }
         let has_any_address = has_addresses || config.ports().next().is_some();
         let etcd = &mut config.etcd;
@@ -136,6 +139,7 @@ grpc_advertise = "a:1"
 admin_listen = "0.0.0.0:2"
 admin_advertise = "a:2"
 zone = "z"
+memory = "90%"
 s3_domains = ["s3.a", "b"]
 certs_dir = "/c"
 tls_stage = "dial"

@@ -110,10 +110,18 @@ impl<'a> Round<'a> {
         Ok(Step::AddReplica { group: group.id, node, replaces })
     }
 
+    /// The replicas at which the node gets no new groups. Its own figure can only raise the policy's default.
+    pub fn replica_limit(&self, node: &Node) -> usize {
+        let (policy, setting) = (self.cluster.policy, PolicySetting::MaxReplicasPerNode);
+        let resources = node.status.and_then(|status| status.resources.as_ref());
+        let own = resources.filter(|_| !policy.values.contains_key(&setting)).map_or(0, |it| it.replica_limit);
+        policy.count(setting).max(usize::try_from(own).unwrap_or(usize::MAX))
+    }
+
     /// Refuses unless the node can be part of a new group that is to receive `bytes`.
     pub fn check_first_node(&self, node: &Node, bytes: u64, rule: Rule) -> Result<(), Rejection> {
         self.check_node(node, bytes, rule)?;
-        let limit = self.cluster.policy.count(PolicySetting::MaxReplicasPerNode);
+        let limit = self.replica_limit(node);
         if self.usage(node).replicas < limit { Ok(()) } else { Err("has reached max_replicas_per_node") }
     }
 

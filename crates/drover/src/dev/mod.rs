@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drover_config::node::Config;
+use drover_config::node::{Config, Memory};
 use drover_config::{ConfigError, PORTS, Sources};
 use drover_datadir::durable;
 
@@ -50,6 +50,9 @@ pub struct DevArgs {
     plan: PlanArgs,
     #[command(flatten)]
     ports: ProtocolPorts,
+    /// Memory to divide among the nodes, such as 16GiB or 50% [default: the container's limit].
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<Memory>,
     /// Restart nodes that exit or are killed.
     #[arg(long)]
     restart: bool,
@@ -77,7 +80,7 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let dir = args.data.canonicalize().with_context(|| format!("cannot find {}", args.data.display()))?;
     created.lock(&dir)?;
     let plan = Plan::open(&dir, &args.plan, &mut created)?;
-    let nodes = prepare_nodes(&dir, &plan, &args.ports, certs_dir, &mut created)?;
+    let nodes = prepare_nodes(&dir, &plan, &args.ports, args.memory, certs_dir, &mut created)?;
     // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
         ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
@@ -105,10 +108,12 @@ fn prepare_nodes(
     dir: &Path,
     plan: &Plan,
     ports: &ProtocolPorts,
+    memory: Option<Memory>,
     certs_dir: Option<&Path>,
     created: &mut CreatedPaths,
 ) -> anyhow::Result<Vec<NodeSpec>> {
     let mut nodes = Vec::new();
+    let share = drover_server::start::machine().share(memory, plan.node_ids().count() as u64);
     for id in plan.node_ids() {
         let home = dir.join(format!("node-{id}"));
         let file = home.join("node.toml");
@@ -148,6 +153,7 @@ fn prepare_nodes(
             certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
             drain_timeout: config.server.drain_timeout,
+            memory_bytes: share.filter(|_| memory.is_some() || config.node.memory.is_none()),
         });
     }
     Ok(nodes)
@@ -157,6 +163,7 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this executable")?);
     command.arg("server").arg("--found").arg("--config").arg(&node.config);
     command.arg("--exit-with-parent").arg(std::process::id().to_string());
+    command.args(node.memory_bytes.map(|bytes| format!("--memory={bytes}")));
     if let Some(dir) = &node.certs_dir {
         command.arg("--certs-dir").arg(dir);
     }
@@ -233,7 +240,7 @@ mod tests {
         let (plan, mut created) = (serde_json::from_str::<Plan>(&plan).unwrap(), CreatedPaths::default());
         let mut prepare = |name: &str, flag: Option<&Path>| {
             ca.issue(&Holder::node(&[name.to_owned()]).unwrap(), hour, Existing::Replace).unwrap();
-            prepare_nodes(temp.path(), &plan, &ProtocolPorts::default(), flag, &mut created)
+            prepare_nodes(temp.path(), &plan, &ProtocolPorts::default(), None, flag, &mut created)
                 .map(|mut nodes| nodes.remove(0).certs_dir)
         };
         assert!(prepare("localhost", Some(&certs)).unwrap_err().to_string().contains("lacks the host name"));

@@ -27,6 +27,8 @@ pub struct NodeSpec {
     pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,
     pub drain_timeout: Duration,
+    /// The node's part of the cluster's memory.
+    pub memory_bytes: Option<u64>,
 }
 
 /// Builds the command that starts a node.

@@ -89,9 +89,13 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
 
 /// Whether the node can take a replica of the group, zones aside.
 pub(super) fn accepts(round: &Round, node: &Node, group: &Group) -> bool {
+    // Equal nodes share an excess, but a small node must not get as many replicas as large ones.
+    let limit = round.replica_limit(node);
+    let is_small = || group.members.iter().any(|member| round.replica_limit(round.cluster.node(*member)) > limit);
     group.record.state_bytes.is_some_and(|bytes| round.check_disk(node, bytes, RULE).is_ok())
         && !group.descriptor.replicas.contains_key(&node.id)
         && round.cluster.failed_join(group, node.id).is_none()
+        && (round.usage(node).replicas < limit || !is_small())
 }
 
 pub(super) fn check_ready(round: &Round, group: &Group) -> Result<(), String> {

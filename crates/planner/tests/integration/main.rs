@@ -4,6 +4,7 @@
 mod balance;
 mod growth;
 mod hazards;
+mod memory;
 mod ranges;
 mod replicas;
 mod requests;

@@ -269,7 +269,8 @@ pub(crate) async fn run_node(
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
     nodes.repairs.follow(&peers);
-    let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window);
+    let replica_limit = crate::status::resources::sizing::replica_limit(&config);
+    let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     let listeners = optional.into_iter().map(|port| port.join(&config, &nodes, &peers)).collect();
     let leaving = CancellationToken::new();

@@ -39,6 +39,7 @@ use crate::lifecycle::Shutdown;
 use crate::node::{self, Environment, NodeError, Ports, Stopped};
 #[doc(hidden)]
 pub use crate::released::start::*;
+pub use crate::status::resources::sizing::machine;
 use crate::tls::NodeTls;
 use waiting::{Outcome, Waiting};
 
@@ -70,8 +71,9 @@ pub fn launch(
     }
 }
 
-async fn with_ids(config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
+async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
     check_expected(config.cluster.id, options.expect_cluster)?;
+    config.fit(&machine());
     let may_be_new = options.found || !node::is_founder(&config);
     let data = blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
     blocking::here(|| require_hard_links(data.root()))?;
@@ -127,6 +129,7 @@ async fn resolve(
     if let Some(saved) = saved.clone() {
         saved.fill_in(&mut config, given.has_addresses);
     }
+    config.fit(&machine());
     check_security(&config)?;
     let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
     match found {

@@ -164,6 +164,21 @@ async fn a_cluster_grows_from_one_node_and_restarts_from_its_directories() {
 }
 
 #[tokio::test]
+async fn a_node_sizes_its_unset_budgets_for_its_memory_and_remembers_it() {
+    let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
+    let node = &cluster.nodes()[0];
+    node.add_flags(&["--memory", "512MiB", "--storage-write-buffer-bytes", "8MiB"]);
+    for buffers in [8 << 20, 32 << 20] {
+        restart(node).await;
+        let settings = client(node).await.diagnostics().await.unwrap().remove(0).settings;
+        let expected = format!("storage.block_cache_bytes = {}\nstorage.write_buffer_bytes = {buffers}\n", 64 << 20);
+        assert!(settings.contains(&expected), "{settings}");
+        assert_eq!(cluster.node_status(FIRST).await.unwrap().resources.unwrap().replica_limit, 32);
+        node.set_flags(&[]);
+    }
+}
+
+#[tokio::test]
 async fn crashes_while_founding_and_joining_leak_no_ids() {
     let cluster = Cluster::builder().nodes(2).prepare_without_ids().unwrap();
     let [founder, joiner] = cluster.nodes() else { panic!("there are two nodes") };

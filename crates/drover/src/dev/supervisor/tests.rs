@@ -39,6 +39,7 @@ fn specs(dir: &Path) -> Vec<NodeSpec> {
             certs_dir: None,
             log: home.join("log"),
             drain_timeout: Duration::from_secs(60),
+            memory_bytes: None,
         }
     })
     .collect()

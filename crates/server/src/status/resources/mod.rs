@@ -6,6 +6,7 @@
 
 mod cgroup;
 mod reading;
+pub(crate) mod sizing;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_wire::proto::v1::NodeResources;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::Nodes;
@@ -22,7 +24,7 @@ use reading::Reading;
 const MIN_WINDOW: Duration = Duration::from_secs(1);
 
 /// Updates the node's status once per `window`. A simulated node reports nothing, so that its runs repeat.
-pub(crate) async fn monitor(nodes: Arc<Nodes>, window: Duration) {
+pub(crate) async fn monitor(nodes: Arc<Nodes>, window: Duration, replica_limit: u64) {
     if drover_seams::is_simulated() {
         return;
     }
@@ -30,7 +32,9 @@ pub(crate) async fn monitor(nodes: Arc<Nodes>, window: Duration) {
     loop {
         let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok();
         let reading = used.and_then(|used| Reading::take(Path::new("/"), began.elapsed(), used));
-        nodes.set_resources(reading.as_ref().map(|reading| reading.since(last.as_ref())));
+        nodes.set_resources(
+            reading.as_ref().map(|reading| NodeResources { replica_limit, ..reading.since(last.as_ref()) }),
+        );
         last = reading;
         tokio::time::sleep(window.max(MIN_WINDOW)).await;
     }

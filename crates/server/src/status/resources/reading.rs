@@ -37,9 +37,7 @@ impl Reading {
         let status = read("proc/self/status")?;
         let mut pools = vec![Pool::of_machine(&read("proc/stat")?, field(&status, "Cpus_allowed_list:")?)?];
         pools.extend(cgroups("cpu").iter().filter_map(|directory| Pool::of_cgroup(directory, at, used)));
-        let installed = count(&read("proc/meminfo")?, "MemTotal:")? * 1024;
-        let memory_limit_bytes =
-            cgroups("memory").iter().filter_map(|directory| cgroup::memory_limit(directory)).fold(installed, u64::min);
+        let (memory_limit_bytes, _) = memory_limit(root)?;
         Some(Self { at, used, pools, memory_used_bytes: count(&status, "VmRSS:")? * 1024, memory_limit_bytes })
     }
 
@@ -107,6 +105,15 @@ impl Pool {
         let throttled = self.throttled.saturating_sub(earlier.throttled) as f64 / periods as f64;
         ((self.idle_seconds - earlier.idle_seconds) / seconds).min(self.cores * (1.0 - throttled))
     }
+}
+
+/// The bytes that the process may use, and whether its own cgroup has a limit below the installed memory.
+pub(super) fn memory_limit(root: &Path) -> Option<(u64, bool)> {
+    let installed = count(&read_to_string(root.join("proc/meminfo")).ok()?, "MemTotal:")? * 1024;
+    let cgroups = cgroup::directories(root, "memory").unwrap_or_default();
+    let mut limits = cgroups.iter().map(|directory| cgroup::memory_limit(directory).unwrap_or(installed));
+    let own = limits.next().unwrap_or(installed).min(installed);
+    Some((limits.fold(own, u64::min), own < installed))
 }
 
 fn millicores(cores: f64) -> u64 {

@@ -2,7 +2,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use super::reading::Reading;
+use super::reading::{Reading, memory_limit};
 
 /// A file's path and text. `[a|b]` is `a` at the first reading and `b` at the second.
 type File = (&'static str, &'static str);
@@ -46,6 +46,7 @@ fn measure(base: &[File], files: &[File]) -> (u64, Option<u64>, u64) {
         }
         Reading::take(root.path(), Duration::from_secs(1) * (n + 1), Duration::from_millis(200) * n).unwrap()
     });
+    assert_eq!(memory_limit(root.path()).unwrap().1, base == V1, "only V1 limits the process's own cgroup");
     let resources = second.since(Some(&first));
     assert_eq!(resources.cpu_used_millicores, resources.cpu_spare_millicores.and(Some(200)));
     (resources.cpu_limit_millicores, resources.cpu_spare_millicores, resources.memory_limit_bytes >> 20)

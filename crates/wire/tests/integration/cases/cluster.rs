@@ -60,6 +60,7 @@ fn resources() -> NodeResources {
         cpu_spare_millicores: Some(3),
         memory_used_bytes: 4,
         memory_limit_bytes: 5,
+        replica_limit: 0,
     }
 }
 
@@ -117,6 +118,7 @@ fn status() -> Vec<Case> {
             NodeStatus { tls_stage: "a".into(), tls_warnings: vec!["b".into()], ..NodeStatus::default() },
         ),
         case("NodeStatus/resources", NodeStatus { resources: Some(resources()), ..NodeStatus::default() }),
+        case("NodeResources/replica_limit", NodeResources { replica_limit: 300, ..NodeResources::default() }),
         case("NodeStatus/healing", {
             let snapshots = vec![SnapshotProgress { group_id: 1, to_node: 2, sent_bytes: 3, total_bytes: 4 }];
             let repairs = Some(RepairForecast { replace_in_ms: [(1, 2)].into(), blocked: [(3, "a".into())].into() });
