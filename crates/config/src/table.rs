@@ -287,6 +287,9 @@ group = 3
         /// How a leader on this node proves its leadership for reads and timestamps. `read_index` adds a round trip to a
         /// quorum but needs no clock; use it on hosts whose monotonic clock can stop, such as paused virtual machines.
         "read_mode" => read_mode: ReadMode, default "lease";
+        /// A data group without requests for this long stops its heartbeats, and its next request takes one more round
+        /// trip. Failover is as fast as in other groups. 0 keeps groups awake.
+        "idle_after_ms" => idle_after: Duration, default "5s", range 0..=60 * MINUTE;
         /// Maximum accepted but unapplied writes per group. Further writes wait.
         "max_inflight_bytes" => max_inflight_bytes: ByteSize, default "64MiB", range MIB..=16 * GIB;
         /// Applied entries that trigger a flush ahead of `storage.flush_interval_ms`, so the log can be purged.

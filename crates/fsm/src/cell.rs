@@ -6,12 +6,14 @@ use std::time::Duration;
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::{StoreError, StoreSnapshot};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::ApplyError;
 use crate::apply::{Committed, Prepared};
 use crate::codec::applied::Applied;
+use crate::due::DueLists;
 use crate::group_dir::StoreHome;
+use crate::holders::LockHolders;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
 
@@ -50,6 +52,9 @@ pub struct View {
 pub struct StateCell {
     current: RwLock<Current>,
     pub(crate) watch: Arc<WatchIndex>,
+    pub(crate) due: DueLists,
+    /// The holders of locks and the group's number of locks, after the last batch.
+    pub(crate) holders: Mutex<(Arc<LockHolders>, u64)>,
 }
 
 impl StateCell {
@@ -57,7 +62,8 @@ impl StateCell {
     pub fn new(current: Current) -> Self {
         let watch = Arc::<WatchIndex>::default();
         watch.skip_to(current.state.max_commit_ts);
-        Self { current: RwLock::new(current), watch }
+        let holders = Mutex::new((Arc::default(), current.state.locks));
+        Self { current: RwLock::new(current), watch, due: DueLists::default(), holders }
     }
 
     /// Takes the read lock. While a long batch is written, hands the worker's other tasks to another thread.
@@ -92,12 +98,15 @@ impl StateCell {
     /// # Errors
     /// If RocksDB fails. Nothing is published.
     pub(crate) fn commit_batch(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
+        let (records, holders) = (prepared.batch.written_records(), Arc::clone(&prepared.holders));
         let differs = prepared.state.differs_for_readers(&self.state());
         let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
         let committed = self.publish(differs, |before_write| prepared.commit_after(before_write))?;
         if has_hints {
             self.watch.wake();
         }
+        self.due.written(&records);
+        *self.holders.lock() = (holders, committed.state.locks);
         Ok(committed)
     }
 
@@ -123,7 +132,10 @@ impl StateCell {
     /// Publishes a new store and its state, and returns the previous value.
     pub fn replace(&self, next: Current) -> Current {
         self.watch.skip_to(next.state.max_commit_ts);
-        std::mem::replace(&mut self.current.write(), next)
+        *self.holders.lock() = (Arc::default(), next.state.locks);
+        let previous = std::mem::replace(&mut *self.current.write(), next);
+        self.due.rescan();
+        previous
     }
 }
 

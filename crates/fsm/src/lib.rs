@@ -46,6 +46,7 @@ pub mod codec;
 mod cost;
 mod crash;
 mod digest;
+mod due;
 mod error;
 mod fingerprint;
 #[cfg(feature = "fuzzing")]
@@ -54,6 +55,7 @@ pub mod fuzzing;
 pub mod gate;
 mod group_dir;
 mod handle;
+mod holders;
 mod join;
 mod machine;
 pub mod moving;
@@ -107,6 +109,7 @@ pub mod node {
     pub use crate::codec::entry::{Command, TimedWrite};
     pub use crate::codec::lock::Lock;
     pub use crate::codec::marker::Marker;
+    pub use crate::due::{DueRecords, RecordClass};
     pub use crate::fingerprint::txn_fingerprint;
     pub use crate::gate::primary::TxnRows;
     pub use crate::read::may_become_visible;

@@ -86,8 +86,8 @@ impl FsmStateMachine {
         let store = current.home.store();
         pending.trigger_crash_points();
         let kept = store.kept();
-        let mut prepared =
-            apply_keeping(store, &current.state, &current.catalog, &current.applied, &pending.entries, &pending.kept)?;
+        let (Current { state, catalog, applied, .. }, holders) = (&current, Arc::clone(&shared.cell.holders.lock().0));
+        let mut prepared = apply_keeping(store, state, catalog, applied, &pending.entries, &pending.kept, holders)?;
         if let Some((table, interval)) = prepared.table.take() {
             shared.ingest(&table, &interval)?;
         }
@@ -105,6 +105,9 @@ impl FsmStateMachine {
             || store.kept() != kept
         {
             store.set_gc(gc_rules(&committed.state));
+        }
+        if pending.entries.iter().any(DecodedEntry::frees_records) {
+            shared.cell.due.rescan();
         }
         if let Some(last) = pending.entries.last().filter(|entry| entry.takes_digest()) {
             shared.take_digest(last.log_id.index, shared.cell.view());

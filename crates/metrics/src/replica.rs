@@ -87,6 +87,7 @@ pub struct ReplicaMetrics {
     arriving_ranges: IntGaugeVec,
     ended_moves: IntGaugeVec,
     locks: IntGaugeVec,
+    is_asleep: IntGaugeVec,
     stray_ranges: IntGaugeVec,
     gauges: Vec<IntGaugeVec>,
     counters: Vec<IntCounterVec>,
@@ -162,6 +163,7 @@ impl ReplicaMetrics {
             arriving_ranges: gauge("drover_replica_arriving_ranges", "Ranges being copied into the group"),
             ended_moves: gauge("drover_replica_ended_moves", "Finished moves that the group still remembers"),
             locks: gauge("drover_replica_locks", "Locks held by prepared transactions"),
+            is_asleep: gauge("drover_replica_is_asleep", "1 if the replica leads an idle group without heartbeats"),
             stray_ranges: gauge(
                 "drover_replica_stray_ranges",
                 "Key ranges that hold rows although the group neither owns nor imports them",
@@ -225,6 +227,11 @@ impl ReplicaMetrics {
     /// Updates the total load that a replica has served.
     pub fn observe_load(&self, group: GroupId, total: u64) {
         follow_total(&self.load.with_label_values(&[group.to_string()]), total);
+    }
+
+    /// Sets whether the replica leads a sleeping group.
+    pub fn observe_sleep(&self, group: GroupId, is_asleep: bool) {
+        self.is_asleep.with_label_values(&[group.to_string()]).set(is_asleep.into());
     }
 
     /// Sets the number of key ranges that hold stray rows. `None` means that the scan failed, and removes the series.

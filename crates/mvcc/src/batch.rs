@@ -19,7 +19,7 @@ use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, visit_lock};
 use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey, catalog_key};
-use crate::record::{RecordKind, kept_key, record_key};
+use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::store::GroupStore;
@@ -406,6 +406,16 @@ impl<'a> Batch<'a> {
         self.bytes += record.len();
         self.records.insert(row, Some(record));
         Ok(())
+    }
+
+    /// Lists the records that the batch writes. Like a scan, it skips the record of [`Batch::pack_kept`].
+    #[doc(hidden)]
+    pub fn written_records(&self) -> Vec<RecordRow> {
+        let rows = self.records.iter().filter_map(|(key, value)| {
+            let (value, (route_key, kind, name)) = (value.clone()?, decode_record_key(key).ok()?);
+            Some(RecordRow { route_key: route_key.into(), kind, name: Bytes::copy_from_slice(name), value })
+        });
+        rows.collect()
     }
 
     /// Deletes a record if it exists.

@@ -31,7 +31,7 @@ pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
 /// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
 #[derive(Default)]
 pub(crate) struct Contact {
-    /// When each replica last responded in time to a heartbeat or a probe.
+    /// When each replica last responded in time to a heartbeat, a probe or a notice.
     responses: Mutex<BTreeMap<u64, Instant>>,
     probing: AtomicBool,
     withdrawn: AtomicBool,
@@ -51,6 +51,10 @@ impl Contact {
 
     pub fn is_probing(&self) -> bool {
         self.probing.load(Ordering::Relaxed)
+    }
+
+    pub fn stop_probing(&self) {
+        self.probing.store(false, Ordering::Relaxed);
     }
 
     pub fn is_withdrawn(&self) -> bool {
@@ -78,22 +82,24 @@ impl Contact {
 }
 
 impl Group {
-    /// Triggers heartbeats whenever this replica leads, until it stops or is dropped.
+    /// Triggers heartbeats whenever this replica leads and is awake, until it stops or is dropped.
     pub(crate) fn start_heartbeats(self: &Arc<Self>) {
         let (group, metrics) = (Arc::downgrade(self), self.raft.server_metrics());
         let interval = Duration::from_millis(self.options.heartbeat_ms);
+        let (mut led, leadership) = (self.led.subscribe(), Arc::clone(&self.leadership));
         tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
             let mut leading = None;
-            // Poll, because a follower's metrics change with every message from its leader.
-            loop {
+            while led.wait_for(Option::is_some).await.is_ok() {
                 tokio::time::sleep(interval).await;
+                if let Some(leadership) = leadership.load_full() {
+                    leadership.awake().await;
+                }
                 let Some(group) = group.upgrade() else { return };
                 let (state, vote) = {
                     let seen = metrics.borrow_watched();
                     (seen.state, seen.vote)
                 };
                 if state != ServerState::Leader {
-                    group.contact.probing.store(false, Ordering::Relaxed);
                     continue;
                 }
                 leading.take_if(|(led, _)| *led != vote);
@@ -110,6 +116,14 @@ impl Group {
     fn measure_round_trip(&self) {
         let is_quorum = |others: &[NodeId]| self.is_quorum(|node| node == self.node || others.contains(&node));
         self.contact.round_trips.lock().update(Instant::now(), is_quorum);
+    }
+
+    /// The time within which a quorum has responded to this replica.
+    pub(crate) fn quorum_silence(&self) -> Option<Duration> {
+        let (mut responses, now) = (self.contact.responses.lock().clone(), Instant::now());
+        responses.insert(self.node.0, now);
+        let has_quorum = |since: &Instant| self.is_quorum(|node| responses.get(&node.0).is_some_and(|at| at >= since));
+        responses.values().copied().filter(has_quorum).max().map(|since| now - since)
     }
 
     /// Switches between heartbeats and probes.
@@ -169,7 +183,7 @@ impl Group {
         }
         let quorum = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.into_inner().elapsed());
         let last_leader_message = self.last_leader_message.lock().map(|at| at.elapsed());
-        quorum.into_iter().chain(last_leader_message).min()
+        quorum.into_iter().chain(last_leader_message).chain(self.silence_in_sleep()).min()
     }
 
     /// Returns the time since each other voter or learner last responded, omitting those that have not responded to
@@ -189,7 +203,7 @@ impl Group {
         silences.collect()
     }
 
-    fn is_sole_voter(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.is_quorum(|node| node == self.node)
     }
 }

@@ -2,16 +2,18 @@
 //!
 //! Every replica flushes its state machine, purges the log up to the flush, and sweeps garbage from its store. The
 //! leader also grants a new group its initial intervals, advances the safe point, and removes expired idempotency and
-//! transaction records.
+//! transaction records. While the group sleeps, it logs an entry only if that has an effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_fsm::node::Command;
-use drover_fsm::{Grant, RecordPosition};
+use drover_fsm::Grant;
+use drover_fsm::node::{Command, DueRecords, RecordClass};
 use drover_guards::{self as guards, Guard, InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
+use drover_keys::GroupId;
+use drover_kv::node::{TxnWrite, WriteKind};
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
 use drover_seams::blocking;
@@ -51,27 +53,13 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of rows that one sweep step scans for deleted and expired keys.
 const SWEEP_STEP_BYTES: usize = 1 << 20;
-/// Maximum number of records scanned, and therefore removed, per log entry.
-const RECORDS_PER_ENTRY: u64 = 2_000;
-/// Maximum number of log entries that one round spends on removing records. The next round continues from there.
-const RECORD_ENTRIES_PER_ROUND: usize = 200;
+/// Maximum number of pages, and so of log entries, that one round spends on each class of records.
+const RECORD_PAGES_PER_ROUND: usize = 200;
 
-/// The positions at which record removal resumes.
-#[derive(Default)]
-struct Sweeps {
-    idempotency: Option<RecordPosition>,
-    transactions: Option<RecordPosition>,
-    /// Whether the last round removed any record.
-    removed: bool,
-}
-
-impl Sweeps {
-    /// Returns how long the leader pauses after a round that took `worked`. While records remain to be removed, the
-    /// leader works half the time, because clients could outpace a fixed removal rate.
-    fn pause(&self, worked: Duration, interval: Duration) -> Duration {
-        let is_finished = self.idempotency.is_none() && self.transactions.is_none();
-        if is_finished || !self.removed { interval } else { worked.min(interval) }
-    }
+/// The records that a leader removes.
+struct Records {
+    idempotency: DueRecords,
+    transactions: DueRecords,
 }
 
 /// Waits until index `due` is applied. While that is far off, it does not wake up for every entry.
@@ -149,6 +137,8 @@ impl Group {
 
     /// Waits until the log after index `durable` is large enough to warrant a flush.
     async fn wait_for_log_growth(&self, durable: u64) {
+        // An idle replica needs no timer. The sender lives as long as `self`.
+        drop(self.fsm.applied_log_id().wait_for(|applied| index(*applied) > durable).await);
         // Always sleep first: the log may be ahead of apply, in which case the last flush did not clear the condition.
         tokio::time::sleep(LOG_POLL_INTERVAL).await;
         while self.log.followed_by(self.options.log_keep_bytes / 2) <= durable {
@@ -256,33 +246,43 @@ impl Group {
     }
 
     async fn housekeeping(&self, grants: &GrantSource, floor: &FloorSource) {
-        let mut sweeps = Sweeps::default();
+        let interval = self.options.housekeeping_interval;
         loop {
             let leadership = self.led().await;
-            let began = Instant::now();
-            let deadline = began + DUTY_TIMEOUT;
-            if let Err(error) = self.housekeeping_round(&leadership, grants, floor, &mut sweeps, deadline).await {
-                tracing::debug!(group = %self.id, %error, "leader housekeeping failed; retrying");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
+            let mut records = Records {
+                idempotency: DueRecords::new(RecordClass::Idempotency),
+                transactions: DueRecords::new(RecordClass::Finished),
+            };
+            while !leadership.over.is_cancelled() {
+                let began = Instant::now();
+                let pause = match self.housekeeping_round(&leadership, grants, floor, &mut records).await {
+                    // With a backlog the leader works half the time, because clients could outpace a fixed rate.
+                    Ok(true) => began.elapsed().min(interval),
+                    Ok(false) => interval,
+                    Err(error) => {
+                        tracing::debug!(group = %self.id, %error, "leader housekeeping failed; retrying");
+                        Duration::from_millis(100)
+                    }
+                };
+                leadership.over.run_until_cancelled(tokio::time::sleep(pause)).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(sweeps.pause(began.elapsed(), self.options.housekeeping_interval)) => {}
-                () = leadership.over.cancelled() => {}
-            }
+            tokio::task::yield_now().await;
         }
     }
 
-    /// Runs one round of the leader's background tasks.
+    /// Runs one round of the leader's background tasks. Returns whether records remain to be removed.
     async fn housekeeping_round(
         &self,
         leadership: &Leadership,
         grants: &GrantSource,
         floor: &FloorSource,
-        sweeps: &mut Sweeps,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        self.prove_leadership(leadership, deadline).await?;
+        records: &mut Records,
+    ) -> Result<bool, Error> {
+        let deadline = Instant::now() + DUTY_TIMEOUT;
+        // A sleeping leader has applied its log, and proves its leadership if it has something to propose.
+        if !leadership.is_asleep() {
+            self.prove_leadership(leadership, deadline).await?;
+        }
         if !self.fsm.state().bootstrapped || is_injected(InjectedBug::GrantAgain) {
             let Some(grants) = grants().await? else {
                 return Err(Error::definite(
@@ -290,18 +290,25 @@ impl Group {
                     "the group is not in the catalog yet, so it owns no ranges",
                 ));
             };
+            *leadership.txn_horizon.lock() = Some(Timestamp::ZERO);
             let grant = Command::GrantRange(grants);
             if let ControlReply::Refused(why) = self.command(leadership, &grant, deadline).await? {
                 tracing::error!(group = %self.id, %why, "the intervals of the bootstrap configuration were refused");
             }
-            return Ok(());
+            return Ok(false);
         }
         let now = self.timestamps.timestamps(1, deadline).await?;
+        let horizon = before(now, self.options.txn_max_age);
+        *leadership.txn_horizon.lock() = Some(horizon);
         self.advance_safe_point(leadership, floor, now, deadline).await?;
-        sweeps.removed = false;
-        sweeps.removed |= self.remove_idempotency_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
-        sweeps.removed |= self.remove_txn_records(leadership, now, &mut sweeps.transactions, deadline).await?;
-        Ok(())
+        if !leadership.is_asleep() {
+            self.advance_txn_horizon(leadership, horizon, deadline).await?;
+        }
+        let mut has_backlog = false;
+        for (due, horizon) in [(&mut records.idempotency, now), (&mut records.transactions, horizon)] {
+            has_backlog |= self.remove_records(leadership, due, horizon).await.inspect_err(|_| due.rescan())?;
+        }
+        Ok(has_backlog)
     }
 
     /// Advances the safe point to the end of the retention period, or to a lower floor. Every new safe point
@@ -313,10 +320,12 @@ impl Group {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let retention_ms = u64::try_from(self.options.retention.as_millis()).unwrap_or(u64::MAX);
-        let mut safe_point = Timestamp::new(now.physical().saturating_sub_ms(retention_ms), 0);
-        let state = self.fsm.state();
-        if !state.owned.is_empty() && guards::on(Guard::SafePointBehindFloor) {
+        let (mut safe_point, state) = (before(now, self.options.retention), self.fsm.state());
+        if leadership.is_asleep() && !self.needs_safe_point(safe_point) && !self.keeps_too_much(deadline).await? {
+            return Ok(());
+        }
+        // The default group keeps the catalog's floor moving while all others sleep.
+        if (!state.owned.is_empty() || self.id == GroupId::DEFAULT) && guards::on(Guard::SafePointBehindFloor) {
             safe_point = safe_point.min(floor(safe_point, deadline).await?);
         }
         // A range that was cut can move as a whole only after its parts coalesce, which requires equal safe points.
@@ -331,65 +340,78 @@ impl Group {
         Ok(())
     }
 
-    /// Advances the transaction horizon, below which transactions are refused, and then removes their records, resuming
-    /// at `sweep`. Returns whether any record was removed.
-    ///
-    /// The horizon advances even if there is nothing to remove, so the age limit also holds in a group without
-    /// transactions. A record stays for as long as its transaction may have unresolved locks elsewhere.
-    async fn remove_txn_records(
-        &self,
-        leadership: &Leadership,
-        now: Timestamp,
-        sweep: &mut Option<RecordPosition>,
-        deadline: Instant,
-    ) -> Result<bool, Error> {
-        let max_age_ms = u64::try_from(self.options.txn_max_age.as_millis()).unwrap_or(u64::MAX);
-        let horizon = Timestamp::new(now.physical().saturating_sub_ms(max_age_ms), 0);
-        if self.fsm.state().owned.iter().any(|owned| owned.txn_horizon < horizon) {
-            self.command(leadership, &Command::AdvanceTxnHorizon(horizon), deadline).await?;
-        }
-        let mut removed = false;
-        for _ in 0..RECORD_ENTRIES_PER_ROUND {
-            let scan = || self.fsm.expired_txn_records(sweep.as_ref(), horizon, RECORDS_PER_ENTRY);
-            let found = blocking::here(scan).map_err(|error| self.read_error(error))?;
-            if !found.names.is_empty() {
-                removed = true;
-                self.command(leadership, &Command::RemoveTxnRecords(found.names), deadline).await?;
-            }
-            *sweep = found.resume;
-            if sweep.is_none() {
-                break;
-            }
-        }
-        Ok(removed)
+    /// Whether `safe_point` is worth an entry and a flush in a sleeping group. Without garbage, it may lag by half the
+    /// retention.
+    fn needs_safe_point(&self, safe_point: Timestamp) -> bool {
+        let (state, overdue) = (self.fsm.state(), before(safe_point, self.options.retention / 2));
+        state.owned.iter().any(|owned| owned.safe_point < overdue)
+            || state.coalesces_at().is_some()
+            || self.fsm.store().has_garbage_at(safe_point)
     }
 
-    /// Removes expired idempotency records, resuming at `sweep`. The record horizon advances first, so the operations
-    /// that the records belong to are refused from then on. Returns whether any record was removed.
-    async fn remove_idempotency_records(
+    /// Advances the transaction horizon, at or below which transactions are refused.
+    async fn advance_txn_horizon(
         &self,
         leadership: &Leadership,
-        now: Timestamp,
-        sweep: &mut Option<RecordPosition>,
+        to: Timestamp,
         deadline: Instant,
-    ) -> Result<bool, Error> {
-        let mut removed = false;
-        for _ in 0..RECORD_ENTRIES_PER_ROUND {
-            let scan = || self.fsm.expired_records(sweep.as_ref(), now, RECORDS_PER_ENTRY);
-            let found = blocking::here(scan).map_err(|error| self.read_error(error))?;
-            if !found.names.is_empty() {
-                removed = true;
-                if self.fsm.state().record_horizon < now {
-                    self.command(leadership, &Command::AdvanceRecordHorizon(now), deadline).await?;
-                }
-                self.command(leadership, &Command::RemoveRecords(found.names), deadline).await?;
-            }
-            *sweep = found.resume;
-            if sweep.is_none() {
-                break;
-            }
+    ) -> Result<(), Error> {
+        if self.fsm.state().owned.iter().any(|owned| owned.txn_horizon < to) {
+            self.command(leadership, &Command::AdvanceTxnHorizon(to), deadline).await?;
         }
-        Ok(removed)
+        Ok(())
+    }
+
+    /// Logs the horizon that the group skipped in its sleep, if that affects this write.
+    pub(crate) async fn enforce_max_age(
+        &self,
+        leadership: &Leadership,
+        kind: &WriteKind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let WriteKind::Txn(step) = kind else { return Ok(()) };
+        let start_ts = match step.as_ref() {
+            TxnWrite::Commit(step) => step.start_ts,
+            TxnWrite::Prepare(step) => step.start_ts,
+            TxnWrite::Decide(step) => step.start_ts,
+            TxnWrite::Rollback(step) => step.start_ts,
+            TxnWrite::Resolve(_) | TxnWrite::Heartbeat(_) | TxnWrite::Finish(_) => return Ok(()),
+        };
+        let known = *leadership.txn_horizon.lock();
+        let horizon = match known {
+            Some(horizon) => horizon,
+            // This leader is new, and its predecessor may have slept.
+            None => before(self.timestamps.timestamps(1, deadline).await?, self.options.txn_max_age),
+        };
+        if start_ts <= horizon {
+            Box::pin(self.advance_txn_horizon(leadership, horizon, deadline)).await.map_err(Error::for_read)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the records that are due at `horizon`, and returns whether more remain. The horizon is logged first, so
+    /// the operations that the records belong to are refused from then on.
+    async fn remove_records(
+        &self,
+        leadership: &Leadership,
+        due: &mut DueRecords,
+        horizon: Timestamp,
+    ) -> Result<bool, Error> {
+        for _ in 0..RECORD_PAGES_PER_ROUND {
+            if !due.has_page(&self.fsm, horizon) {
+                return Ok(false);
+            }
+            let removal = blocking::here(|| due.next_removal(&self.fsm, horizon));
+            let Some(removal) = removal.map_err(|error| self.read_error(error))? else { continue };
+            let deadline = Instant::now() + DUTY_TIMEOUT;
+            if matches!(removal, Command::RemoveTxnRecords(_)) {
+                self.advance_txn_horizon(leadership, horizon, deadline).await?;
+            } else if self.fsm.state().record_horizon < horizon {
+                self.command(leadership, &Command::AdvanceRecordHorizon(horizon), deadline).await?;
+            }
+            self.command(leadership, &removal, deadline).await?;
+        }
+        Ok(true)
     }
 
     async fn command(
@@ -426,28 +448,6 @@ pub(crate) fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 
-#[cfg(test)]
-mod tests {
-    use drover_mvcc::RecordKind;
-
-    use super::*;
-
-    #[test]
-    fn record_removal_with_a_backlog_pauses_no_longer_than_it_works() {
-        let ms = Duration::from_millis;
-        let place = |kind| Some(RecordPosition { route_key: "k".into(), kind, name: "n".into() });
-        let (names, outcomes) = (|| place(RecordKind::Idempotency), || place(RecordKind::TxnOutcome));
-        // Both resume positions, whether any record was removed, duration of the round (ms), expected pause (ms).
-        let table = [
-            (None, None, true, 40, 10_000),
-            (names(), None, true, 40, 40),
-            (None, outcomes(), true, 40, 40),
-            (names(), outcomes(), true, 12_000, 10_000),
-            (names(), outcomes(), false, 40, 10_000),
-        ];
-        for (idempotency, transactions, removed, worked, expect) in table {
-            let sweeps = Sweeps { idempotency, transactions, removed };
-            assert_eq!(sweeps.pause(ms(worked), ms(10_000)), ms(expect));
-        }
-    }
+fn before(at: Timestamp, by: Duration) -> Timestamp {
+    Timestamp::new(at.physical().saturating_sub_ms(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)), 0)
 }

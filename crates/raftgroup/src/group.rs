@@ -88,11 +88,13 @@ pub struct Group {
     lease_check: Option<LeaseCheck>,
     has_history: bool,
     /// Term that this replica leads in, set after `leadership`.
-    led: watch::Sender<Option<u64>>,
+    pub(crate) led: watch::Sender<Option<u64>>,
     /// Tracks leadership changes until it is dropped.
     watch: Mutex<Option<WatchChangeHandle<TypeConfig>>>,
     /// When the last message of the group's leader arrived.
     pub(crate) last_leader_message: Mutex<Option<Instant>>,
+    /// When the last notice of a sleeping leader expires. The replica does not campaign while this is set.
+    pub(crate) notice_until: Mutex<Option<Instant>>,
     /// Cancelled when the replica stops, to release callers that would otherwise wait forever for an entry to apply.
     pub(crate) closed: CancellationToken,
     /// Cancels running range checksums. Holds the latest request for each job.
@@ -171,6 +173,7 @@ impl Group {
             led: watch::Sender::new(None),
             watch: Mutex::new(None),
             last_leader_message: Mutex::new(None),
+            notice_until: Mutex::new(None),
             closed: CancellationToken::new(),
             checksums: Mutex::default(),
         }))
@@ -188,12 +191,13 @@ impl Group {
         }
         let (began, ended) = (Arc::clone(&self.leadership), Arc::clone(&self.leadership));
         let (led, left) = (self.led.clone(), self.led.clone());
-        let (group, load_window) = (self.id, self.options.load_window);
+        let (group, load_window, contact) = (self.id, self.options.load_window, Arc::clone(&self.contact));
         self.raft.run();
         self.start_heartbeats();
         let watch = self.raft.on_leader_change(
             move |leader| {
                 let (began, led) = (Arc::clone(&began), led.clone());
+                contact.stop_probing();
                 async move {
                     tracing::info!(%group, term = leader.term, "this replica leads the group");
                     // A request admitted under the old leadership must see it end before it can see the new one.
@@ -345,6 +349,7 @@ impl Group {
 
     fn unproven<E: std::fmt::Display + std::fmt::Debug>(&self, error: &E) -> Error {
         tracing::debug!(group = %self.id, %error, "leadership could not be proven");
+        self.wake();
         self.not_leader()
     }
 

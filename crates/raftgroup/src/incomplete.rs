@@ -69,9 +69,10 @@ impl Group {
         }
     }
 
-    /// Lets the replica campaign unless it holds back or has withdrawn.
+    /// Lets the replica campaign unless it holds back, has withdrawn or follows a sleeping leader.
     pub(crate) fn update_candidacy(&self) {
         let incomplete = self.incomplete.lock();
-        self.raft.runtime_config().elect(incomplete.is_empty() && !self.is_withdrawn());
+        let has_notice = self.notice_until.lock().is_some();
+        self.raft.runtime_config().elect(incomplete.is_empty() && !self.is_withdrawn() && !has_notice);
     }
 }

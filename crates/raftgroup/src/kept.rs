@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_fsm::node::Command;
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
 use drover_kv::Error;
 use drover_mvcc::KeptHistory;
 use drover_rafttypes::ControlReply;
@@ -19,6 +21,15 @@ impl Group {
     /// Makes the group keep the history that `source` asks for. Call it before the group runs.
     pub async fn keep_history(&self, source: HistorySource) {
         *self.history_source.lock().await = Some(source);
+    }
+
+    /// Whether the group keeps history that is no longer wanted.
+    pub(crate) async fn keeps_too_much(&self, deadline: Instant) -> Result<bool, Error> {
+        let kept = self.fsm.store().kept();
+        let source = self.history_source.lock().await.clone();
+        let Some(source) = source.filter(|_| !kept.is_empty()) else { return Ok(!kept.is_empty()) };
+        let (wanted, all) = (source(deadline).await?, Interval::all());
+        Ok(kept.within(&all).any(|(span, from)| wanted.pieces(&span, Timestamp::MAX).iter().any(|(_, at)| *at > from)))
     }
 
     /// The caller has already chosen its safe point, so that lies below any keyspace that the source does not know yet.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use openraft::impls::leader_id_std::LeaderId;
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
 use crate::proven::Proven;
 use crate::reservations::Reservations;
+use crate::sleep::Activity;
 use crate::throttle::Throttle;
 use crate::transfer::Handover;
 
@@ -34,6 +36,9 @@ pub struct Leadership {
     pub(crate) reservations: Reservations,
     /// Range copy chunks in flight.
     pub(crate) chunks: ChunkOrder,
+    pub(crate) activity: watch::Sender<Activity>,
+    /// The transaction horizon as of the last housekeeping round. A sleeping leader does not log it.
+    pub(crate) txn_horizon: Mutex<Option<Timestamp>>,
     /// When this replica began to lead.
     pub(crate) began: Instant,
     /// The load served in this term, unless statistics are disabled.
@@ -70,6 +75,8 @@ impl Leadership {
             throttle: Throttle::default(),
             reservations: Reservations::default(),
             chunks: ChunkOrder::default(),
+            activity: watch::Sender::new(Activity::Used),
+            txn_horizon: Mutex::default(),
             began: Instant::now(),
             load: load_window.map(|window| Mutex::new(LoadRecorder::new(window, leader_id.term))),
             over: CancellationToken::new(),

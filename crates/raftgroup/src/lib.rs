@@ -57,6 +57,7 @@ mod reservations;
 mod retention;
 mod round_trips;
 mod shared_proof;
+mod sleep;
 mod stamps;
 mod stats;
 mod step;

@@ -137,6 +137,7 @@ impl Group {
 
     /// Takes one step towards the current catalog. Returns whether it made progress.
     async fn advance(&self, leadership: &Leadership, plan: &dyn ReplicaPlan) -> Result<bool, Error> {
+        leadership.wake();
         let deadline = Instant::now() + STEP_TIMEOUT;
         let wanted = match guards::on(Guard::MembersByTheCatalog) {
             true => plan.wanted(deadline).await?,

@@ -108,6 +108,7 @@ pub(crate) async fn propose_command(
     on_queued: impl FnOnce(),
 ) -> Result<(u64, Reply), Error> {
     let (responder, outcome) = ProgressResponder::complete_only();
+    group.renew_lease(leadership, deadline).await?;
     leadership.admission().await;
     // Fail before proposing, while the error is still definite.
     if leadership.over.is_cancelled() {

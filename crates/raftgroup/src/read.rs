@@ -73,6 +73,10 @@ impl Group {
         observed: Option<CatalogVersion>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReadReply, Error>> {
+        // These poll about once a second. A round trip for each costs less than heartbeats would.
+        if !matches!(op, ReadOp::Watch(_) | ReadOp::Locks { .. }) {
+            self.wake();
+        }
         async move {
             if !self.has_pending_activation() {
                 return self.read_now(op, observed, deadline).await;

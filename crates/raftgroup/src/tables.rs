@@ -59,10 +59,12 @@ impl Group {
 
     /// Removes the files of purged entries, and those that no entry came to name.
     pub(crate) async fn table_removal_loop(&self) {
-        let tables = self.fsm.tables();
+        let (tables, mut applied) = (self.fsm.tables(), self.fsm.applied_log_id());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             if tables.is_empty() {
+                // A move logs an entry before it sends files, so an idle replica can poll rarely.
+                let _ = tokio::time::timeout(10 * POLL_INTERVAL, applied.changed()).await;
                 continue;
             }
             let unplaced = tables.take_unplaced();

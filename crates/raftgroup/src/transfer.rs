@@ -35,6 +35,7 @@ impl Group {
         if to == self.node {
             return Ok(leadership.term);
         }
+        leadership.wake();
         // The target ignores a transfer while it lacks an entry, and the group would then wait for an election. Admit
         // no new entries so that it can catch up.
         let _admission = leadership.hold_admission();

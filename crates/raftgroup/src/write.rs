@@ -39,6 +39,7 @@ impl Group {
             stamps::check_decision(decide, routes.keyspaces())?;
         }
         self.check_horizon(&op, deadline).await?;
+        self.enforce_max_age(&leadership, &op.kind, deadline).await?;
         self.throttle_write(&leadership, &op.kind, deadline).await;
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
@@ -61,6 +62,8 @@ impl Group {
         }
         drop(turn);
         self.record_load(&Request::write(&op.kind));
+        leadership.wake();
+        self.renew_lease(&leadership, deadline).await?;
         let known = self.known_leader();
         let compared = matches!(op.kind, WriteKind::CompareAndSet { .. }).then(|| op.kind.record_key().clone());
         let is_recorded = op.idempotency.is_some();

@@ -183,7 +183,7 @@ impl Machine {
              {nodes}{groups}\
              [[bootstrap.routes]]\nstart = ''\nend = '{SPLIT_KEY}'\ngroup = 2\n\
              [[bootstrap.routes]]\nstart = '{SPLIT_KEY}'\ngroup = 3\n\
-             [raft]\nlog_retention_entries = 200\n\
+             [raft]\nlog_retention_entries = 200\nidle_after_ms = 1000\n\
              [limits]\n{limits}default_deadline_ms = \"4s\"\n\
              [txn]\nmax_age_ms = \"4s\"\nlock_ttl_ms = \"2s\"\n\
              [storage]\nflush_interval_ms = \"1s\"\nblock_cache_bytes = \"64MiB\"\nwrite_buffer_bytes = \"32MiB\"\n\

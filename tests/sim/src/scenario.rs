@@ -15,6 +15,9 @@ use crate::plan::{ALL_HEALED, FAULTS_START, Fault, Planned};
 /// How long the majority must serve without a failure, after its recovery time.
 const OBSERVATION: Duration = Duration::from_secs(6);
 
+/// The data groups fall asleep within a pause of this length.
+pub const SLEEP_PAUSE: Duration = Duration::from_secs(4);
+
 /// What a run does.
 #[derive(Debug, Clone)]
 pub enum Scenario {
@@ -68,6 +71,8 @@ pub struct Episode {
     pub from: Duration,
     /// The nodes by role, starting with the leader.
     pub nodes: [NodeId; 5],
+    /// How long the clients pause before it. With even seeds, the fault hits sleeping groups.
+    pause: Duration,
 }
 
 impl Episode {
@@ -76,7 +81,8 @@ impl Episode {
         let mut random = StdRng::seed_from_u64(seed);
         let mut nodes = [1, 2, 3, 4, 5].map(NodeId);
         nodes.shuffle(&mut random);
-        Self { fault, from: FAULTS_START + Duration::from_millis(random.random_range(0..1_000)), nodes }
+        let pause = if seed.is_multiple_of(2) { SLEEP_PAUSE } else { Duration::ZERO };
+        Self { fault, from: FAULTS_START + pause + Duration::from_millis(random.random_range(0..1_000)), nodes, pause }
     }
 
     /// Returns the period from the guaranteed recovery to the end of the fault.
@@ -89,8 +95,10 @@ impl Episode {
     /// Raft task, which would cause a failover even if the node never noticed that its disk is stalled.
     pub fn idle(&self) -> Range<Duration> {
         match self.fault {
-            LivenessFault::StalledDisk => self.from - Duration::from_millis(500)..self.from + Duration::from_secs(4),
-            _ => self.from..self.from,
+            LivenessFault::StalledDisk => {
+                self.from - self.pause.max(Duration::from_millis(500))..self.from + Duration::from_secs(4)
+            }
+            _ => self.from - self.pause..self.from + self.pause / 2,
         }
     }
 

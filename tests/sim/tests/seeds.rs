@@ -37,27 +37,32 @@ fn seed_2_passes_deterministically() {
     assert_passes_deterministically(2);
 }
 
-fn assert_live(faults: &[&str]) {
+fn assert_live(seed: &str, faults: &[&str]) {
     for fault in faults {
         let mut command = Command::new(env!("CARGO_BIN_EXE_drover-sim"));
-        let result = line(&command.args(["--quiet", "--seed", "1", "--liveness", fault]).output().unwrap());
+        let result = line(&command.args(["--quiet", "--seed", seed, "--liveness", fault]).output().unwrap());
         assert!(result.ends_with(", ok\n"), "{fault}: {result}");
     }
 }
 
 #[test]
 fn the_cluster_serves_over_slow_links() {
-    assert_live(&["slow-links", "slow-leader"]);
+    assert_live("1", &["slow-links", "slow-leader"]);
 }
 
 #[test]
 fn a_majority_serves_during_partial_partitions() {
-    assert_live(&["minority-leader", "deaf-leader", "bridge"]);
+    assert_live("1", &["minority-leader", "deaf-leader", "bridge"]);
 }
 
 #[test]
 fn a_majority_serves_while_the_leaders_disk_is_stalled() {
-    assert_live(&["stalled-disk"]);
+    assert_live("1", &["stalled-disk"]);
+}
+
+#[test]
+fn a_majority_serves_after_a_fault_in_sleeping_groups() {
+    assert_live("2", &["minority-leader", "deaf-leader", "bridge", "stalled-disk"]);
 }
 
 /// Properties that a lost or torn write can violate. Any product change alters the traces, so the tests do not depend

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::{RecordPosition, RemoteLocks};
+use drover_fsm::node::{DueRecords, RecordClass};
+use drover_fsm::{RemoteLocks, UnfinishedTxn};
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
 use drover_kv::node::{Error, ReadOp, ReadReply};
@@ -21,7 +22,7 @@ use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::held::Held;
-use crate::txn::resolve::Resolution;
+use crate::txn::resolve::{LockStep, Resolution, lock_step};
 
 /// A transaction that holds locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,12 +53,14 @@ type TxnName = (TxnId, Attempt);
 #[derive(Debug, Default)]
 pub struct LockSweep {
     locks: Bytes,
-    records: Option<RecordPosition>,
+    records: Option<DueRecords>,
 }
 
 /// Maximum number of locks read by one request and resolved by one log entry.
 pub(super) const LOCKS_PER_READ: u32 = 1_000;
 
+/// Spreads a new leader's scan of the records over several sweeps.
+const RECORD_PAGES_PER_ROUND: usize = 50;
 /// Number of transactions whose locks are resolved concurrently.
 pub(super) const RESOLVE_CONCURRENCY: usize = 16;
 /// Timeout for one lookup or one transaction's resolution, since the group it needs may be unavailable.
@@ -247,7 +250,8 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let now = self.next_timestamp(deadline).await?;
         let mut ended = Ok(());
-        loop {
+        let mut has_more = self.may_have_abandoned_locks(group, now, deadline).await;
+        while has_more {
             let mut expired = Held::by_attempt(self.expired_locks(group, &mut sweep.locks, now));
             expired.shuffle(&mut rand::rng());
             let mut resolved = stream::iter(expired)
@@ -258,19 +262,50 @@ impl Coordinator {
                     ended = Err(error);
                 }
             }
-            if sweep.locks.is_empty() || Instant::now() >= deadline {
-                break;
-            }
+            has_more = !sweep.locks.is_empty() && Instant::now() < deadline;
         }
         let old = Timestamp::new(now.physical().saturating_sub_ms(self.lock_ttl_ms()), 0);
-        let read = || group.fsm().expired_txn_records(sweep.records.as_ref(), old, u64::from(LOCKS_PER_READ));
-        let found = match blocking::here(read) {
-            Ok(found) => found,
+        let records = sweep.records.get_or_insert_with(|| DueRecords::new(RecordClass::Unfinished));
+        for _ in 0..RECORD_PAGES_PER_ROUND {
+            if !records.has_page(group.fsm(), old) || Instant::now() >= deadline {
+                break;
+            }
             // The replica reports its own storage errors.
-            Err(_) => return ended,
-        };
-        sweep.records = found.resume;
-        let mut finished = stream::iter(found.unsettled)
+            let Ok(page) = blocking::here(|| records.next_unfinished(group.fsm(), old)) else {
+                records.rescan();
+                break;
+            };
+            ended = self.finish_page(page, deadline).await.and(ended);
+        }
+        ended
+    }
+
+    /// Whether the sweep must read the group's locks. Heartbeats renew only a primary lock, so the others of a large
+    /// transaction look expired while it runs. One read of its status spares reading them all.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    async fn may_have_abandoned_locks(&self, group: &Group, now: Timestamp, deadline: Instant) -> bool {
+        let Some(holders) = group.fsm().lock_holders() else { return true };
+        for (lock, count) in holders {
+            if now < lock.expire_at {
+                continue;
+            }
+            if count <= u64::from(LOCKS_PER_READ) {
+                return true;
+            }
+            let status =
+                self.stored_status(lock.txn.id, &lock.primary, deadline.min(Instant::now() + STEP_TIMEOUT)).await;
+            if !matches!(status.map(|status| lock_step(&lock, &status)), Ok(LockStep::RollBackAfter(at)) if now < at) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Finishes committed transactions, and returns the last error.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    async fn finish_page(self: &Arc<Self>, page: Vec<UnfinishedTxn>, deadline: Instant) -> Result<(), Error> {
+        let mut ended = Ok(());
+        let mut finished = stream::iter(page)
             .map(|committed| async move {
                 // A scan of spans starts over in each round, so it gets the whole round.
                 let until = match RemoteLocks::decode(&committed.primary, &committed.remote) {

@@ -47,15 +47,22 @@ impl Prepared<'_> {
     }
 
     fn advance_safe_point(&mut self, to: Timestamp) -> Result<ControlReply, ApplyError> {
-        let batch = &self.batch;
-        advance_safe_point(&mut self.state, to, |shard, interval| {
-            Ok(oldest_lock(batch, shard, interval)?.map_or(to, |oldest| oldest.min(to)))
+        let (batch, bound) = (&self.batch, self.lock_bound());
+        advance_safe_point(&mut self.state, to, |shard, interval| match to <= bound {
+            true => Ok(to),
+            false => Ok(oldest_lock(batch, shard, interval, bound)?.map_or(to, |oldest| oldest.min(to))),
         })
     }
 
+    /// A lower bound on the start timestamps of the group's locks.
+    fn lock_bound(&self) -> Timestamp {
+        let oldest = self.holders.all(self.state.locks).and_then(|mut holders| holders.next());
+        oldest.map_or(Timestamp::ZERO, |(lock, _)| lock.start_ts)
+    }
+
     fn join_intervals(&mut self, index: u64, interval: &Interval) -> Result<ControlReply, ApplyError> {
-        let batch = &self.batch;
-        Ok(match join_intervals(&mut self.state, interval, |shard, part| oldest_lock(batch, shard, part))? {
+        let (batch, bound) = (&self.batch, self.lock_bound());
+        Ok(match join_intervals(&mut self.state, interval, |shard, part| oldest_lock(batch, shard, part, bound))? {
             Ok(Some(joined)) => {
                 self.changes.push(OwnershipChange::joined(index, joined));
                 ControlReply::Done
@@ -116,12 +123,17 @@ impl Prepared<'_> {
     }
 }
 
-/// Returns the lowest start timestamp among the locks in an interval of a shard.
-fn oldest_lock(batch: &Batch<'_>, shard: ShardId, interval: &Interval) -> Result<Option<Timestamp>, ApplyError> {
+/// Returns the lowest start timestamp among the locks in an interval of a shard. None is below `bound`.
+fn oldest_lock(
+    batch: &Batch<'_>,
+    shard: ShardId,
+    interval: &Interval,
+    bound: Timestamp,
+) -> Result<Option<Timestamp>, ApplyError> {
     let (mut oldest, mut decoded) = (None, Ok(()));
     batch.scan_locks(shard, interval, &mut |_, lock| {
         decoded = Lock::decode(lock).map(|lock| oldest = oldest.into_iter().chain([lock.start_ts]).min());
-        if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if decoded.is_ok() && oldest != Some(bound) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     decoded.map(|()| oldest)
 }

@@ -36,6 +36,7 @@ use crate::ApplyError;
 use crate::codec::applied::Applied;
 use crate::codec::entry::Command;
 use crate::codec::state;
+use crate::holders::LockHolders;
 use crate::moving::{MoveStep, TableChunk};
 use crate::ownership::OwnershipChange;
 use crate::reply::Reply;
@@ -84,6 +85,12 @@ impl DecodedEntry {
             if matches!(command.step, MoveStep::ImportTable(_)))
     }
 
+    /// Whether the entry may end a move in a way that lets this group remove the range's records.
+    pub(crate) fn frees_records(&self) -> bool {
+        matches!(&self.body, Body::Command { command: Command::Move(command), .. }
+            if matches!(command.step, MoveStep::Activate(_) | MoveStep::Retire))
+    }
+
     /// Whether the driver must take a digest right after this entry.
     pub fn takes_digest(&self) -> bool {
         matches!(&self.body, Body::Command { admitted_term, command: Command::TakeDigest { .. } }
@@ -97,6 +104,7 @@ pub struct Prepared<'a> {
     pub(crate) batch: Batch<'a>,
     /// The table file to ingest, and the range of its move.
     pub(crate) table: Option<(TableChunk, Interval)>,
+    pub(crate) holders: Arc<LockHolders>,
     /// The state after the batch.
     pub state: GroupState,
     /// The catalog after the batch; empty in every group but the default one.
@@ -164,10 +172,10 @@ pub fn apply_batch<'a>(
     applied: &Applied,
     entries: &[DecodedEntry],
 ) -> Result<Prepared<'a>, ApplyError> {
-    apply_keeping(store, state, catalog, applied, entries, &BTreeMap::new())
+    apply_keeping(store, state, catalog, applied, entries, &BTreeMap::new(), Arc::default())
 }
 
-/// Like [`apply_batch`], with the entries' lists of kept history by log index.
+/// Like [`apply_batch`], with the entries' lists of kept history by log index, and the known holders of locks.
 pub(crate) fn apply_keeping<'a>(
     store: &'a GroupStore,
     state: &GroupState,
@@ -175,11 +183,13 @@ pub(crate) fn apply_keeping<'a>(
     applied: &Applied,
     entries: &[DecodedEntry],
     kept: &BTreeMap<u64, KeptHistory>,
+    holders: Arc<LockHolders>,
 ) -> Result<Prepared<'a>, ApplyError> {
     assert!(entries.len() == 1 || !entries.iter().any(DecodedEntry::names_table), "a table is a batch of its own");
     let mut work = Prepared {
         batch: store.batch(),
         table: None,
+        holders,
         state: state.clone(),
         catalog: Arc::clone(catalog),
         applied: applied.clone(),

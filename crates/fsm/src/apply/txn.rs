@@ -7,6 +7,7 @@
 //! rollback may make the record stay longer.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -27,18 +28,20 @@ use crate::gate::fence::{self, Class};
 use crate::gate::primary::TxnRows;
 use crate::gate::txn::{LockStatus, Requester};
 use crate::gate::{composed, conditions, floor, owner, txn as gate};
+use crate::holders::LockHolders;
 use crate::state::{GroupState, OwnedInterval};
 
 /// Runs a step. Checks the owner gate, the recorded outcome, the composed gate and the fence, in that order, before the
 /// checks specific to the step.
 pub(super) fn run(
     batch: &mut Batch<'_>,
+    holders: &mut Arc<LockHolders>,
     state: &GroupState,
     step: &TxnWrite,
     write: &TimedWrite,
 ) -> Result<(Outcome, StateDelta), Stop> {
     let (observed, now) = (write.op.observed_version, write.commit_ts);
-    let mut work = Work { batch, state, now, kept_until: Timestamp::ZERO, delta: StateDelta::default() };
+    let mut work = Work { batch, holders, state, now, kept_until: Timestamp::ZERO, delta: StateDelta::default() };
     let footprint = Footprint::check(state, step)?;
     if let Some(recorded) = work.recorded(step, &footprint)? {
         return Ok((recorded, work.delta));
@@ -103,6 +106,7 @@ struct Work<'a, 's> {
     /// The [`TxnRows::kept_until`] of the step's record. Reading the record sets it, and writing the record stores it.
     kept_until: Timestamp,
     delta: StateDelta,
+    holders: &'a mut Arc<LockHolders>,
 }
 
 impl Work<'_, '_> {
@@ -295,7 +299,9 @@ impl Work<'_, '_> {
                 update: update.clone(),
             };
             let key = LogicalKey::plain(key.clone());
-            self.delta.locks += i64::from(self.batch.lock(shard, &key)?.is_none());
+            self.uncount_lock(shard, &key)?;
+            self.delta.locks += 1;
+            Arc::make_mut(self.holders).add(&key.route_key, &lock);
             self.batch.put_lock(shard, &key, lock.encode());
         }
         Ok(Outcome::TxnLocked { expire_at, changes_at })
@@ -430,8 +436,17 @@ impl Work<'_, '_> {
 
     fn unlock(&mut self, shard: ShardId, key: Bytes) -> Result<(), Stop> {
         let key = LogicalKey::plain(key);
-        self.delta.locks -= i64::from(self.batch.lock(shard, &key)?.is_some());
+        self.uncount_lock(shard, &key)?;
         self.batch.delete_lock(shard, &key);
+        Ok(())
+    }
+
+    /// Stops counting the lock on `key`, if there is one. The caller deletes or replaces it.
+    fn uncount_lock(&mut self, shard: ShardId, key: &LogicalKey) -> Result<(), Stop> {
+        if let Some(lock) = self.batch.lock(shard, key)? {
+            self.delta.locks -= 1;
+            Arc::make_mut(self.holders).remove(&Lock::decode(lock)?);
+        }
         Ok(())
     }
 

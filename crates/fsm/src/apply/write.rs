@@ -67,7 +67,7 @@ impl Prepared<'_> {
     /// Applies one write.
     pub(super) fn write(&mut self, write: &TimedWrite) -> Result<OpResult, ApplyError> {
         let applied = match &write.op.kind {
-            WriteKind::Txn(step) => txn::run(&mut self.batch, &self.state, step, write),
+            WriteKind::Txn(step) => txn::run(&mut self.batch, &mut self.holders, &self.state, step, write),
             _ => run(&mut self.batch, &self.state, write),
         };
         match applied {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, Interval, LogicalKey};
+use drover_kv::TxnRef;
 use drover_kv::node::{Mutation, TxnCommit, WriteKind};
-use drover_kv::{TxnId, TxnRef};
 use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 
 use super::page::value_bytes;
@@ -17,6 +17,7 @@ use crate::codec::entry::{RecordName, TxnRecordName};
 use crate::codec::lock::Lock;
 use crate::codec::outcome::OutcomeRecord;
 use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
+use crate::due::txn_id;
 use crate::error::ReadError;
 use crate::gate::conditions::{self, live};
 use crate::gate::fence::{self, Class};
@@ -231,13 +232,7 @@ impl FsmHandle {
         let horizon = if are_kept { horizon } else { Timestamp::MAX };
         let mut found = ExpiredTxnRecords::default();
         let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
-            let id = || -> Result<TxnId, ApplyError> {
-                let bytes = row.name.as_ref().try_into();
-                bytes.map(TxnId).map_err(|_| ApplyError::Corrupt {
-                    what: "name of a transaction record",
-                    why: format!("it has {} bytes", row.name.len()),
-                })
-            };
+            let id = || txn_id(&row.name);
             let marker = row.kind == RecordKind::TxnMarker;
             match row.kind {
                 RecordKind::Idempotency => {}
@@ -273,7 +268,7 @@ impl FsmHandle {
     /// remain. Stops after `max_scanned` records (at least 1) or once their names reach [`MAX_LISTED_KEY_BYTES`], even
     /// within one route key. `visit` also receives whether a move has pinned the record, in which case it must not be
     /// removed.
-    fn each_record(
+    pub(crate) fn each_record(
         &self,
         from: Option<&RecordPosition>,
         max_scanned: u64,

@@ -49,7 +49,7 @@ use crate::state::{GroupState, OwnedInterval};
 
 /// A page of records or locks ends once its keys reach this many bytes. The leader puts the keys in one log entry,
 /// which must fit in one message regardless of key length.
-const MAX_LISTED_KEY_BYTES: usize = 1 << 20;
+pub(crate) const MAX_LISTED_KEY_BYTES: usize = 1 << 20;
 
 /// Turns the newest stored version at a timestamp into the one that a read returns.
 type Visibility = fn(Option<(Timestamp, Stored)>, Timestamp) -> Option<Versioned>;

@@ -92,7 +92,9 @@ impl<'a> Prepared<'a> {
         commit: impl FnOnce(node::Prepared<'a>) -> Result<node::Committed, E>,
     ) -> Result<Committed, E> {
         let Self { batch, table, state, catalog, applied, replies, changes } = self;
-        let done = commit(node::Prepared { batch, table, state, catalog, applied, replies: Vec::new(), changes })?;
+        let holders = Arc::default();
+        let done =
+            commit(node::Prepared { batch, table, holders, state, catalog, applied, replies: Vec::new(), changes })?;
         Ok(Committed { state: done.state, catalog: done.catalog, applied: done.applied, replies })
     }
 }
@@ -111,7 +113,7 @@ pub fn apply_batch<'a>(
     applied: &Applied,
     entries: &[DecodedEntry],
 ) -> Result<Prepared<'a>, ApplyError> {
-    let node::Prepared { batch, table, state, catalog, applied, replies, changes } =
+    let node::Prepared { batch, table, state, catalog, applied, replies, changes, .. } =
         node::apply_batch(store, state, catalog, applied, &entries.to_vec().into_node())?;
     let replies = replies
         .into_iter()

@@ -8,6 +8,7 @@ mod catalog;
 mod changes;
 mod determinism;
 mod driver;
+mod due;
 mod kept;
 mod keyspace;
 mod moving;

@@ -11,6 +11,7 @@ mod long_links;
 mod members;
 mod proven;
 mod reads_and_writes;
+mod sleep;
 mod slow_writers;
 mod support;
 mod transactions;

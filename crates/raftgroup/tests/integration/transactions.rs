@@ -15,7 +15,7 @@ use futures::FutureExt;
 use crate::support::{Fixture, observed, reason, soon, waits};
 
 /// A one-entry commit that writes `keys` if the keys in `read` are unchanged since `start_ts`.
-fn commit(id: u8, start_ts: Timestamp, keys: &[&str], read: &[&str]) -> WriteKind {
+pub fn commit(id: u8, start_ts: Timestamp, keys: &[&str], read: &[&str]) -> WriteKind {
     let set = |key: &&str| Mutation {
         key: (*key).to_owned().into(),
         update: Update::Put { value: "committed".into(), ttl_ms: None },

@@ -184,7 +184,9 @@ impl RaftEndpoint for GuardedRaft {
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
-        self.inner.pre_vote(request).await
+        let mut response = self.inner.pre_vote(request).await?;
+        response.vote_granted &= !self.group.refuses_pre_vote();
+        Ok(response)
     }
 
     async fn transfer_leader(

@@ -36,6 +36,7 @@ mod replicas;
 mod reversion;
 mod saved_keyspaces;
 mod serve;
+mod sleep;
 mod stall;
 mod strays;
 mod tables;
@@ -289,9 +290,14 @@ pub(crate) async fn run_node(
         stop.clone(),
     )?;
 
+    let cluster_version = tokio::sync::watch::Sender::default();
+    let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers), cluster_version.subscribe());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(sleeping));
     let version_floor = VersionFloor::new(version);
-    let following =
-        version_floor.clone().follow(Arc::clone(front.coordinator()), move |read| source.set_cluster_version(read));
+    let following = version_floor.clone().follow(Arc::clone(front.coordinator()), move |read| {
+        source.set_cluster_version(read);
+        cluster_version.send_replace(read);
+    });
     tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     let parts = ReplicaParts {
         version_floor,

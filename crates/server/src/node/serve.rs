@@ -183,6 +183,7 @@ pub fn export(
                 if group.options().load_window.is_some() {
                     metrics.replicas.observe_load(id, group.stats().load());
                 }
+                metrics.replicas.observe_sleep(id, group.is_asleep());
                 metrics.replicas.observe_strays(id, strays.of(id, group.fsm()));
             }
         }

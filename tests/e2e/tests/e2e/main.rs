@@ -35,6 +35,7 @@ mod handover;
 mod health;
 mod holds;
 mod http;
+mod idle;
 mod install;
 mod interrupted_snapshot;
 mod job_control;

@@ -25,7 +25,7 @@ use crate::history::{EventKind, History, Outcome};
 use crate::machine::now;
 use crate::node::PORT;
 use crate::queue::Queue;
-use crate::scenario::Scenario;
+use crate::scenario::{SLEEP_PAUSE, Scenario};
 
 pub use bank::{ACCOUNTS, INITIAL_BALANCE};
 pub use lists::LISTS;
@@ -166,6 +166,11 @@ impl Worker {
             && episode.idle().contains(&now())
         {
             tokio::time::sleep(episode.idle().end - now()).await;
+        }
+        // With some seeds, all clients pause for a third of the time, so that random faults hit sleeping groups too.
+        let into_period = Duration::from_millis((now().as_millis() % (3 * SLEEP_PAUSE.as_millis())) as u64);
+        if matches!(self.shared.scenario, Scenario::Random) && self.shared.seed % 4 == 2 && into_period < SLEEP_PAUSE {
+            tokio::time::sleep(SLEEP_PAUSE - into_period).await;
         }
     }
 }
