@@ -104,7 +104,9 @@ impl Group {
         let mut applied = self.fsm.applied_log_id();
         let flushed = self.fsm.flushed_log_id();
         let mut lag_history = LagHistory::default();
-        let mut timer = tokio::time::interval(self.options.flush_interval);
+        // A node opens all replicas at once. Spread their flushes over the interval, eight groups at a time.
+        let first = tokio::time::Instant::now() + self.options.flush_interval / 64 * (self.id.0 / 8 % 64) as u32;
+        let mut timer = tokio::time::interval_at(first, self.options.flush_interval);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let durable = index(*flushed.borrow());
