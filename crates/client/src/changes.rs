@@ -23,7 +23,7 @@ pub struct Changes {
 
 impl Client {
     /// Reads the versions that `query` selects, including deletions and expired values, in key order and newest first
-    /// within a key. This walks the whole range. [Hold](Client::set_hold) the lower bound until the last page.
+    /// within a key. A page may be empty. [Hold](Client::set_hold) the lower bound until the last page.
     pub fn changes(&self, query: ChangesQuery) -> Changes {
         Changes { client: self.clone(), query, finished: false }
     }

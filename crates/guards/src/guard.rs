@@ -727,6 +727,15 @@ guards! {
     /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
     WatchIndexComplete:
         "drover-fsm::integration" "watch::the_index_agrees_with_the_store_through_arming_and_eviction";
+    /// H99: a backup would miss a write to a span that a sweep was reading.
+    SpansCatchUp:
+        "drover-mvcc::integration" "spans::a_write_behind_a_sweep_is_found";
+    /// H99: a backup would miss the changes of a range that moved away during the read.
+    OldSnapshotsIgnoreSpans:
+        "drover-mvcc::integration" "spans::a_snapshot_keeps_the_changes_of_a_range_that_has_moved_away";
+    /// H100: a backup would miss what an older release has written.
+    SpansMatchApplied:
+        "drover-mvcc::integration" "spans::a_store_that_an_older_release_wrote_is_read_whole_until_it_is_swept";
 
     // Structural guards. Disabling one introduces the bug that a type, a format or an order of steps normally rules
     // out.

@@ -14,7 +14,7 @@ use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
-use crate::engine::{self, Family, handle};
+use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, visit_lock};
@@ -22,10 +22,10 @@ use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
+use crate::spans::Span;
 use crate::store::GroupStore;
-use crate::sweep::Changes;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
-use crate::value::{Stored, absent_from};
+use crate::value::Stored;
 use crate::view::{Caching, View};
 
 /// Pending writes to an unversioned column family. `None` is a deletion.
@@ -58,7 +58,6 @@ pub struct Batch<'a> {
     absent_record: Mutex<Vec<u8>>,
     /// Set if the batch changes the kept history.
     kept: Option<Arc<KeptHistory>>,
-    changes: Changes,
     bytes: usize,
 }
 
@@ -91,7 +90,6 @@ impl<'a> Batch<'a> {
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
             kept: None,
-            changes: Changes::default(),
             bytes: 0,
         }
     }
@@ -204,9 +202,6 @@ impl<'a> Batch<'a> {
         if !guards::on(Guard::ControlStateApart) {
             self.meta.insert(key.route_key.to_vec(), Some(stored.clone().into()));
         }
-        self.changes.versions += 1;
-        self.changes.bytes += (row.len() + stored.len()) as u64;
-        self.changes.newest = self.changes.newest.max(at);
         self.put_data(row, stored);
         Ok(())
     }
@@ -288,10 +283,7 @@ impl<'a> Batch<'a> {
         let old = if is_new { None } else { self.stored(row.kind, &key)? };
         let change = RowChecksum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref());
         match (row.kind, &row.value) {
-            (RowKind::Version, Some(value)) => {
-                self.changes.imported = true;
-                self.put_data(key, value.to_vec());
-            }
+            (RowKind::Version, Some(value)) => self.put_data(key, value.to_vec()),
             (RowKind::Version, None) => {
                 return Err(StoreError::bad_row(Family::Data.name(), &key, "an import cannot delete a version"));
             }
@@ -511,18 +503,12 @@ impl<'a> Batch<'a> {
     pub fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<(), StoreError> {
         let db = self.store.db();
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len());
-        let (data, mut earliest_garbage) = (handle(db, Family::Data), Timestamp::MAX);
+        let data = handle(db, Family::Data);
         for (family, range) in &self.deleted_ranges {
             batch.delete_range_cf(handle(db, *family), &range.lower, &range.end());
-            if *family == Family::Data && blocking::anywhere(|| engine::file_bytes(db, *family, range)) > 0 {
-                earliest_garbage = Timestamp::ZERO;
-            }
         }
         for (key, value) in &self.data {
             batch.put_cf(data, key, value);
-            if let Some(absent_from) = absent_from(value) {
-                earliest_garbage = earliest_garbage.min(absent_from.max(scan::split(key)?.1));
-            }
         }
         let overlays = [
             (Family::Locks, &self.locks),
@@ -541,6 +527,7 @@ impl<'a> Batch<'a> {
         }
         let mut derived = self.store.derived();
         derived.usage.writing(&self.base, &self.data);
+        self.update_spans()?;
         before_write();
         self.store.write(batch)?;
         if let Some(kept) = &self.kept {
@@ -549,10 +536,20 @@ impl<'a> Batch<'a> {
         let sequence = self.base.sequence();
         for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
             derived.deleted(range, sequence);
+            self.store.spans().deleted_at = sequence;
         }
         derived.written(&self.data, sequence);
-        drop(derived);
-        self.store.schedule_sweep(&self.changes, earliest_garbage);
         Ok(())
+    }
+
+    fn update_spans(&self) -> Result<(), StoreError> {
+        let mut spans = self.store.spans();
+        for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
+            spans.add(range, Span::MISCOUNTED);
+        }
+        if let Some(Some(applied)) = self.meta.get(APPLIED_KEY) {
+            spans.set_applied(applied);
+        }
+        self.data.iter().try_for_each(|(key, value)| spans.write(key, value))
     }
 }

@@ -226,6 +226,12 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
     table.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
 
     let mut options = Options::default();
+    if matches!(family, Family::Data | Family::Records) {
+        // Once a snapshot is released, RocksDB rewrites each file with nothing below it, to clear its sequence numbers.
+        // A follower takes no snapshots, so it would rewrite them all when it becomes the leader. Sweeps free the space.
+        let never = format!("bottommost_file_compaction_delay={}", u32::MAX);
+        options = options.get_options_from_string(never).expect("RocksDB has this option");
+    }
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_PER_FAMILY);

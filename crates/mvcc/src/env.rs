@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -53,6 +54,8 @@ pub(crate) struct EnvResources {
     pub block_cache: Cache,
     pub memtables: Arc<MemtableBudget>,
     pub derived: Pools,
+    /// See [`StoreEnv::persist_spans`].
+    pub persists_spans: AtomicBool,
     pub env: Env,
     /// Every store's options start as a copy of these, so all stores share one background write rate limiter.
     pub common: Options,
@@ -89,6 +92,7 @@ impl EnvResources {
             memtables: MemtableBudget::new(&options, &block_cache)?,
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
+            persists_spans: AtomicBool::new(false),
             env: Env::new()?,
             common,
             options,
@@ -140,6 +144,12 @@ impl StoreEnv {
         resources.env.set_background_threads(threads);
         resources.env.set_high_priority_background_threads(threads);
         Ok(Self { resources: Arc::new(resources), open: Arc::default() })
+    }
+
+    /// Lets all stores keep the timestamp bounds of their rows on disk, which release 0.5 does not. Without them, a
+    /// store that is opened is read whole by its first sweep, and until then by every read of changes.
+    pub fn persist_spans(&self) {
+        self.resources.persists_spans.store(true, Ordering::Relaxed);
     }
 
     /// Opens or creates the store in `dir`, whose parent must exist. First recovers from any interrupted

@@ -12,6 +12,8 @@ use crate::lock::visit_lock;
 use crate::record::{RecordKind, decode_kept_key, decode_record_key, kept_key, record_key};
 use crate::row::{BadRow, RawRow, RowKind, with_shard, without_shard};
 use crate::scan::{RowPrefix, split};
+use crate::spans::Span;
+use crate::spans::stored::Header;
 use crate::tracker::{decode_entry, encode_entry, tracker_key};
 use crate::value::Stored;
 
@@ -30,6 +32,20 @@ pub fn record(bytes: &[u8]) -> bool {
 pub fn records() -> Vec<Vec<u8>> {
     let key = |route_key: &[u8], name: &[u8]| record_key(ShardId(3), route_key, RecordKind::Idempotency, name);
     vec![key(b"a\0b", b"n\0"), key(b"", b"")]
+}
+
+/// Whether the bytes are a span, or the header of the spans.
+///
+/// # Panics
+/// If a decoded row does not re-encode to the same bytes.
+pub fn span_row(bytes: &[u8]) -> bool {
+    let again = Span::decode(bytes).map(Span::encode).or_else(|| Header::decode(bytes).map(Header::encode));
+    again.inspect(|again| assert_eq!(again, bytes)).is_some()
+}
+
+/// Seed inputs: a span and a header.
+pub fn span_rows() -> Vec<Vec<u8>> {
+    vec![Span::UNKNOWN.encode(), Header::default().encode()]
 }
 
 /// Whether the bytes are a `FORMAT` file.

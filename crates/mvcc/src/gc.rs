@@ -116,11 +116,6 @@ impl EffectiveRules {
         self.active.kept_range(prefix)
     }
 
-    /// Returns an upper bound on all effective safe points.
-    pub fn highest(&self) -> Option<Timestamp> {
-        self.active.highest()
-    }
-
     /// Returns the ranges that have safe points. While these stay the same, no other row gains a safe point.
     pub fn ranges(&self) -> Vec<PhysicalRange> {
         self.active.ranges().chain(self.latest.ranges()).cloned().collect()

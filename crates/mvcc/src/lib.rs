@@ -14,7 +14,7 @@
 //! data     drover_keys::DataKey                                   value header, expiry, bytes (see `value`)
 //! locks    shard | memcomparable(route_key) | family | suffix'    opaque
 //! records  shard | memcomparable(route_key) | kind | name         opaque
-//! meta     one tag byte                                           store format, applied state, group state, catalog
+//! meta     one tag byte                                           format, applied state, group state, catalog, spans
 //! tracker  shard | job | number                                   key of a row written during a move
 //! ```
 //!
@@ -62,6 +62,7 @@ mod row;
 mod scan;
 mod sizes;
 mod snapshot;
+mod spans;
 mod stats;
 mod store;
 mod strays;

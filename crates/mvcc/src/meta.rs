@@ -4,6 +4,7 @@
 //! 0x01 store format: u32, BE      0x02 applied state      0x03 group state
 //! 0x04 | name                     one row of the catalog, in the default group
 //! 0x06 kept history, if there is any
+//! 0x07 header of the spans        0x08 | lower bound      one span (see `spans::stored`)
 //! ```
 //!
 //! Retired tags are never reused.
@@ -14,6 +15,9 @@ pub(crate) const FORMAT_KEY: &[u8] = &[0x01];
 pub(crate) const APPLIED_KEY: &[u8] = &[0x02];
 /// The encoded [`crate::KeptHistory`].
 pub(crate) const KEPT_KEY: &[u8] = &[0x06];
+/// The header of the spans, and the key prefix of their rows.
+pub(crate) const SPANS_KEY: &[u8] = &[0x07];
+pub(crate) const SPAN_TAG: u8 = 0x08;
 
 /// Key prefix of the catalog rows.
 pub(crate) const CATALOG_TAG: u8 = 0x04;
@@ -45,7 +49,7 @@ mod tests {
     #[test]
     fn meta_tags_match_golden_bytes() {
         assert_eq!(catalog_key(b"n"), [4, b'n']);
-        assert_eq!(KEPT_KEY, [6]);
+        assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG]].concat(), [6, 7, 8]);
         assert_eq!((FORMAT_KEY, APPLIED_KEY, MetaKey::GroupState.as_bytes()), (&[1u8][..], &[2u8][..], &[3u8][..]));
     }
 }

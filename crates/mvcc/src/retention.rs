@@ -52,11 +52,6 @@ impl SafePoints {
         Self { spans }
     }
 
-    /// Returns the highest safe point of a rule.
-    pub fn highest(&self) -> Option<Timestamp> {
-        self.spans.iter().map(|span| span.of_rule).max()
-    }
-
     /// Returns the ranges that have safe points.
     pub fn ranges(&self) -> impl Iterator<Item = &PhysicalRange> {
         self.spans.iter().map(|span| &span.range)

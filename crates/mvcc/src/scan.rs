@@ -154,7 +154,7 @@ pub(crate) fn between(
     through: Timestamp,
     with_base: bool,
     visit: &mut VisitRow<'_>,
-) -> Result<(), StoreError> {
+) -> Result<ControlFlow<()>, StoreError> {
     let mut prefix = Vec::new();
     while let Some((key, value)) = rows.item() {
         let (head, commit_ts) = split(key)?;
@@ -167,7 +167,7 @@ pub(crate) fn between(
         let is_wanted = (with_base || after < commit_ts) && commit_ts <= through;
         let version = is_wanted.then(|| decode_value(key, value)).transpose()?;
         if visit(row.route_key.into(), commit_ts, key.len() + value.len(), version).is_break() {
-            return Ok(());
+            return Ok(ControlFlow::Break(()));
         }
         if commit_ts > through {
             descend(rows, &prefix, through);
@@ -177,7 +177,8 @@ pub(crate) fn between(
             skip_versions(rows, &prefix);
         }
     }
-    Ok(rows.status()?)
+    rows.status()?;
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Moves from a version of `prefix` above `at` to the newest one at or below it, or past the key if there is none.

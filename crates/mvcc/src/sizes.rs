@@ -10,13 +10,12 @@ use rocksdb::{ReadOptions, ReadTier};
 use crate::bounds::PhysicalRange;
 use crate::engine::{self, Db, Family, handle};
 use crate::error::StoreError;
+use crate::spans;
 use crate::stats::TableTotals;
 use crate::store::GroupStore;
 
 /// The most memtable keys that an estimator keeps.
 const MAX_MARKS: usize = 2_048;
-/// RocksDB's table properties include a sequence number and a type for each key.
-const KEY_TRAILER_BYTES: usize = 8;
 
 /// Estimates the sizes of many intervals of one store. Use it briefly: rows that are flushed meanwhile count twice.
 pub struct SizeEstimator<'a> {
@@ -92,7 +91,7 @@ fn scan_memtables(db: &Db, range: &PhysicalRange, mut visit: impl FnMut(&[u8], u
     let mut rows = db.raw_iterator_cf_opt(handle(db, Family::Data), options);
     rows.seek(&range.lower);
     while let Some((key, value)) = rows.item() {
-        visit(key, (key.len() + KEY_TRAILER_BYTES + value.len()) as u64);
+        visit(key, spans::row_bytes(key, value));
         rows.next();
     }
     Ok(rows.status()?)

@@ -191,13 +191,8 @@ impl StoreSnapshot {
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
         let parts = self.view.borrow_owner().derived().recent.unlisted(PhysicalRange::new(shard, interval), after);
-        let mut flow = ControlFlow::Continue(());
         for part in parts {
-            self.versions(shard, part, (after, through), resume, false, &mut |key, commit_ts, bytes, version| {
-                flow = visit(key, commit_ts, bytes, version);
-                flow
-            })?;
-            if flow.is_break() {
+            if self.versions(shard, part, (after, through), resume, false, visit)?.is_break() {
                 break;
             }
         }
@@ -206,7 +201,7 @@ impl StoreSnapshot {
 
     /// Visits the versions in `(after, through]` of the plain keys in `interval`, in key order and newest first, until
     /// `visit` breaks. Starts after the key and timestamp in `resume`. Also visits up to two other rows per key, with
-    /// `None`, so that `visit` can limit the work.
+    /// `None`, so that `visit` can limit the work. Skips the spans that have no version above `after`.
     pub fn scan_versions(
         &self,
         shard: ShardId,
@@ -215,7 +210,7 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, false, visit)
+        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, false, visit).map(drop)
     }
 
     /// Like [`StoreSnapshot::scan_versions`], but also passes each key's newest version at or below `after`. `resume`
@@ -228,7 +223,7 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, true, visit)
+        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, true, visit).map(drop)
     }
 
     fn versions(
@@ -239,16 +234,28 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         with_base: bool,
         visit: &mut VisitRow<'_>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<ControlFlow<()>, StoreError> {
         let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
             let mut done = scan::version_key(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts);
             done.push(0);
             done
         });
+        let store = self.view.borrow_owner();
         self.view(|view| {
-            let mut rows = view.rows(Family::Data, &range, Caching::Bypass);
-            rows.seek(std::cmp::max(&start, &range.lower));
-            scan::between(&mut rows, after, through, with_base, visit)
+            let next_part = |lower: Option<Vec<u8>>| {
+                let rest = range.intersection(&PhysicalRange { lower: lower?, upper: None })?;
+                if with_base { Some(rest) } else { store.spans().next_changed(&rest, after, view.sequence()) }
+            };
+            let mut lower = Some(start);
+            while let Some(part) = next_part(lower) {
+                let mut rows = view.rows(Family::Data, &part, Caching::Bypass);
+                rows.seek(&part.lower);
+                if scan::between(&mut rows, after, through, with_base, visit)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                lower = part.upper;
+            }
+            Ok(ControlFlow::Continue(()))
         })
     }
 

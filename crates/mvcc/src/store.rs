@@ -28,8 +28,9 @@ use crate::kept::KeptHistory;
 use crate::memtables::{self, Registration};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
+use crate::spans::Spans;
 use crate::stats::{IntervalSize, StoreStats};
-use crate::sweep::{Changes, SweepProgress, Sweeper};
+use crate::sweep::{SweepProgress, Sweeper};
 use crate::view::{Caching, View};
 
 /// How long a runtime worker waits for a lock whose holder may be reading the disk.
@@ -44,6 +45,7 @@ pub struct GroupStore {
     gc: Arc<GcState>,
     sweeper: Sweeper,
     derived: Mutex<Derived>,
+    spans: Mutex<Spans>,
     /// The applied state as of the last explicit flush.
     durable: Mutex<Option<Bytes>>,
     /// Number of committed batches, and how many of them are known to be flushed.
@@ -81,6 +83,7 @@ impl GroupStore {
         let gc = Arc::new(GcState::default());
         let db = Arc::new(engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?);
         let store = Self {
+            spans: Mutex::new(Spans::load(&db)?),
             _memtables: resources.memtables.register(&db),
             db,
             gc,
@@ -194,6 +197,7 @@ impl GroupStore {
     /// If the disk fails. Data that was already durable remains so.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let _one_at_a_time = self.flushing.lock();
+        self.close_spans()?;
         // Read these first, because the flush may or may not cover concurrent commits.
         let commits = self.commits.load(Ordering::Acquire);
         let rules = self.gc.latest();
@@ -215,6 +219,14 @@ impl GroupStore {
             engine::compact_due(&self.db);
         }
         Ok(applied)
+    }
+
+    /// Writes the exact bounds of the spans, and what sweeps have found since the last commit.
+    fn close_spans(&self) -> Result<(), StoreError> {
+        let _commits = self.derived();
+        self.spans().close();
+        let has_unsaved = self.spans().has_unsaved();
+        if has_unsaved { self.write(WriteBatch::default()) } else { Ok(()) }
     }
 
     /// Creates a checkpoint in `dir` using hard links. `dir` must not exist, and its parent must exist on the same file
@@ -274,9 +286,17 @@ impl GroupStore {
 
     /// Whether the latest garbage collection rules need another flush to take effect. This can be true even if all
     /// commits are durable: a flush that starts between a commit and its [`GroupStore::set_gc`] covers the commit but
-    /// not the rules.
+    /// not the rules. It is also true if a restart would have to repeat a sweep.
     pub fn gc_awaits_flush(&self) -> bool {
-        self.gc.awaits_flush()
+        self.gc.awaits_flush() || self.spans().has_unsaved()
+    }
+
+    /// Whether a sweep would have rows to read if all rules had this safe point. Ignores the ranges that are pinned or
+    /// keep history. Reads only memory.
+    pub fn has_garbage_at(&self, safe_point: Timestamp) -> bool {
+        let rules = self.gc.effective();
+        let follows_rule = |lower: &[u8]| rules.of(lower).is_some() && rules.kept_range(lower).is_none();
+        self.spans().iter().any(|(lower, span)| span.due <= safe_point && follows_rule(lower))
     }
 
     /// Scans about `bytes` of rows from where the previous call stopped, and removes deleted and expired keys as the
@@ -294,12 +314,7 @@ impl GroupStore {
     /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new
     /// files are likely to fit `free_bytes`. `u64::MAX` lifts a limit.
     pub fn limit_space(&self, garbage_bytes: u64, free_bytes: u64) {
-        self.sweeper.limit_space(garbage_bytes, free_bytes);
-    }
-
-    /// Notifies the sweeper of a committed batch, whose deletions become garbage from the safe point `garbage_from`.
-    pub(crate) fn schedule_sweep(&self, changes: &Changes, garbage_from: Timestamp) {
-        self.sweeper.committed(changes, garbage_from);
+        self.sweeper.limit_space(self, garbage_bytes, free_bytes);
     }
 
     /// Removes all garbage that the rules permit and rewrites the remaining rows. Blocks until the whole store is
@@ -351,13 +366,22 @@ impl GroupStore {
         self.derived.try_lock_for(SHORT_WAIT).unwrap_or_else(|| blocking::anywhere(|| self.derived.lock()))
     }
 
+    pub(crate) fn spans(&self) -> MutexGuard<'_, Spans> {
+        let mut spans = self.spans.lock();
+        if self.resources.persists_spans.load(Ordering::Relaxed) {
+            spans.persist();
+        }
+        spans
+    }
+
     pub(crate) fn db(&self) -> &Arc<Db> {
         &self.db
     }
 
-    /// Writes a batch without making it durable.
-    pub(crate) fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
-        self.resources.memtables.write(&self.db, batch)?;
+    /// Writes a batch and the changed spans without making them durable. The caller excludes other commits.
+    pub(crate) fn write(&self, mut batch: WriteBatch) -> Result<(), StoreError> {
+        self.spans().save(&self.db, &mut batch);
+        self.resources.memtables.write(&self.db, batch).inspect_err(|_| self.spans().save_failed())?;
         // Increment after the write, so a flush covers every commit that it has counted.
         self.commits.fetch_add(1, Ordering::Release);
         Ok(())

@@ -1,8 +1,8 @@
-//! Periodic full scans that remove deleted and expired keys, and the compactions that free the space of all garbage.
+//! Scans that remove deleted and expired keys, and the compactions that free the space of all garbage.
 //!
 //! A compaction sees only some of a key's versions, so the filter in `gc` must always keep the newest one at or below
 //! the safe point: a tombstone may hide an older value in another file. A sweep sees all versions, so it can delete
-//! such a tombstone or expired value together with all older versions.
+//! such a tombstone or expired value together with all older versions. It reads only the `spans` that are due.
 //!
 //! RocksDB compacts in response to writes, so garbage would stay on disk once they slow down. A sweep therefore also
 //! measures the garbage (`census`) and compacts where that is worth the work (`plan`). On a full disk, far less
@@ -18,22 +18,23 @@ mod census;
 mod compaction;
 mod pass;
 mod plan;
-mod schedule;
 
-use drover_hlc::Timestamp;
 use parking_lot::Mutex;
+use rocksdb::properties;
 
 use self::compaction::{Compacted, Compaction};
 use self::pass::Pass;
-use self::plan::{Plan, SpaceLimits, has_many_deletions};
-pub(crate) use self::schedule::Changes;
-use self::schedule::Schedule;
+use self::plan::{MIN_GARBAGE_BYTES, Plan, SpaceLimits, has_many_deletions, regions};
 use crate::bounds::PhysicalRange;
-use crate::engine::{Db, Family};
+use crate::engine::{self, Db, Family};
 use crate::error::StoreError;
 use crate::gc::{EffectiveRules, GcState};
+use crate::spans::Span;
 use crate::stats::TableTotals;
 use crate::store::GroupStore;
+
+/// What a span takes from the budget of a step even if it is empty.
+const MIN_PASS_BYTES: usize = 8 << 10;
 
 /// The result of one sweep step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,83 +47,115 @@ pub struct SweepProgress {
     pub more: bool,
 }
 
-/// Tracks the current sweep's progress and when the next sweep is due.
+/// Tracks the current sweep's progress.
 #[derive(Default)]
 pub(crate) struct Sweeper {
     work: Mutex<Work>,
-    /// Commits take this lock, so it is never held during I/O.
-    schedule: Mutex<Schedule>,
+    /// Runtime workers take this lock, so it is never held during I/O.
+    limits: Mutex<SpaceLimits>,
 }
 
-/// What remains of the current sweep: the pass, then the plan, then the other column families.
+/// What remains of the current sweep: the spans, then the plan, then the other column families.
 #[derive(Default)]
 struct Work {
     pass: Option<Pass>,
+    /// Where the search for the next span starts.
+    next: Vec<u8>,
+    /// The ranges with safe points to which the spans are aligned.
+    ranges: Vec<PhysicalRange>,
+    /// Whether the last plan has considered all garbage that is known.
+    is_planned: bool,
     plan: Plan,
     families: Vec<Family>,
     running: Option<Compaction>,
 }
 
 impl Sweeper {
-    /// Accounts for a committed batch.
-    pub fn committed(&self, changes: &Changes, garbage_from: Timestamp) {
-        self.schedule.lock().committed(changes, garbage_from);
-    }
-
     /// See [`GroupStore::limit_space`].
-    pub fn limit_space(&self, garbage_bytes: u64, free_bytes: u64) {
-        self.schedule.lock().limit(SpaceLimits { garbage_bytes, free_bytes });
+    pub fn limit_space(&self, store: &GroupStore, garbage_bytes: u64, free_bytes: u64) {
+        let before = std::mem::replace(&mut *self.limits.lock(), SpaceLimits { garbage_bytes, free_bytes });
+        let mut spans = store.spans();
+        spans.is_urgent = garbage_bytes < u64::MAX;
+        if garbage_bytes < before.garbage_bytes {
+            // The garbage for which sweeps were delayed may exceed the lower limit.
+            spans.add(&PhysicalRange::ALL, Span::MISCOUNTED);
+        }
     }
 
     /// Scans the next `bytes` of rows, or advances the compactions that follow the scan.
     pub fn advance(&self, store: &GroupStore, gc: &GcState, bytes: usize) -> Result<SweepProgress, StoreError> {
         let mut work = self.work.lock();
-        if !work.plan.is_done() {
-            // A new pin keeps the compaction from removing what the pass has counted.
-            self.schedule.lock().repeat_if_changed(&gc.effective().ranges());
-        }
-        let progress = if work.is_compacting() { work.compact(store) } else { self.scan(&mut work, store, gc, bytes) };
-        if progress.is_err() {
-            *work = Work::default();
-            self.schedule.lock().at(Timestamp::ZERO);
-        }
-        Ok(SweepProgress { more: work.pass.is_some() || work.is_compacting(), ..progress? })
-    }
-
-    fn start(&self, rules: &EffectiveRules, highest: Timestamp) -> bool {
-        let mut schedule = self.schedule.lock();
-        schedule.check_kept(|prefix| rules.of(prefix));
-        schedule.start(highest, rules.ranges())
-    }
-
-    fn scan(
-        &self,
-        work: &mut Work,
-        store: &GroupStore,
-        gc: &GcState,
-        bytes: usize,
-    ) -> Result<SweepProgress, StoreError> {
-        let (db, rules) = (store.db(), gc.effective());
-        let highest = rules.highest().unwrap_or(Timestamp::ZERO);
-        if work.pass.is_some() {
-            self.schedule.lock().resume(&rules.ranges());
-        } else if !self.start(&rules, highest) {
-            work.families = families_to_compact(db, false);
-            return Ok(SweepProgress::default());
-        }
-        let mut pass = work.pass.take().unwrap_or_else(|| Pass::start(db));
-        let progress = pass.step(store, &rules, &self.schedule, bytes)?;
-        if progress.more {
-            work.pass = Some(pass);
-        } else {
-            work.plan = pass.finish(db, &self.schedule, highest);
-            work.families = families_to_compact(db, true);
-        }
-        Ok(progress)
+        let limits = *self.limits.lock();
+        let progress = match work.is_compacting() {
+            true => work.compact(store),
+            false => work.scan(store, &gc.effective(), limits, bytes),
+        };
+        let progress = progress.inspect_err(|_| *work = Work::default())?;
+        Ok(SweepProgress { more: progress.more || work.is_compacting(), ..progress })
     }
 }
 
 impl Work {
+    fn scan(
+        &mut self,
+        store: &GroupStore,
+        rules: &EffectiveRules,
+        limits: SpaceLimits,
+        mut budget: usize,
+    ) -> Result<SweepProgress, StoreError> {
+        let ranges = rules.ranges();
+        let mut progress = SweepProgress::default();
+        loop {
+            // The end of a pass removes the boundaries within its span.
+            if self.pass.is_none() && self.ranges != ranges {
+                store.spans().align(&ranges);
+                (self.ranges, self.is_planned) = (ranges.clone(), false);
+            }
+            let Some(mut pass) = self.pass.take().or_else(|| Pass::start(store, &self.next, rules)) else { break };
+            self.is_planned = false;
+            let step = pass.step(store, rules, budget)?;
+            progress.bytes += step.bytes;
+            progress.removed += step.removed;
+            if step.more {
+                self.pass = Some(pass);
+            } else if let Some(upper) = pass.range.upper {
+                self.next = upper;
+            } else {
+                break;
+            }
+            budget = budget.saturating_sub(step.bytes.max(MIN_PASS_BYTES));
+            if budget == 0 {
+                return Ok(SweepProgress { more: true, ..progress });
+            }
+        }
+        self.next.clear();
+        self.families = families_to_compact(store.db(), !self.is_planned);
+        if !self.is_planned {
+            self.plan_compactions(store, limits);
+        }
+        Ok(progress)
+    }
+
+    fn plan_compactions(&mut self, store: &GroupStore, limits: SpaceLimits) {
+        let db = store.db();
+        // Unflushed rows count as retained, so they may mask as much garbage. Even an empty memtable has a size.
+        self.is_planned = engine::property(db, Family::Data, properties::CUR_SIZE_ALL_MEM_TABLES) < MIN_GARBAGE_BYTES;
+        let stored = TableTotals::of(db, Family::Data).row_bytes;
+        let retained: u64 = store.spans().iter().map(|(_, span)| span.bytes).sum();
+        let garbage = stored.saturating_sub(retained);
+        let previous = std::mem::take(&mut self.plan);
+        if !limits.is_worth_compacting(garbage, retained) {
+            return;
+        }
+        if previous.fell_short() {
+            // A pin may keep versions that were counted as garbage before it. Compacting again would not free them.
+            store.spans().add(&PhysicalRange::ALL, Span::MISCOUNTED);
+            return;
+        }
+        let spans: Vec<_> = store.spans().iter().map(|(lower, span)| (lower.clone(), span.bytes)).collect();
+        self.plan = Plan::new(regions(&spans, |range| engine::file_bytes(db, Family::Data, range)), garbage, limits);
+    }
+
     fn is_compacting(&self) -> bool {
         self.running.is_some() || !self.plan.is_done() || !self.families.is_empty()
     }

@@ -1,64 +1,62 @@
-//! One pass over all versions, in steps. It deletes dead keys and takes the census.
+//! One pass over the versions of a span, in steps. It deletes dead keys and takes the census.
 
 use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
-use parking_lot::Mutex;
-use rocksdb::{WriteBatch, properties};
+use rocksdb::WriteBatch;
 
 use super::SweepProgress;
 use super::census::Census;
-use super::plan::{Plan, SPAN_BYTES, Span};
-use super::schedule::Schedule;
 use crate::bounds::PhysicalRange;
-use crate::engine::{self, Db, Family, handle, without_wal};
+use crate::engine::{Db, Family, handle};
 use crate::error::StoreError;
 use crate::gc::EffectiveRules;
 use crate::retention::{Rank, Ranker};
 use crate::scan::split;
-use crate::stats::TableTotals;
+use crate::spans::row_bytes;
 use crate::store::GroupStore;
-use crate::value::{absent_from, is_absent_at};
+use crate::value::is_absent_at;
 use crate::view::{Caching, View};
 
 /// A pass in progress.
-#[derive(Default)]
 pub(super) struct Pass {
-    /// Key of the next row to scan. Empty at both ends of the pass.
+    /// The span. The pass lowers its upper bound if it is too large.
+    pub range: PhysicalRange,
+    /// Key of the next row to scan. Empty at the end of the pass.
     next: Vec<u8>,
     census: Census,
-    /// Adjacent spans, from the lowest key.
-    spans: Vec<Span>,
-    /// Uncompressed bytes in the tables and in the memtables when the pass started.
-    stored: u64,
-    unflushed: u64,
 }
 
 impl Pass {
-    pub fn start(db: &Db) -> Self {
-        let unflushed = engine::property(db, Family::Data, properties::CUR_SIZE_ALL_MEM_TABLES);
-        Self { stored: TableTotals::of(db, Family::Data).row_bytes, unflushed, ..Self::default() }
+    /// Starts a pass over the first span at or after `from` that is due.
+    pub fn start(store: &GroupStore, from: &[u8], rules: &EffectiveRules) -> Option<Self> {
+        // A commit that the spans have recorded but the database lacks would escape the census.
+        let _commits = store.derived();
+        let range = store.spans().begin_sweep(from, rules)?;
+        Some(Self { next: range.lower.clone(), range, census: Census::new() })
     }
 
-    /// Scans the next `bytes` of rows, or slightly more.
+    /// Scans the next `bytes` of rows, or slightly more. The last step updates the store's spans.
     pub fn step(
         &mut self,
         store: &GroupStore,
         rules: &EffectiveRules,
-        schedule: &Mutex<Schedule>,
         bytes: usize,
     ) -> Result<SweepProgress, StoreError> {
         let db = store.db();
-        let Self { next, census, .. } = self;
+        let Self { range, next, census } = self;
         let mut progress = SweepProgress::default();
         let (mut ranker, mut dead, mut batch) = (Ranker::default(), DeadVersions::default(), WriteBatch::default());
         let view = View::latest(db);
-        let mut rows = view.rows(Family::Data, &PhysicalRange::ALL, Caching::Bypass);
+        let mut rows = view.rows(Family::Data, range, Caching::Bypass);
         rows.seek(next.as_slice());
         next.clear();
         while let Some((key, value)) = rows.item() {
             let (prefix, commit_ts) = split(key)?;
             if !dead.belongs_to(prefix) {
                 dead.delete(db, &mut batch);
+                if census.ends_before(prefix) {
+                    range.upper = Some(prefix.to_vec());
+                    break;
+                }
             }
             // When a step ends within a key, it deletes the versions below the tombstone but keeps the tombstone. The
             // next step starts at the tombstone again.
@@ -68,23 +66,12 @@ impl Pass {
                 break;
             }
             progress.bytes += key.len() + value.len();
-            let kept = rules.kept_range(prefix);
             match ranker.rank(prefix, commit_ts, |prefix| rules.of(prefix)) {
                 Rank::Base(safe_point) if is_absent_at(value, safe_point) => dead.rows.push(key.to_vec()),
                 Rank::Superseded if !dead.rows.is_empty() => dead.rows.push(key.to_vec()),
-                // The compaction filter removes this version.
-                Rank::Superseded => {}
-                Rank::Live | Rank::Base(_) => match absent_from(value) {
-                    Some(absent_from) if ranker.safe_point().is_some() => match kept {
-                        Some(range) => census.expect_garbage(range, key.len() as u64, absent_from.max(commit_ts)),
-                        None => schedule.lock().at(absent_from.max(commit_ts)),
-                    },
-                    Some(_) => schedule.lock().at_new_rules(),
-                    None => {}
-                },
-            }
-            if dead.rows.is_empty() {
-                census.count(prefix, commit_ts, key.len() + value.len(), ranker.safe_point(), kept);
+                Rank::Live | Rank::Base(_) | Rank::Superseded => {
+                    census.count(prefix, commit_ts, value, row_bytes(key, value), ranker.safe_point());
+                }
             }
             rows.next();
         }
@@ -92,34 +79,17 @@ impl Pass {
         dead.delete(db, &mut batch);
         progress.more = !next.is_empty();
         progress.removed = batch.len() as u64;
+        // A commit reads its sequence number after its write, so no other write may come between.
+        let _commits = store.derived();
         if !batch.is_empty() {
-            // A commit reads its sequence number after its write, so no other write may come between.
-            let _commits = store.derived();
-            db.write_opt(batch, &without_wal())?;
+            store.write(batch)?;
         }
-        self.cut_span(db);
+        if !progress.more {
+            let mut spans = store.spans();
+            let found = census.finish(rules.kept_range(&range.lower).is_some(), |at| spans.lazily(at));
+            spans.end_sweep(range, found, rules);
+        }
         Ok(progress)
-    }
-
-    /// Ends the current span if it is large enough or the last one.
-    fn cut_span(&mut self, db: &Db) {
-        let lower = self.spans.last().and_then(|span| span.range.upper.clone()).unwrap_or_default();
-        let range = PhysicalRange { lower, upper: (!self.next.is_empty()).then(|| self.next.clone()) };
-        let file_bytes = engine::file_bytes(db, Family::Data, &range);
-        if file_bytes >= SPAN_BYTES || range.upper.is_none() {
-            let retained = self.census.retained() - self.spans.iter().map(|span| span.retained).sum::<u64>();
-            self.spans.push(Span { range, file_bytes, retained });
-        }
-    }
-
-    /// Plans the compactions and schedules the next sweep. `highest` is the highest safe point.
-    pub fn finish(self, db: &Db, schedule: &Mutex<Schedule>, highest: Timestamp) -> Plan {
-        // Rows written behind the scan are not garbage, and RocksDB may have compacted in the meantime.
-        let stored = self.stored.min(TableTotals::of(db, Family::Data).row_bytes);
-        let garbage = stored.saturating_sub(self.census.retained());
-        let plan = Plan::new(self.spans, garbage, schedule.lock().limits);
-        schedule.lock().finish(&self.census, if plan.is_done() { garbage } else { 0 }, self.unflushed, highest);
-        plan
     }
 }
 

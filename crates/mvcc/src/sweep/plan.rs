@@ -1,14 +1,19 @@
-//! Decides what to compact after a sweep. A plan is finite and compacts each span at most once.
+//! Decides what to compact after a sweep. A plan is finite and compacts each region at most once.
+//!
+//! Whatever the tables hold beyond the spans' sizes is garbage. The subtraction also finds garbage that a scan cannot
+//! see, such as deleted ranges and rows that were swept before a restart.
 
-use super::census::{MIN_GARBAGE_BYTES, is_worth_compacting};
 use crate::bounds::PhysicalRange;
 use crate::stats::TableTotals;
 
-/// Table bytes after which a sweep starts a new span. Limits the time and temporary space of one compaction.
-pub(super) const SPAN_BYTES: u64 = 128 << 20;
+/// Less garbage than this in a column family is never worth a compaction.
+pub(super) const MIN_GARBAGE_BYTES: u64 = 2 << 20;
 
-/// The most that the compaction of one span is expected to write, including the files that overlap it.
-const SPAN_OUTPUT_BYTES: u64 = 3 * SPAN_BYTES;
+/// Table bytes after which a plan starts a new region. Limits the time and temporary space of one compaction.
+const REGION_BYTES: u64 = 128 << 20;
+
+/// The most that the compaction of one region is expected to write, including the files that overlap it.
+const REGION_OUTPUT_BYTES: u64 = 3 * REGION_BYTES;
 
 /// See [`crate::GroupStore::limit_space`].
 #[derive(Clone, Copy)]
@@ -25,13 +30,18 @@ impl Default for SpaceLimits {
 
 impl SpaceLimits {
     /// How much the work of rewriting `retained` bytes counts against compacting.
-    pub fn weigh(self, retained: u64) -> u64 {
+    fn weigh(self, retained: u64) -> u64 {
         retained.min(self.garbage_bytes.saturating_mul(2))
+    }
+
+    /// Whether freeing `garbage` bytes justifies rewriting `retained` bytes.
+    pub fn is_worth_compacting(self, garbage: u64, retained: u64) -> bool {
+        garbage >= MIN_GARBAGE_BYTES.max(self.weigh(retained) / 2)
     }
 }
 
 /// A part of the `data` column family.
-pub(super) struct Span {
+pub(super) struct Region {
     pub range: PhysicalRange,
     /// Compressed size in the tables.
     pub file_bytes: u64,
@@ -39,37 +49,57 @@ pub(super) struct Span {
     pub retained: u64,
 }
 
-/// The spans that remain to be compacted.
+/// Groups adjacent spans, each given by its lower bound and its size.
+pub(super) fn regions(spans: &[(Vec<u8>, u64)], measure: impl Fn(&PhysicalRange) -> u64) -> Vec<Region> {
+    let (mut regions, mut first, mut retained) = (Vec::new(), 0, 0);
+    for (at, (_, bytes)) in spans.iter().enumerate() {
+        let upper = spans.get(at + 1).map(|(lower, _)| lower.clone());
+        let range = PhysicalRange { lower: spans[first].0.clone(), upper };
+        let file_bytes = measure(&range);
+        retained += bytes;
+        if file_bytes >= REGION_BYTES || range.upper.is_none() {
+            regions.push(Region { range, file_bytes, retained });
+            (first, retained) = (at + 1, 0);
+        }
+    }
+    regions
+}
+
+/// The regions that remain to be compacted.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The last span retains the least for its size.
-    spans: Vec<Span>,
+    /// The last region retains the least for its size.
+    regions: Vec<Region>,
     /// Uncompressed bytes that remain to be freed.
     excess: u64,
 }
 
 impl Plan {
-    /// Plans to free `garbage` bytes, down to an eighth of what `spans` retain, if that is worth the work and fits.
-    pub fn new(mut spans: Vec<Span>, garbage: u64, limits: SpaceLimits) -> Self {
-        let retained: u64 = spans.iter().map(|span| span.retained).sum();
-        let file_bytes: u64 = spans.iter().map(|span| span.file_bytes).sum();
+    /// Plans to free `garbage` bytes, down to an eighth of what `regions` retain, if that is worth the work and fits.
+    pub fn new(mut regions: Vec<Region>, garbage: u64, limits: SpaceLimits) -> Self {
+        let retained: u64 = regions.iter().map(|region| region.retained).sum();
+        let file_bytes: u64 = regions.iter().map(|region| region.file_bytes).sum();
         let output = (file_bytes as f64 * retained as f64 / (retained + garbage).max(1) as f64) as u64;
-        let retained = limits.weigh(retained);
-        if !is_worth_compacting(garbage, retained) || output.min(SPAN_OUTPUT_BYTES) > limits.free_bytes {
+        if !limits.is_worth_compacting(garbage, retained) || output.min(REGION_OUTPUT_BYTES) > limits.free_bytes {
             return Self::default();
         }
-        let density = |span: &Span| span.retained as f64 / span.file_bytes.max(1) as f64;
-        spans.sort_by(|a, b| density(b).total_cmp(&density(a)));
-        Self { spans, excess: garbage - retained / 8 }
+        let density = |region: &Region| region.retained as f64 / region.file_bytes.max(1) as f64;
+        regions.sort_by(|a, b| density(b).total_cmp(&density(a)));
+        Self { regions, excess: garbage - limits.weigh(retained) / 8 }
     }
 
     pub fn is_done(&self) -> bool {
-        self.excess == 0 || self.spans.is_empty()
+        self.excess == 0 || self.regions.is_empty()
+    }
+
+    /// Whether a plan that is done has freed much less than it expected.
+    pub fn fell_short(&self) -> bool {
+        self.excess >= MIN_GARBAGE_BYTES / 2
     }
 
     /// Takes the next range to compact.
     pub fn pop(&mut self) -> Option<PhysicalRange> {
-        self.spans.pop().filter(|_| self.excess > 0).map(|span| span.range)
+        self.regions.pop().filter(|_| self.excess > 0).map(|region| region.range)
     }
 
     /// Records that a compaction freed `bytes`, uncompressed.
@@ -89,19 +119,19 @@ pub(super) fn has_many_deletions(tables: &TableTotals, after_sweep: bool) -> boo
 mod tests {
     use super::*;
 
-    /// Returns the positions of the spans that are compacted. Each has 100 MiB, and retains the given MiB.
+    /// Returns the positions of the regions that are compacted. Each has 100 MiB, and retains the given MiB.
     fn compacted(retained: [u64; 3], frees_space: bool) -> Vec<u8> {
         compacted_within(retained, frees_space, SpaceLimits::default())
     }
 
     fn compacted_within(retained: [u64; 3], frees_space: bool, limits: SpaceLimits) -> Vec<u8> {
         let garbage = |n: u8| (100 - retained[usize::from(n)]) << 20;
-        let span = |n| Span {
+        let region = |n| Region {
             range: PhysicalRange { lower: vec![n], upper: None },
             file_bytes: 100 << 20,
             retained: retained[usize::from(n)] << 20,
         };
-        let mut plan = Plan::new((0..3).map(span).collect(), (0..3).map(garbage).sum(), limits);
+        let mut plan = Plan::new((0..3).map(region).collect(), (0..3).map(garbage).sum(), limits);
         let mut order = Vec::new();
         while let Some(range) = plan.pop() {
             order.push(range.lower[0]);
@@ -111,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_emptiest_spans_are_compacted_until_little_garbage_remains() {
+    fn the_emptiest_regions_are_compacted_until_little_garbage_remains() {
         assert_eq!(compacted([90, 80, 70], true), [0_u8; 0]);
         assert_eq!(compacted([100, 0, 90], true), [1]);
         assert_eq!(compacted([40, 100, 10], true), [2, 0]);

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_keys::{Interval, ShardId};
 use parking_lot::Mutex;
 use rocksdb::IngestExternalFileOptions;
 use xxhash_rust::xxh3::Xxh3;
@@ -30,8 +30,8 @@ use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::install::parent;
 use crate::row::with_shard;
+use crate::spans::{KEY_TRAILER_BYTES, Span};
 use crate::store::GroupStore;
-use crate::sweep::Changes;
 use crate::view::View;
 
 const PART: &str = "part";
@@ -175,7 +175,7 @@ impl TableDir {
     /// # Errors
     /// [`StoreError::Corruption`] if the file is missing or damaged, or a disk error.
     pub fn ingest(&self, id: TableId, store: &GroupStore) -> Result<(), StoreError> {
-        self.ingest_range(id, store, PhysicalRange::ALL, Timestamp::MAX)
+        self.ingest_range(id, store, PhysicalRange::ALL, Span::UNKNOWN)
     }
 
     /// Like [`TableDir::ingest`], for the rows of `interval` between two cursors of an export; `to` is `None` at its
@@ -194,7 +194,11 @@ impl TableDir {
         let whole = PhysicalRange::new(rows.shard, interval);
         let upper = to.map(|to| with_shard(rows.shard, &[to, &[0]].concat()));
         let range = whole.intersection(&PhysicalRange { lower: with_shard(rows.shard, from), upper });
-        self.ingest_range(id, store, range.unwrap_or(whole), rows.highest)
+        let bytes = rows.row_bytes + rows.checksum.rows * (size_of::<ShardId>() as u64 + KEY_TRAILER_BYTES);
+        let mut span = Span { newest: rows.highest, bytes, ..Span::EMPTY };
+        // The range has no safe point until the move ends. A sweep then finds its garbage, and cuts it into spans.
+        span.expect_garbage(Timestamp::ZERO);
+        self.ingest_range(id, store, range.unwrap_or(whole), span)
     }
 
     fn ingest_range(
@@ -202,7 +206,7 @@ impl TableDir {
         id: TableId,
         store: &GroupStore,
         range: PhysicalRange,
-        highest: Timestamp,
+        span: Span,
     ) -> Result<(), StoreError> {
         let (path, link) = (self.path_of(id), self.path.join("ingest").with_extension(PART));
         let failed = |error: io::Error| match error.kind() {
@@ -220,8 +224,9 @@ impl TableDir {
         options.set_move_files(true);
         store.db().ingest_external_file_cf_opts(handle(store.db(), Family::Data), &options, vec![&link])?;
         // No client reads the range before a later entry activates it, so the ingestion need not hold the lock.
-        store.derived().ingested(range, highest, View::latest(store.db()).sequence());
-        store.schedule_sweep(&Changes { imported: true, ..Changes::default() }, Timestamp::MAX);
+        // The bound is saved with this entry. A crash may lose both and keep the file, but the entry is then replayed.
+        store.spans().add(&range, span);
+        store.derived().ingested(range, span.newest, View::latest(store.db()).sequence());
         crash_point(Place::TableIngested);
         Ok(())
     }

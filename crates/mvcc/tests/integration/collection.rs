@@ -117,7 +117,7 @@ fn sweep_starts_only_when_there_may_be_garbage() {
         (swept.bytes > 0, swept.removed)
     };
     put(&fixture.store, &[("a", 1, value("1"))]);
-    assert_eq!(run_sweep(1), (true, 0), "a newly opened store is always swept");
+    assert_eq!(run_sweep(1), (true, 0), "the first rows are counted");
     put(&fixture.store, &[("a", 2, value("2")), ("b", 20, Stored::Tombstone), ("c", 2, expiring("2", 30))]);
     for (safe_point, scans, removed) in [(5, false, 0), (19, false, 0), (20, true, 1), (29, false, 0), (30, true, 1)] {
         assert_eq!(run_sweep(safe_point), (scans, removed), "{safe_point}");
@@ -137,10 +137,10 @@ fn pin_change_triggers_a_sweep_only_if_garbage_was_skipped() {
         (swept.bytes > 0, swept.removed)
     };
     put(&fixture.store, &[("a", 1, value("1")), ("x", 1, value("1"))]);
-    assert_eq!(run_sweep(false), (true, 0), "a newly opened store is always swept");
+    assert_eq!(run_sweep(false), (true, 0), "the first rows are counted");
     assert_eq!([true, false, true].map(run_sweep), [(false, 0); 3], "the range has no garbage");
     put(&fixture.store, &[("x", 2, Stored::Tombstone)]);
-    assert_eq!([true, true].map(run_sweep), [(true, 0), (false, 0)], "a pinned range is scanned only once");
+    assert_eq!([true, true].map(run_sweep), [(false, 0); 2], "a pinned range is not scanned");
     assert_eq!([false, true].map(run_sweep), [(true, 2), (false, 0)]);
 }
 

@@ -14,15 +14,15 @@ use crate::support::*;
 /// A key, its commit timestamp, its version with the first bytes of the value, and the value's length.
 type Row = (Bytes, u64, Stored, usize);
 
-fn name(n: u64) -> Bytes {
+pub fn name(n: u64) -> Bytes {
     format!("/registry/pods/{n:06}").into()
 }
 
-fn names(from: u64, to: u64) -> Interval {
+pub fn names(from: u64, to: u64) -> Interval {
     Interval::new(name(from), End::Key(name(to))).unwrap()
 }
 
-fn fill(store: &GroupStore, keys: impl IntoIterator<Item = u64>, at: u64, version: &Stored) {
+pub fn fill(store: &GroupStore, keys: impl IntoIterator<Item = u64>, at: u64, version: &Stored) {
     let mut batch = store.batch();
     keys.into_iter().for_each(|n| batch.put_version(SHARD, &key(name(n)), ts(at), version).unwrap());
     batch.commit().unwrap();
@@ -69,7 +69,7 @@ fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
 }
 
 /// Ingests one version of each key, as a move does.
-fn ingest(target: &Fixture, keys: std::ops::Range<u64>, at: u64) {
+pub fn ingest(target: &Fixture, keys: std::ops::Range<u64>, at: u64) {
     let (source, all) = (Fixture::new(), Interval::all());
     fill(&source.store, keys.start - 1..keys.end, at, &value("moved"));
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };

@@ -15,4 +15,5 @@ mod read_cost;
 mod reads;
 mod sizes;
 mod space;
+mod spans;
 mod support;

@@ -147,7 +147,7 @@ fn deleted_records_and_ranges_are_freed() {
 fn a_store_of_mostly_live_rows_is_not_rewritten() {
     let Fixture { store, .. } = &filled();
     write(store, 0..1, 2, 10);
-    assert_eq!(advance(store, 2), 0, "a light writer causes no scan");
+    assert!(advance(store, 2) < 2 * MIB, "only the span of the write is scanned");
     write(store, 6..16, 3, MIB);
     assert!(advance(store, 3) > 0);
     assert_eq!(table_mib(store), 18);

@@ -294,13 +294,8 @@ pub(crate) async fn run_node(
     let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers), cluster_version.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(sleeping));
     let version_floor = VersionFloor::new(version);
-    let following = version_floor.clone().follow(Arc::clone(front.coordinator()), move |read| {
-        source.set_cluster_version(read);
-        cluster_version.send_replace(read);
-    });
-    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     let parts = ReplicaParts {
-        version_floor,
+        version_floor: version_floor.clone(),
         data: Arc::clone(&data),
         records,
         log: Arc::clone(&log),
@@ -318,6 +313,13 @@ pub(crate) async fn run_node(
     };
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
+    let inform_stores = replicas.on_cluster_version();
+    let following = version_floor.follow(Arc::clone(front.coordinator()), move |read| {
+        source.set_cluster_version(read);
+        cluster_version.send_replace(read);
+        inform_stores(read);
+    });
+    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     let me = config.advertised_grpc().as_str().to_owned();
     let saving = saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data));
     tokio::spawn(stop.clone().run_until_cancelled_owned(saving));

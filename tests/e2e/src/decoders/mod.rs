@@ -92,6 +92,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "stored_key", run: mvcc::stored_key, seeds: mvcc::stored_keys },
     Decoder { name: "tracker_row", run: mvcc::tracker_row, seeds: mvcc::tracker_rows },
     Decoder { name: "copied_row", run: mvcc::copied_row, seeds: mvcc::copied_rows },
+    Decoder { name: "span_row", run: mvcc::span_row, seeds: mvcc::span_rows },
     Decoder { name: "store_format", run: mvcc::store_format, seeds: mvcc::store_formats },
     Decoder { name: "active_store", run: drover_fsm::fuzzing::active, seeds: drover_fsm::fuzzing::actives },
     Decoder {

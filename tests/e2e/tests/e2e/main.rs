@@ -14,6 +14,7 @@ mod bad_input;
 mod bad_start;
 mod bench_move;
 mod catch_up;
+mod change_cost;
 mod cli;
 mod clock_jumps;
 mod cold_reads;

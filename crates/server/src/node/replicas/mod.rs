@@ -15,7 +15,7 @@ mod transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drover_catalog::CatalogCommand;
+use drover_catalog::{CatalogCommand, Version};
 use drover_config::ReadMode;
 use drover_config::node::Config;
 use drover_coordinator::{Coordinator, GroupDirectory, Replica};
@@ -157,6 +157,17 @@ impl Replicas {
             opened: Mutex::default(),
             short_of_space: Arc::default(),
         })
+    }
+
+    /// Returns a function that lets the stores write what a cluster version allows.
+    pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
+        const SPANS_SINCE: Version = Version::new(0, 6);
+        let env = self.env.clone();
+        move |version| {
+            if version >= SPANS_SINCE {
+                env.persist_spans();
+            }
+        }
     }
 
     /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as

@@ -9,6 +9,7 @@ use drover_testkit::cluster::ClusterBuilder;
 use drover_testkit::wait::wait_until;
 
 use super::*;
+use crate::change_cost::{self, SPAN_LIMIT_BYTES, noise, reads_of};
 use crate::cli::Cli;
 use crate::etcd::expiry::{confine_renewals, three_nodes};
 
@@ -149,4 +150,22 @@ async fn a_watch_that_resumes_on_a_lost_group_leaves_its_stream_open() {
     assert_eq!(stream.said().await, "0 Put a");
     etcd.cluster.node(NodeId(3)).start().unwrap();
     assert_eq!(stream.said().await, "1 Put z");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_watch_that_resumes_after_a_restart_reads_under_a_tenth_of_100_megabytes() {
+    let (etcd, value) = (Etcd::start(change_cost::builder(1)).await, noise());
+    let client = etcd.client(1);
+    for n in 0..1_000 {
+        client.call(put(format!("{n:04}"), value.clone())).await.unwrap();
+    }
+    let revision = client.call(put("0500", "changed")).await.unwrap().header.unwrap().revision;
+    let resume = async {
+        etcd.cluster.kill_all().unwrap();
+        etcd.cluster.start_all(TIMEOUT).await.unwrap();
+        etcd.wait_serving().await;
+        assert_eq!(Stream::open(&etcd.client(1), all_from(revision)).await.said().await, "0 Put 0500");
+    };
+    assert!((1..SPAN_LIMIT_BYTES).contains(&reads_of(&etcd.cluster, NodeId(1), resume).await));
 }
