@@ -83,7 +83,8 @@ async fn a_sleeping_group_logs_only_to_collect_garbage_or_to_refuse_an_old_trans
     fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();
     round_at(&fixture, 1_400).await;
     // A sweep must have examined the new store.
-    while fixture.group.fsm().store().has_garbage_at(Timestamp::from_raw(999_000 << 16)) {
+    let has_garbage_at = |ms: u64| fixture.group.fsm().store().has_garbage_at(Timestamp::from_raw(ms << 16));
+    while !has_garbage_at(1_001_000) || has_garbage_at(999_000) {
         tokio::time::sleep(often).await;
     }
     put_to_sleep(&fixture.group).await;
