@@ -56,10 +56,11 @@ const SWEEP_STEP_BYTES: usize = 1 << 20;
 /// Maximum number of pages, and so of log entries, that one round spends on each class of records.
 const RECORD_PAGES_PER_ROUND: usize = 200;
 
-/// The records that a leader removes.
+/// The records of one class that a leader removes.
 struct Records {
-    idempotency: DueRecords,
-    transactions: DueRecords,
+    due: DueRecords,
+    /// The page that is being removed. It stays here for the next round if its proposal fails.
+    removal: Option<Command>,
 }
 
 /// Waits until index `due` is applied. While that is far off, it does not wake up for every entry.
@@ -251,10 +252,8 @@ impl Group {
         let interval = self.options.housekeeping_interval;
         loop {
             let leadership = self.led().await;
-            let mut records = Records {
-                idempotency: DueRecords::new(RecordClass::Idempotency),
-                transactions: DueRecords::new(RecordClass::Finished),
-            };
+            let mut records = [RecordClass::Idempotency, RecordClass::Finished]
+                .map(|class| Records { due: DueRecords::new(class), removal: None });
             while !leadership.over.is_cancelled() {
                 let began = Instant::now();
                 let pause = match self.housekeeping_round(&leadership, grants, floor, &mut records).await {
@@ -278,7 +277,7 @@ impl Group {
         leadership: &Leadership,
         grants: &GrantSource,
         floor: &FloorSource,
-        records: &mut Records,
+        records: &mut [Records; 2],
     ) -> Result<bool, Error> {
         let deadline = Instant::now() + DUTY_TIMEOUT;
         // A sleeping leader has applied its log, and proves its leadership if it has something to propose.
@@ -307,8 +306,8 @@ impl Group {
             self.advance_txn_horizon(leadership, horizon, deadline).await?;
         }
         let mut has_backlog = false;
-        for (due, horizon) in [(&mut records.idempotency, now), (&mut records.transactions, horizon)] {
-            has_backlog |= self.remove_records(leadership, due, horizon).await.inspect_err(|_| due.rescan())?;
+        for (records, horizon) in records.iter_mut().zip([now, horizon]) {
+            has_backlog |= self.remove_records(leadership, records, horizon).await?;
         }
         Ok(has_backlog)
     }
@@ -396,22 +395,26 @@ impl Group {
     async fn remove_records(
         &self,
         leadership: &Leadership,
-        due: &mut DueRecords,
+        records: &mut Records,
         horizon: Timestamp,
     ) -> Result<bool, Error> {
         for _ in 0..RECORD_PAGES_PER_ROUND {
-            if !due.has_page(&self.fsm, horizon) {
-                return Ok(false);
+            if records.removal.is_none() {
+                if !records.due.has_page(&self.fsm, horizon) {
+                    return Ok(false);
+                }
+                let removal = blocking::here(|| records.due.next_removal(&self.fsm, horizon));
+                records.removal = removal.map_err(|error| self.read_error(error))?;
             }
-            let removal = blocking::here(|| due.next_removal(&self.fsm, horizon));
-            let Some(removal) = removal.map_err(|error| self.read_error(error))? else { continue };
+            let Some(removal) = &records.removal else { continue };
             let deadline = Instant::now() + DUTY_TIMEOUT;
             if matches!(removal, Command::RemoveTxnRecords(_)) {
                 self.advance_txn_horizon(leadership, horizon, deadline).await?;
             } else if self.fsm.state().record_horizon < horizon {
                 self.command(leadership, &Command::AdvanceRecordHorizon(horizon), deadline).await?;
             }
-            self.command(leadership, &removal, deadline).await?;
+            self.command(leadership, removal, deadline).await?;
+            records.removal = None;
         }
         Ok(true)
     }
@@ -450,6 +453,6 @@ pub(crate) fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 
-fn before(at: Timestamp, by: Duration) -> Timestamp {
+pub(crate) fn before(at: Timestamp, by: Duration) -> Timestamp {
     Timestamp::new(at.physical().saturating_sub_ms(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)), 0)
 }

@@ -11,6 +11,7 @@ use drover_mvcc::KeptHistory;
 use drover_rafttypes::ControlReply;
 use futures::future::BoxFuture;
 
+use crate::duties::before;
 use crate::group::Group;
 use crate::leadership::Leadership;
 
@@ -23,13 +24,17 @@ impl Group {
         *self.history_source.lock().await = Some(source);
     }
 
-    /// Whether the group keeps history that is no longer wanted.
+    /// Whether the group keeps more than half a retention of history that is no longer wanted. The slack is for an age
+    /// limit, which moves all the time. History that is newly wanted can wait, because the next safe point carries it.
     pub(crate) async fn keeps_too_much(&self, deadline: Instant) -> Result<bool, Error> {
         let kept = self.fsm.store().kept();
         let source = self.history_source.lock().await.clone();
         let Some(source) = source.filter(|_| !kept.is_empty()) else { return Ok(!kept.is_empty()) };
         let (wanted, all) = (source(deadline).await?, Interval::all());
-        Ok(kept.within(&all).any(|(span, from)| wanted.pieces(&span, Timestamp::MAX).iter().any(|(_, at)| *at > from)))
+        let slack = self.options.retention / 2;
+        Ok(kept
+            .within(&all)
+            .any(|(span, from)| wanted.pieces(&span, Timestamp::MAX).iter().any(|(_, at)| before(*at, slack) > from)))
     }
 
     /// The caller has already chosen its safe point, so that lies below any keyspace that the source does not know yet.
