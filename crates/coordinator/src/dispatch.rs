@@ -16,6 +16,7 @@ use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
 use crate::opaque::Opaque;
 use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected, preserve_unknown};
+use crate::tenants::Tenants;
 use crate::{GroupDirectory, RouteCache};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -117,13 +118,15 @@ pub struct Dispatcher {
     routes: Arc<RouteCache>,
     leaders: Leaders,
     attempt_timeout: AttemptTimeout,
+    tenants: Tenants,
 }
 
 impl Dispatcher {
     /// Creates the dispatcher of `node`.
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, routes: Arc<RouteCache>) -> Self {
         let peers = Opaque::new(peers);
-        Self { node, directory, peers, routes, leaders: Leaders::default(), attempt_timeout: AttemptTimeout::default() }
+        let (leaders, attempt_timeout, tenants) = Default::default();
+        Self { node, directory, peers, routes, leaders, attempt_timeout, tenants }
     }
 
     /// The directory of local replicas and group members.
@@ -202,6 +205,7 @@ impl Dispatcher {
         let mut followed = 0;
         let mut pause = MIN_BACKOFF;
         let mut timeouts = 0_u32;
+        let write_timeout = self.tenants.write_timeout(&op, &self.routes.peek());
         loop {
             // The members may change, and the group may be removed, while the request is in flight.
             let members = self.directory.members(group);
@@ -222,10 +226,15 @@ impl Dispatcher {
                 None => (self.leaders.pick(group, believed, &members, now), false),
             };
             let until = self.attempt_timeout.deadline(repeat, timeouts, now, deadline);
+            let until = write_timeout.map_or(until, |own| until.max(own.deadline(repeat, timeouts, now, deadline)));
             let failure = match self.attempt(target, group, op.clone(), pass_on, until).await {
                 Ok(answer) => {
                     if repeat != Repeat::Never {
-                        self.attempt_timeout.record(now.elapsed());
+                        let took = now.elapsed();
+                        self.attempt_timeout.record(took);
+                        if let Some(own) = write_timeout {
+                            own.record(took);
+                        }
                     }
                     // Update the cache only if the leader came from a hint or differs from the believed one.
                     if !pass_on && (hint.is_some() || believed != Some(target)) {
@@ -328,8 +337,10 @@ impl Dispatcher {
     }
 
     async fn call_node(&self, target: NodeId, call: &GroupCall, deadline: Instant) -> Result<GroupReply, Failure> {
+        let forwarded = self.tenants.forward(&call.op, &self.routes.peek());
+        let overflows = forwarded.as_ref().is_some_and(|forwarded| forwarded.overflows);
         // The pool fills in the remaining timeout when it sends the request.
-        match self.peers.group_call(target, encode_group_request(call), deadline.into()).await {
+        match self.peers.group_call_on(target, encode_group_request(call), overflows, deadline.into()).await {
             Ok(mut response) => {
                 for delta in take_newer_routes(&mut response) {
                     // After a gap, the cache's regular feed delivers the missing routes.

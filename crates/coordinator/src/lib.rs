@@ -55,6 +55,7 @@ mod route_cache;
 mod routing;
 mod scan;
 mod served;
+mod tenants;
 mod timestamps;
 pub mod txn;
 pub mod watch;

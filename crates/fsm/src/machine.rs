@@ -21,7 +21,7 @@ use crate::apply::{Body, DecodedEntry, apply_keeping};
 use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::node::decode_row;
-use crate::codec::entry::Command;
+use crate::codec::entry::{Command, TimedWrite};
 use crate::codec::{command, kept, state, table};
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
@@ -39,12 +39,15 @@ const BATCH_BYTES: usize = 4 << 20;
 
 const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
 
+type WriteObserver = Box<dyn Fn(&[TimedWrite]) + Send + Sync>;
+
 /// The openraft state machine of one replica. It applies a short batch directly on openraft's task, because a batch
 /// only writes to memory and does not sync. A long batch runs on a blocking thread, so that it delays no heartbeat.
 /// If a lookup of a short batch needs the disk, the store hands the worker off.
 pub struct FsmStateMachine {
     shared: Arc<Shared>,
     omitted: OmittedCommands,
+    observer: WriteObserver,
 }
 
 impl FsmStateMachine {
@@ -71,12 +74,18 @@ impl FsmStateMachine {
             failure: watch::Sender::new(None),
             cell: StateCell::new(current),
         });
-        Ok((Self { shared: Arc::clone(&shared), omitted: OmittedCommands::default() }, FsmHandle { shared }))
+        let observer: WriteObserver = Box::new(|_| ());
+        Ok((Self { shared: Arc::clone(&shared), omitted: OmittedCommands::default(), observer }, FsmHandle { shared }))
     }
 
     /// Makes apply read an entry from `log` if it arrives with an empty command.
     pub fn read_omitted_commands_from(&mut self, log: impl RaftLogReader<TypeConfig> + Clone) {
         self.omitted = OmittedCommands::in_log(log);
+    }
+
+    /// Shows `observer` the writes of each entry before it is applied. It must not block.
+    pub fn observe_writes(&mut self, observer: impl Fn(&[TimedWrite]) + Send + Sync + 'static) {
+        self.observer = Box::new(observer);
     }
 
     /// Applies one batch of entries and replies to their proposers.
@@ -142,6 +151,11 @@ impl FsmStateMachine {
                     break;
                 }
                 pending.push(entry, responder).await?;
+            }
+            for entry in &pending.entries {
+                if let Body::Command { command: Command::Write(writes), .. } = &entry.body {
+                    (self.observer)(writes);
+                }
             }
             // A full batch is part of a backlog, which is long as a whole.
             if pending.cost.is_long() || pending.entries.len() >= BATCH_ENTRIES {

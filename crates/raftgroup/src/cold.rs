@@ -13,18 +13,19 @@ use drover_mvcc::cached_only;
 use drover_seams::blocking;
 use tokio::sync::Semaphore;
 
+use crate::fair::{Keyed, Tenant};
 use crate::group::Group;
 use crate::read::MAX_INLINE_KEYS;
 
 /// Limits the reads of this process that wait for the disk. Each takes a thread, and builds an uncharged response.
-static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
+pub(crate) static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Semaphore::new((4 * cores).clamp(32, 256))
 });
 
 impl Group {
     /// Runs `read`, which looks up a few keys and has no side effects. Clones `request` only if it needs the disk.
-    pub(crate) async fn read_keys<R: Clone + Send + Sync + 'static, T: Send + 'static>(
+    pub(crate) async fn read_keys<R: Keyed + Clone + Send + Sync + 'static, T: Send + 'static>(
         &self,
         request: &R,
         deadline: Instant,
@@ -33,14 +34,14 @@ impl Group {
         if let Some(result) = cached_only(|| read(&self.fsm, request)) {
             return result.map_err(|error| self.read_error(error));
         }
-        let request = request.clone();
+        let (tenant, request) = (self.tenant(request), request.clone());
         // Boxed, so that it does not enlarge every request's future.
-        Box::pin(self.read_disk(deadline, move |fsm| read(fsm, &request))).await
+        Box::pin(self.read_disk(tenant, deadline, move |fsm| read(fsm, &request))).await
     }
 
     /// Like [`Group::read_keys`], for any number of `keys` and `intervals`. A long read is always blocking work, which
     /// the caller limits.
-    pub(crate) async fn read_sized<R: Clone + Send + Sync + 'static, T: Send + 'static>(
+    pub(crate) async fn read_sized<R: Keyed + Clone + Send + Sync + 'static, T: Send + 'static>(
         &self,
         (keys, intervals): (usize, usize),
         request: &R,
@@ -55,11 +56,13 @@ impl Group {
 
     async fn read_disk<T: Send + 'static>(
         &self,
+        tenant: Tenant,
         deadline: Instant,
         read: impl FnOnce(&FsmHandle) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
+        let turn = self.sharing.disk_reads.wait(tenant, TURNS.acquire());
         // The wait ends with the leadership, so the queue does not keep a closed replica's store open.
-        let turn = self.leadership()?.wait(deadline, TURNS.acquire()).await?.expect("the semaphore is never closed");
+        let turn = self.leadership()?.wait(deadline, turn).await?.expect("the semaphore is never closed");
         let fsm = self.fsm.clone();
         let reading = blocking::aside(move || {
             // The thread keeps the turn even if the client leaves.

@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::contact::Contact;
+use crate::fair::{Sharing, Tenant};
 use crate::incomplete;
 use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
@@ -83,6 +84,7 @@ pub struct Group {
     pub(crate) incomplete: Mutex<Vec<u64>>,
     pub(crate) history_source: tokio::sync::Mutex<Option<crate::HistorySource>>,
     pub(crate) proposer: Proposer,
+    pub(crate) sharing: Arc<Sharing>,
     proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
     suspend: SuspendWatch,
     lease_check: Option<LeaseCheck>,
@@ -107,10 +109,19 @@ impl Group {
     /// # Errors
     /// If the log or the state machine cannot be read or contradict each other.
     pub fn open(parts: GroupParts) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
-        Self::open_now(parts).boxed()
+        let sharing = Arc::new(Sharing::new(&parts.options));
+        Self::open_sharing(parts, sharing)
     }
 
-    async fn open_now(mut parts: GroupParts) -> Result<Arc<Self>, OpenError> {
+    /// Like [`Group::open`], for one of several replicas on a node.
+    ///
+    /// # Errors
+    /// As [`Group::open`].
+    pub fn open_sharing(parts: GroupParts, sharing: Arc<Sharing>) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
+        Self::open_now(parts, sharing).boxed()
+    }
+
+    async fn open_now(mut parts: GroupParts, sharing: Arc<Sharing>) -> Result<Arc<Self>, OpenError> {
         use openraft::storage::RaftLogStorage;
         let config = Arc::new(raft_config(parts.group, &parts.options)?);
         let has_history = has_history(&mut parts.log).await.map_err(OpenError::Log)?;
@@ -124,6 +135,12 @@ impl Group {
         let log = parts.log.get_log_reader().await;
         parts.log.omit_large_commands();
         parts.state_machine.read_omitted_commands_from(log.clone());
+        let (observer, timestamps) = (Arc::clone(&sharing), Arc::clone(&parts.timestamps));
+        parts.state_machine.observe_writes(move |writes| {
+            let routes = timestamps.routes();
+            let tenants = writes.iter().map(|write| Tenant::of_write(&write.op.kind, routes.as_deref()));
+            observer.record_writes(tenants, Instant::now());
+        });
         let raft = Raft::build(parts.node.0, config, parts.network, parts.log, parts.state_machine)
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;
@@ -146,6 +163,7 @@ impl Group {
             timestamps: Arc::clone(&parts.timestamps),
             options: Arc::clone(&options),
             stats: Arc::clone(&stats),
+            sharing: Arc::clone(&sharing),
         });
         let held_requests = Semaphore::new(options.max_held_requests);
         let suspend = SuspendWatch::new(options.silence_after_restart(), parts.clock_lead);
@@ -166,6 +184,7 @@ impl Group {
             held_requests,
             incomplete: Mutex::new(incomplete),
             proposer,
+            sharing,
             proofs: SharedProof::new(),
             suspend,
             lease_check,

@@ -14,9 +14,10 @@ use drover_wire::refusal_to_error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::fair::Tenant;
 use crate::group::Group;
 use crate::load::Request;
-use crate::read::{MAX_INLINE_KEYS, Scope};
+use crate::read::Scope;
 
 impl Group {
     /// Proposes a step and waits until it is applied. A map with keyspaces proves that the cluster version allows it.
@@ -61,8 +62,7 @@ impl Group {
                     read_ts = self.timestamps.timestamps(1, deadline).await?;
                     self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
                 }
-                let _turn =
-                    if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
+                let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
                 let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
                     fsm.primary_get(keys, read_ts, observed, &limits)
@@ -73,7 +73,7 @@ impl Group {
             }
             ReadOp::PrimaryScan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
-                let _turn = self.bulk_read_turn(deadline).await?;
+                let _turn = self.bulk_read_turn(self.tenant(request.interval.start()), deadline).await?;
                 blocking::here(|| self.fsm.primary_scan_page(&request, observed))
                     .inspect(|page| self.record_load(&Request::scan(&request, page)))
                     .map(ReadReply::Scan)
@@ -90,7 +90,7 @@ impl Group {
             }
             ReadOp::Summarize { query, summary } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
-                let _turn = self.bulk_read_turn(deadline).await?;
+                let _turn = self.bulk_read_turn(Tenant::Background, deadline).await?;
                 blocking::here(|| self.fsm.summarize(&query, summary, observed))
                     .map(|(value, cursor)| ReadReply::Summary { value, cursor })
             }

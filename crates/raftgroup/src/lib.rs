@@ -33,6 +33,7 @@ mod commit_delay;
 mod compared;
 mod contact;
 mod duties;
+mod fair;
 mod group;
 mod horizon;
 mod incomplete;
@@ -71,6 +72,7 @@ mod write;
 mod write_queue;
 
 pub use duties::{FloorSource, GrantSource, granted};
+pub use fair::{Sharing, Tenant};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
 pub use kept::HistorySource;
 pub use leadership::Leadership;

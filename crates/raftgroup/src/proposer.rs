@@ -26,6 +26,7 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::contact::Contact;
+use crate::fair::{Sharing, Tenant, Turns, Window};
 use crate::group::{GroupRaft, LeadershipCell};
 use crate::leadership::Leadership;
 use crate::linger::Linger;
@@ -37,10 +38,12 @@ use crate::stamps::{Demand, Need};
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::timestamps::SharedTimestamps;
-use crate::write_queue::{CANCELLED, Lane, PROPOSED, QUEUED, Queue, Queued};
+use crate::write_queue::{CANCELLED, Lane, PROPOSED, QUEUED, Queue, Queued, cost};
 
 /// How long to keep waiting for an entry's result after the leadership that proposed it has ended.
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
+/// How many writes of one keyspace may be ahead of another's while the group's capacity is used up.
+const PLACES: usize = 4;
 
 /// Submits writes to the pipeline.
 #[derive(Clone)]
@@ -48,6 +51,8 @@ pub struct Proposer {
     queue: mpsc::UnboundedSender<Queued>,
     /// The free capacity of each lane.
     capacity: [Arc<Semaphore>; 3],
+    /// Orders the new writes that wait for capacity.
+    turns: Arc<Turns>,
     /// Capacity for new work, in bytes.
     max_bytes: u32,
     contact: Arc<Contact>,
@@ -62,6 +67,7 @@ pub struct ProposerParts {
     pub timestamps: SharedTimestamps,
     pub options: Arc<GroupOptions>,
     pub stats: Arc<GroupStats>,
+    pub sharing: Arc<Sharing>,
 }
 
 impl Proposer {
@@ -76,25 +82,33 @@ impl Proposer {
                 parts,
                 linger: Linger::default(),
                 pace: Pace::default(),
+                window: Window::INITIAL,
                 last_ts: Timestamp::ZERO,
                 last_term: 0,
                 step: Step::ONE,
             }
             .run(incoming),
         );
-        Self { queue, capacity, max_bytes, contact }
+        Self { queue, capacity, turns: Arc::new(Turns::new(PLACES)), max_bytes, contact }
     }
 
     /// Proposes one write and waits until it is applied.
     ///
     /// # Errors
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
-    pub async fn write(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
+    pub async fn write(&self, op: WriteOp, tenant: Tenant, deadline: Instant) -> Result<Outcome, Error> {
         let (lane, bytes) =
             (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + op.kind.reserved_bytes());
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
-        let capacity = Arc::clone(&self.capacity[lane as usize]).acquire_many_owned(size);
+        let free = &self.capacity[lane as usize];
+        let capacity = Arc::clone(free).acquire_many_owned(size);
+        let capacity = match lane {
+            Lane::New if free.available_permits() < self.max_bytes as usize / 2 => {
+                Box::pin(self.turns.wait(tenant, capacity)).left_future()
+            }
+            _ => capacity.right_future(),
+        };
         let capacity = self
             .contact
             .wait(deadline, capacity)
@@ -104,10 +118,10 @@ impl Proposer {
                 Error::definite(Reason::Overloaded, message).retry_after_ms(50)
             })?
             .map_err(|_| stopped())?;
-        let stage = Arc::new(AtomicU8::new(QUEUED));
+        let (stage, cost) = (Arc::new(AtomicU8::new(QUEUED)), cost(&op.kind, bytes));
         let (reply, outcome) = oneshot::channel();
         self.queue
-            .send(Queued { op, bytes, stage: Arc::clone(&stage), reply, _permit: capacity })
+            .send(Queued { op, tenant, bytes, cost, stage: Arc::clone(&stage), reply, _permit: capacity })
             .map_err(|_| stopped())?;
         let cause = match self.contact.wait(deadline, outcome).await {
             Some(Ok(result)) => return result,
@@ -127,8 +141,8 @@ impl Proposer {
 /// Writes that go into one log entry.
 struct Batch {
     leadership: Arc<Leadership>,
-    /// The number of writes when the batch was formed.
-    operations: usize,
+    /// The number of writes and their cost when the batch was formed.
+    size: (usize, usize),
     writes: Vec<Queued>,
     demand: Demand,
     ticket: Ticket,
@@ -159,6 +173,7 @@ struct Pipeline {
     parts: ProposerParts,
     linger: Linger,
     pace: Pace,
+    window: Window,
     /// Highest timestamp that was put into the log in `last_term`.
     last_ts: Timestamp,
     last_term: u64,
@@ -190,24 +205,26 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
-                    queue.in_flight -= batch.operations;
+                    queue.entry_ended(batch.size);
                     let took = batch.began.elapsed();
                     self.linger.entry_finished(took);
                     self.pace.entry_finished(took.saturating_sub(batch.waited));
+                    let round_trip = self.parts.contact.round_trips.lock().to_quorum();
+                    self.window.entry_finished(took.saturating_sub(batch.waited), round_trip);
                     self.finish(batch, outcome);
                 }
                 Some((batch, issued)) = requested.next() => match issued {
                     Err(error) => {
-                        queue.in_flight -= batch.operations;
+                        queue.entry_ended(batch.size);
                         batch.fail(&error);
                     }
                     Ok(issued) if self.is_out_of_order(&batch, issued.first) => overtaken.push(batch),
                     Ok(_) if batch.demand.count > 0 && !overtaken.is_empty() => overtaken.push(batch),
                     Ok(issued) => {
-                        let operations = batch.operations;
+                        let size = batch.size;
                         match self.propose(batch, issued).await {
                             Some(outcome) => proposed.push(outcome),
-                            None => queue.in_flight -= operations,
+                            None => queue.entry_ended(size),
                         }
                     }
                 },
@@ -240,6 +257,7 @@ impl Pipeline {
         // The caller prefers other events, and a heartbeat must not stay in the channel meanwhile.
         receive(queue);
         let now = tokio::time::Instant::now();
+        queue.window = self.parts.sharing.is_shared(now.into_std()).then_some(self.window.cost());
         self.linger.observe(queue.unfinished(), now);
         let round_trip = self.parts.contact.round_trips.lock().to_quorum();
         loop {
@@ -285,10 +303,9 @@ impl Pipeline {
         let demand = self.demand(&writes, &leadership);
         let early = if guards::on(Guard::RegisterFirst) { footprints(&writes, &demand) } else { Vec::new() };
         let ticket = leadership.pending.register(early);
-        queue.in_flight += writes.len();
         Some(Batch {
             leadership,
-            operations: writes.len(),
+            size: queue.entry_began(&writes),
             writes,
             demand,
             ticket,

@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use tokio::sync::SemaphorePermit;
 
 use crate::arrival;
+use crate::fair::Tenant;
 use crate::group::Group;
 use crate::leadership::Leadership;
 use crate::load::Request;
@@ -104,8 +105,7 @@ impl Group {
             }
             ReadOp::BatchGet { keys, read_ts } => {
                 self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, deadline).await?;
-                let _turn =
-                    if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
+                let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
                 let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
                     fsm.batch_get(keys, read_ts, observed, &limits)
@@ -117,7 +117,7 @@ impl Group {
             ReadOp::Scan(request) => {
                 let snapshot = Snapshot { at: request.read_ts, observed };
                 self.admit_snapshot(&Scope::Interval(&request.interval), snapshot, deadline).await?;
-                let _turn = self.bulk_read_turn(deadline).await?;
+                let _turn = self.bulk_read_turn(self.tenant(request.interval.start()), deadline).await?;
                 let page = blocking::here(|| self.fsm.scan_page(&request, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
                 self.record_load(&Request::scan(&request, &page));
@@ -125,7 +125,7 @@ impl Group {
             }
             ReadOp::Changes(query) => {
                 self.admit_read(&Scope::Interval(&query.interval), Some(query.through), deadline).await?;
-                let _turn = self.bulk_read_turn(deadline).await?;
+                let _turn = self.bulk_read_turn(Tenant::Background, deadline).await?;
                 let page = blocking::here(|| self.fsm.changes(&query, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
                 self.record_load(&Request::changes(&query, &page));
@@ -135,7 +135,8 @@ impl Group {
             ReadOp::Refresh { request, primary } => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
-                let _turn = self.validation_turn(keys > MAX_INLINE_KEYS || intervals > 0, deadline).await?;
+                let scans = keys > MAX_INLINE_KEYS || intervals > 0;
+                let _turn = self.validation_turn(self.tenant(&request), scans, deadline).await?;
                 self.record_load(&Request::refresh(&request.reads));
                 let limits = self.options.validation;
                 self.read_sized((keys, intervals), &request, deadline, move |fsm, request| {
@@ -171,13 +172,15 @@ impl Group {
     /// response say nothing about the memory that it needs.
     pub(crate) async fn validation_turn(
         &self,
+        tenant: Tenant,
         scans: bool,
         deadline: Instant,
     ) -> Result<Option<SemaphorePermit<'_>>, Error> {
         if !scans {
             return Ok(None);
         }
-        let turn = self.leadership()?.wait(deadline, self.options.validating.acquire()).await?;
+        let turn = Box::pin(self.sharing.validations.wait(tenant, self.options.validating.acquire()));
+        let turn = self.leadership()?.wait(deadline, turn).await?;
         Ok(Some(turn.expect("the semaphore is never closed")))
     }
 
@@ -220,8 +223,20 @@ impl Group {
         Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
 
-    pub(crate) async fn bulk_read_turn(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-        let turn = tokio::time::timeout_at(deadline.into(), self.options.bulk_reads.acquire()).await;
+    pub(crate) async fn batch_get_turn(
+        &self,
+        keys: &[Bytes],
+        deadline: Instant,
+    ) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        if keys.len() <= MAX_INLINE_KEYS {
+            return Ok(None);
+        }
+        self.bulk_read_turn(self.tenant(&keys[0]), deadline).await.map(Some)
+    }
+
+    pub(crate) async fn bulk_read_turn(&self, tenant: Tenant, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+        let turn = Box::pin(self.sharing.bulk_reads.wait(tenant, self.options.bulk_reads.acquire()));
+        let turn = tokio::time::timeout_at(deadline.into(), turn).await;
         turn.ok().and_then(Result::ok).ok_or_else(|| {
             Error::definite(
                 Reason::Overloaded,

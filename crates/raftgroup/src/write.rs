@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 
 use crate::load::Request;
 use crate::read::scans_before_proposal;
-use crate::{Group, arrival, stamps};
+use crate::{Group, Tenant, arrival, stamps};
 
 impl Group {
     /// Proposes one write on this leader and waits until it is applied.
@@ -46,7 +46,8 @@ impl Group {
             // The batch boundary is computed from applied state, which must be current.
             Box::pin(self.prove_leadership(&leadership, deadline)).await?;
         }
-        let turn = self.validation_turn(scans_before_proposal(&op.kind), deadline).await?;
+        let tenant = Tenant::of_write(&op.kind, self.timestamps.routes().as_deref());
+        let turn = self.validation_turn(tenant, scans_before_proposal(&op.kind), deadline).await?;
         self.fail_fast(&op, deadline).await?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
             let bounded = blocking::here(|| {
@@ -67,7 +68,7 @@ impl Group {
         let known = self.known_leader();
         let compared = matches!(op.kind, WriteKind::CompareAndSet { .. }).then(|| op.kind.record_key().clone());
         let is_recorded = op.idempotency.is_some();
-        let outcome = self.proposer.write(op, deadline).await.map_err(|error| match error.leader_hint {
+        let outcome = self.proposer.write(op, tenant, deadline).await.map_err(|error| match error.leader_hint {
             None if error.reason == Reason::NotLeader => error.leader_hint(known.filter(|leader| *leader != self.node)),
             _ => error,
         })?;

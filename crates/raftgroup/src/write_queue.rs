@@ -1,15 +1,16 @@
 //! Decides which waiting writes form the next log entry, and when it starts.
 //!
 //! Writes wait in one of three lanes, each with its own capacity. Steps that keep or release locks overtake new work,
-//! so that overload neither aborts prepared transactions nor prolongs their locks.
+//! so that overload neither aborts prepared transactions nor prolongs their locks. Within a lane, tenants
+//! [take turns](crate::fair).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::fair::{FairQueue, Tenant};
 use crate::options::GroupOptions;
 
 pub const QUEUED: u8 = 0;
@@ -18,6 +19,20 @@ pub const CANCELLED: u8 = 2;
 
 /// Multiplies the limits for paced entries. By default, that covers a round trip to the oracle and one to a quorum.
 const PACED_LIMITS: usize = 4;
+/// Writing a key takes about as long as writing this many bytes of a value.
+const KEY_COST: usize = 512;
+/// The assumed number of keys in a range delete.
+const RANGE_KEYS: usize = 32;
+
+/// Estimates the work of a write of `bytes`, in bytes.
+pub fn cost(kind: &WriteKind, bytes: usize) -> usize {
+    let keys = match kind {
+        WriteKind::Txn(step) => step.keys().count(),
+        WriteKind::DeleteRange { .. } => RANGE_KEYS,
+        _ => 1,
+    };
+    bytes + keys * KEY_COST
+}
 
 /// The priority of a write, highest first.
 #[derive(Clone, Copy)]
@@ -51,8 +66,10 @@ impl Lane {
 /// A write in the pipeline.
 pub struct Queued {
     pub op: WriteOp,
+    pub tenant: Tenant,
     /// The bytes that apply will write for it, roughly.
     pub bytes: usize,
+    pub cost: usize,
     pub stage: Arc<AtomicU8>,
     pub reply: oneshot::Sender<Result<Outcome, Error>>,
     /// The write's share of the pipeline's capacity, released when the write completes.
@@ -65,23 +82,28 @@ pub struct Queue {
     /// Writes received from the channel and not yet counted in `bytes`.
     pub arrived: Vec<Queued>,
     /// One queue per lane.
-    waiting: [VecDeque<Queued>; 3],
+    waiting: [FairQueue<Queued>; 3],
     /// The bytes in `waiting`.
     bytes: usize,
     /// The number of operations in the entries in flight.
-    pub in_flight: usize,
+    in_flight: usize,
+    waiting_cost: usize,
+    in_flight_cost: usize,
+    /// Limits the cost in flight while the node is shared.
+    pub window: Option<usize>,
 }
 
 impl Queue {
     pub fn enqueue_arrived(&mut self) {
         for write in self.arrived.drain(..) {
             self.bytes += write.bytes;
-            self.waiting[Lane::of(&write.op.kind) as usize].push_back(write);
+            self.waiting_cost += write.cost;
+            self.waiting[Lane::of(&write.op.kind) as usize].push(write.tenant, write.cost, write);
         }
     }
 
     pub fn len(&self) -> usize {
-        self.waiting.iter().map(VecDeque::len).sum()
+        self.waiting.iter().map(FairQueue::len).sum()
     }
 
     /// The number of writes that are waiting or in flight.
@@ -90,14 +112,39 @@ impl Queue {
     }
 
     pub fn fills_entry(&self, options: &GroupOptions) -> bool {
-        self.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
+        self.len() >= options.max_entry_ops
+            || self.bytes >= options.max_entry_bytes as usize
+            || self.waiting_cost >= self.entry_cost(options)
+    }
+
+    /// The cost after which an entry is closed.
+    fn entry_cost(&self, options: &GroupOptions) -> usize {
+        self.window.map_or(usize::MAX, |window| window.div_ceil(options.max_entries_inflight.max(1)))
+    }
+
+    /// Two entries always fit, so that one replicates while the other is applied.
+    fn fits_window(&self, entries: usize) -> bool {
+        entries < 2 || self.window.is_none_or(|window| self.in_flight_cost < window)
+    }
+
+    /// Counts an entry as in flight. Returns the argument for [`Queue::entry_ended`].
+    pub fn entry_began(&mut self, writes: &[Queued]) -> (usize, usize) {
+        let cost: usize = writes.iter().map(|write| write.cost).sum();
+        self.in_flight += writes.len();
+        self.in_flight_cost += cost;
+        (writes.len(), cost)
+    }
+
+    pub fn entry_ended(&mut self, (operations, cost): (usize, usize)) {
+        self.in_flight -= operations;
+        self.in_flight_cost -= cost;
     }
 
     /// Whether to start an entry now, given `entries` in flight, of which `requested` still wait for timestamps.
     pub fn may_begin(&self, requested: usize, entries: usize, options: &GroupOptions) -> bool {
         let free = requested < options.max_timestamp_requests && entries < options.max_entries_inflight;
         let large = self.len() >= self.in_flight || self.fills_entry(options);
-        free && large && self.len() > 0
+        free && large && self.len() > 0 && self.fits_window(entries)
     }
 
     /// Like [`Queue::may_begin`], for an entry that the [pace](crate::pace) makes due.
@@ -105,18 +152,22 @@ impl Queue {
         requested / PACED_LIMITS < options.max_timestamp_requests
             && entries / PACED_LIMITS < options.max_entries_inflight
             && self.len() > 0
+            && self.fits_window(entries)
     }
 
     /// Takes one entry's worth of writes, skipping cancelled ones.
     pub fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let (mut writes, mut bytes, mut cost) = (Vec::new(), 0, 0);
         while bytes < options.max_entry_bytes as usize
+            && cost < self.entry_cost(options)
             && writes.len() < options.max_entry_ops
-            && let Some(write) = self.waiting.iter_mut().find_map(VecDeque::pop_front)
+            && let Some(write) = self.waiting.iter_mut().find_map(FairQueue::pop)
         {
             self.bytes -= write.bytes;
+            self.waiting_cost -= write.cost;
             if write.stage.load(Ordering::SeqCst) == QUEUED {
                 bytes += write.bytes;
+                cost += write.cost;
                 writes.push(write);
             }
         }
@@ -138,7 +189,8 @@ mod tests {
             let op = WriteOp { kind, observed_version: Some(CatalogVersion(1)), idempotency: None };
             let stage = Arc::new(AtomicU8::new(QUEUED));
             let capacity = Arc::clone(&capacity).try_acquire_owned().unwrap();
-            Queued { op, bytes: 6, stage, reply: oneshot::channel().0, _permit: capacity }
+            let (tenant, reply) = (Tenant::Background, oneshot::channel().0);
+            Queued { op, tenant, bytes: 6, cost: 6, stage, reply, _permit: capacity }
         };
         let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), in_flight, ..Queue::default() };
         queue.enqueue_arrived();
@@ -186,8 +238,9 @@ mod tests {
     #[test]
     fn an_entry_respects_its_limit_and_skips_cancelled_writes() {
         let options = GroupOptions { max_entry_ops: 3, ..GroupOptions::default() };
-        let mut queue = queue(5, 0);
-        queue.waiting[Lane::New as usize][1].stage.store(CANCELLED, Ordering::SeqCst);
+        let mut queue = Queue { arrived: queue(5, 0).entry(&GroupOptions::default()), ..Queue::default() };
+        queue.arrived[1].stage.store(CANCELLED, Ordering::SeqCst);
+        queue.enqueue_arrived();
         assert!(queue.fills_entry(&options));
         assert_eq!(queue.entry(&options).len(), 3);
         assert_eq!((queue.len(), queue.bytes), (1, 6));

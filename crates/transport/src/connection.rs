@@ -10,6 +10,7 @@ use drover_tls::{Dialer, Protocol, race};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_client::InternalClient;
 use drover_wire::status_to_error;
+use futures::future::try_join4;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -36,12 +37,14 @@ pub(crate) struct Connection {
     pub(crate) control: Link,
     /// Group operations.
     pub(crate) operations: Link,
+    /// Group operations of keyspaces that have a backlog, and of background work.
+    pub(crate) overflow: Link,
     /// Streamed appends.
     pub(crate) bulk: Link,
     lost: CancellationToken,
     /// Why the connection was lost.
     cause: Arc<Mutex<String>>,
-    _readers: [AbortOnDropHandle<()>; 3],
+    _readers: [AbortOnDropHandle<()>; 4],
     _promise: Promise,
 }
 
@@ -94,29 +97,26 @@ impl Connection {
 
         let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));
         let (session, version) = (response.session, crate::version::of_handshake(&response.version));
-        let (control, control_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
-        let (operations, operation_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
-        let (bulk, bulk_frames) = Link::new(to, &me.tuning, Arc::clone(stats));
-        let control_in = open_link(&mut client, &session, control_frames).await?;
-        let operations_in = open_link(&mut client, &session, operation_frames).await?;
-        let bulk_in = open_link(&mut client, &session, bulk_frames).await?;
         let lost = CancellationToken::new();
         let cause = Arc::new(Mutex::new(String::new()));
-        let readers = [
-            spawn_reader(control.clone(), control_in, lost.clone(), Arc::clone(&cause)),
-            spawn_reader(operations.clone(), operations_in, lost.clone(), Arc::clone(&cause)),
-            spawn_reader(bulk.clone(), bulk_in, lost.clone(), Arc::clone(&cause)),
-        ];
+        let open = || async {
+            let (link, frames) = Link::new(to, &me.tuning, Arc::clone(stats));
+            let incoming = open_link(client.clone(), &session, frames).await?;
+            Ok::<_, Error>((link.clone(), spawn_reader(link, incoming, lost.clone(), Arc::clone(&cause))))
+        };
+        let ((control, first), (operations, second), (overflow, third), (bulk, fourth)) =
+            Box::pin(try_join4(open(), open(), open(), open())).await?;
         Ok(Self {
             client,
             session,
             version,
             control,
             operations,
+            overflow,
             bulk,
             lost,
             cause,
-            _readers: readers,
+            _readers: [first, second, third, fourth],
             _promise: promise,
         })
     }
@@ -142,6 +142,7 @@ impl Connection {
         self.lost.cancel();
         self.control.close();
         self.operations.close();
+        self.overflow.close();
         self.bulk.close();
     }
 }
@@ -159,7 +160,7 @@ fn with_session<T>(message: T, session: &Bytes) -> tonic::Request<T> {
 }
 
 async fn open_link(
-    client: &mut InternalClient<Channel>,
+    mut client: InternalClient<Channel>,
     session: &Bytes,
     frames: Frames,
 ) -> Result<tonic::Streaming<v1::LinkFrame>, Error> {

@@ -8,11 +8,12 @@
 //! addresses for an unreachable peer. The handshake response carries a *session*, which the server requires on every
 //! further call.
 //!
-//! Each connection carries three long-lived *links* (`Internal.Link`): *control* for small, urgent messages (votes,
-//! heartbeats, timestamps), *operations* for requests forwarded to groups, and *bulk* for streamed appends. Control
-//! messages thus never queue behind megabytes of other traffic. A link multiplexes all groups, and packs its bounded
-//! queue into as few frames as possible. Snapshots use separate calls and are sent file by file. The questions
-//! that a protocol's port asks other nodes ([`PeerPool::ask_port`]) are separate calls too.
+//! Each connection carries four long-lived *links* (`Internal.Link`): *control* for small, urgent messages (votes,
+//! heartbeats, timestamps), *operations* for requests forwarded to groups, *overflow* for those of a sender with a
+//! backlog, and *bulk* for streamed appends. Control messages thus never queue behind megabytes of other traffic. A
+//! link multiplexes all groups, and packs its bounded queue into as few frames as possible. Snapshots use separate
+//! calls and are sent file by file. The questions that a protocol's port asks other nodes ([`PeerPool::ask_port`]) are
+//! separate calls too.
 //!
 //! Only the node that opened a connection sends requests on it, so each pair of nodes has two connections.
 //!

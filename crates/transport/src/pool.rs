@@ -211,13 +211,28 @@ impl PeerPool {
     pub async fn group_call(
         &self,
         node: NodeId,
+        request: v1::GroupRequest,
+        deadline: Instant,
+    ) -> Result<v1::GroupResponse, CallError> {
+        self.group_call_on(node, request, false, deadline).await
+    }
+
+    /// Like [`PeerPool::group_call`]. With `overflow`, the call uses a separate link, so other calls can pass it.
+    ///
+    /// # Errors
+    /// As [`PeerPool::group_call`].
+    pub async fn group_call_on(
+        &self,
+        node: NodeId,
         mut request: v1::GroupRequest,
+        overflow: bool,
         deadline: Instant,
     ) -> Result<v1::GroupResponse, CallError> {
         request.timeout_ms = millis_until(deadline);
         let connection = self.peer(node)?.connection(deadline).await?;
+        let link = if overflow { &connection.overflow } else { &connection.operations };
         // A late heartbeat aborts its transaction, so it bypasses the queue and the permits of client requests.
-        let link = if is_txn_heartbeat(&request) { &connection.control } else { &connection.operations };
+        let link = if is_txn_heartbeat(&request) { &connection.control } else { link };
         match link.call(LinkBody::GroupRequest(request), deadline).await? {
             LinkBody::GroupResponse(response) => Ok(response),
             _ => Err(unexpected_response(node)),

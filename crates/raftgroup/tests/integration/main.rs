@@ -4,6 +4,7 @@
 
 mod checksums;
 mod duties;
+mod fair;
 mod leader_transfer;
 mod leases;
 mod load;

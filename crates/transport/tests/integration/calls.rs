@@ -53,6 +53,28 @@ async fn a_transaction_heartbeat_passes_a_full_operations_link() {
 }
 
 #[tokio::test]
+async fn the_overflow_link_has_its_own_capacity() {
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(options(2, 1, 2, Tuning { inbound_calls: 1, ..tuning() })).await;
+    a.pool.set_address(b.id, &b.address);
+    let checks = async {
+        eventually("the call has arrived", || b.stats_of(a.id).messages_received == 1).await;
+        // The test service rejects every write that reaches it.
+        for (overflow, expected) in [(false, Reason::Overloaded), (true, Reason::InvalidArgument)] {
+            let body = Some(v1::group_request::Body::Write(v1::GroupWrite::default()));
+            let (request, deadline) =
+                (v1::GroupRequest { body, ..Default::default() }, Instant::now() + Duration::from_secs(30));
+            let response = a.pool.group_call_on(b.id, request, overflow, deadline).await.unwrap();
+            assert_eq!(drover_wire::decode_group_response(response).unwrap_err().reason, expected);
+        }
+    };
+    tokio::select! {
+        result = a.call(b.id, "hang") => panic!("{result:?}"),
+        () = checks => {}
+    }
+}
+
+#[tokio::test]
 async fn timestamps_and_the_errors_of_the_oracle_come_through() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);

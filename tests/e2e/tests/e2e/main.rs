@@ -73,6 +73,7 @@ mod reverted_disk;
 mod routes;
 mod s3;
 mod serializable;
+mod sharing;
 mod shell;
 mod slow;
 mod space;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_catalog::RouteMap;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine, Grant};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Scripted timestamps: `1, 2, 3, …` or values from a list. Requests block from the number `held` on.
 pub struct Script {
+    pub routes: Mutex<Option<Arc<RouteMap>>>,
     next: Mutex<u64>,
     listed: Mutex<VecDeque<u64>>,
     held: watch::Sender<usize>,
@@ -36,6 +38,7 @@ pub struct Script {
 impl Script {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
+            routes: Mutex::default(),
             next: Mutex::new(1),
             listed: Mutex::default(),
             held: watch::Sender::new(usize::MAX),
@@ -80,6 +83,10 @@ impl Script {
 pub struct Source(pub Arc<Script>);
 
 impl TimestampSource for Source {
+    fn routes(&self) -> Option<Arc<RouteMap>> {
+        self.0.routes.lock().clone()
+    }
+
     fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
         let (script, number) = (Arc::clone(&self.0), self.0.requests());
         script.requests.send_modify(|requests| *requests += 1);

@@ -27,7 +27,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_migrator::MigratorOptions;
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use drover_oracle::{OracleClient, OracleOptions, VoterClocks};
-use drover_raftgroup::{ClockLead, GroupOptions, SharedTimestamps};
+use drover_raftgroup::{ClockLead, GroupOptions, SharedTimestamps, Sharing};
 use drover_raftlog::NodeLog;
 use drover_rafttypes::Node;
 use drover_seams::blocking;
@@ -108,6 +108,7 @@ pub struct Replicas {
     node: NodeId,
     env: StoreEnv,
     options: GroupOptions,
+    sharing: Arc<Sharing>,
     oracle: OracleOptions,
     migrator: MigratorOptions,
     parts: ReplicaParts,
@@ -139,10 +140,12 @@ impl Replicas {
         })?;
         let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
         let joins = config.bootstrap.groups.is_empty();
+        let options = group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?);
         Ok(Self {
             node: config.node.id,
             env,
-            options: group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?),
+            sharing: Arc::new(Sharing::new(&options)),
+            options,
             oracle: OracleOptions {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),

@@ -54,7 +54,7 @@ impl Replicas {
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
-        Group::open(GroupParts {
+        let parts = GroupParts {
             group: id,
             node: self.node,
             log: self.parts.log.group(id),
@@ -64,9 +64,8 @@ impl Replicas {
             timestamps: Arc::clone(&self.parts.time.timestamps),
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),
-        })
-        .await
-        .map_err(|error| error.to_string())
+        };
+        Group::open_sharing(parts, Arc::clone(&self.sharing)).await.map_err(|error| error.to_string())
     }
 
     /// Runs a replica and its background tasks until `stop` or a failure.
