@@ -21,7 +21,7 @@ use crate::body::{Body, Format, Upload};
 use crate::head::{RequestHead, session_token};
 use crate::hosted::{Attached, HostedApi};
 use crate::signature::{Pending, names_access_key};
-use crate::{Call, Dialect, Error, Reply, Result, Server, body, repeat, response};
+use crate::{Call, Dialect, Error, Reply, Result, Server, body, kombu, repeat, response};
 
 struct Connection {
     server: Arc<Server>,
@@ -84,11 +84,17 @@ impl Connection {
             Ok(api) => api,
             Err(error) => return response::failure(dialect, &error),
         };
+        let is_kombu = kombu::is_poll(head, operation);
         let (operation, timer) = api.start(operation, &self.server.metrics);
-        match self.traced(dialect, pin!(self.run(api, operation, head, body))).await {
+        let run = pin!(self.run(api, operation, head, body));
+        let run = pin!(async move { if is_kombu { kombu::in_time(run).await } else { run.await } });
+        match self.traced(dialect, run).await {
             Ok(reply) => response::success(reply),
             Err(error) => {
                 timer.fail(error.name(dialect));
+                if is_kombu && error.status(dialect) >= 500 {
+                    return response::success(Reply::empty());
+                }
                 response::failure(dialect, &error)
             }
         }

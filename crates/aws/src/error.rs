@@ -187,7 +187,7 @@ fn classify(error: &drover_kv::node::Error, dialect: Dialect) -> (u16, &'static 
         _ if error.is_unknown() => (400, "OutcomeUnknownException"),
         _ if error.is_permission_denied() => either((400, "AccessDeniedException"), (403, "AccessDenied")),
         _ if error.is_unauthenticated() => either((400, "UnrecognizedClientException"), (403, "InvalidClientTokenId")),
-        // Celery receives without an SDK's retries. It polls again after a 503, but raises an exception on a 400.
+        // Celery receives without an SDK's retries. A 400 ends its worker, while `kombu` handles a 503.
         Reason::Overloaded => either((400, "ThrottlingException"), (503, "ThrottlingException")),
         _ if error.is_transient() => UNAVAILABLE,
         Reason::Timeout

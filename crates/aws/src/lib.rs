@@ -33,6 +33,7 @@ pub mod fuzzing;
 mod head;
 mod hosted;
 mod json;
+mod kombu;
 mod limiter;
 mod params;
 mod query;

@@ -156,3 +156,19 @@ async fn stalled_senders_and_readers_lose_their_memory_when_it_runs_out() {
     drop((first, others));
     wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_only_celerys_poll_is_empty_instead_of_failing() {
+    let aws = Aws::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", 2_000)).await;
+    let poll = async |agent: &str| {
+        let headers = format!("X-Amz-Target: AmazonSQS.ReceiveMessage\r\nUser-Agent: {agent}");
+        response(&mut send(&aws, &post(&headers, r#"{"QueueUrl":"q"}"#)).await).await
+    };
+    let kombu = "Mozilla/5.0 (compatible; pycurl)";
+    assert!(poll(kombu).await.contains("QueueDoesNotExist"));
+    aws.cluster.node(NodeId(2)).kill().unwrap();
+    let fails = async || poll("Boto3").await.starts_with("HTTP/1.1 503").then_some(()).ok_or("not yet");
+    drover_testkit::wait::wait_until("the outage", TIMEOUT, fails).await.unwrap();
+    let empty = poll(kombu).await;
+    assert!(empty.starts_with("HTTP/1.1 200") && empty.ends_with("{}"), "{empty}");
+}

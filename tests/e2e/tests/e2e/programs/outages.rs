@@ -31,9 +31,10 @@ use crate::redis::Redis;
 use crate::redis::sentinel::{agreed, port};
 
 /// The name of each queue, its entry in `programs.toml`, and its script.
-const QUEUES: [(&str, &str, &str); 7] = [
+const QUEUES: [(&str, &str, &str); 8] = [
     ("celery", "celery", "with_celery.py"),
     ("celery-sentinel", "celery", "with_celery.py"),
+    ("celery-sqs", "celery-aws", "with_celery_sqs.py"),
     ("rq", "rq", "with_rq.py"),
     ("rq-idle", "rq", "with_idle_rq.py"),
     ("sidekiq", "sidekiq", "with_sidekiq.rb"),

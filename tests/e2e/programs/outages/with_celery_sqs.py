@@ -1,0 +1,22 @@
+"""Celery on SQS, with the manual's fix for polls that get no response."""
+
+import os
+import sys
+
+from botocore.exceptions import ClientError
+from celery import Celery
+from journal import perform, produce
+from kombu.exceptions import OperationalError
+from kombu.transport.SQS import Channel
+
+ready = Channel._on_messages_ready
+Channel._on_messages_ready = lambda self, url, name, reply: ready(self, url, name, reply or {})
+
+app = Celery(broker=os.environ["AWS_ENDPOINT_URL"].replace("http://", "sqs://any:any@"))
+app.conf.broker_transport_options = {"visibility_timeout": 30}
+task = app.task(perform, acks_late=True)
+
+if sys.argv[1] == "work":
+    app.worker_main(["worker", "--concurrency", "1"])
+else:
+    produce(task.delay, ClientError, OperationalError)
