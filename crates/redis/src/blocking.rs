@@ -7,6 +7,7 @@
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_adapter::Forwardable;
@@ -17,21 +18,34 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::commands::stream::ReadOptions;
 use crate::db::Blocked;
-use crate::dispatch::Admission;
+use crate::dispatch::{Admission, Wait};
 use crate::forward::{self, Unit, Waiter};
 use crate::rows::{KeyMeta, Kind, meta_key, meta_keys};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, redeliver, table};
 
 /// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
+const PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
-    let reply = complete(client, command).await?;
+    let started = Instant::now();
+    let reply = loop {
+        let result = complete(client, command.clone(), started).await;
+        let Some(timeout) = Wait::has_stopped(&result).then(|| timeout_of(&command)).flatten() else { break result? };
+        let deadline = timeout.and_then(|timeout| started.checked_add(timeout));
+        client.deliveries.settle();
+        if let Some(reply) = pause(client, dispatch::end_step(client, false), deadline).await {
+            break reply;
+        }
+    };
+    if client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop") {
+        client.deliveries.note_task(&reply);
+    }
     if reply == NO_REPLY {
         // The commands behind this one must not run.
         client.killed.cancel();
@@ -39,8 +53,27 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
     Ok(reply)
 }
 
-async fn complete(client: &Client, command: Vec<Bytes>) -> Result<Reply> {
-    let started = Instant::now();
+/// Blocks the client briefly, and then until `wait` is over. Returns a reply if the client is [`stopped`] first.
+pub(crate) async fn pause(client: &Client, wait: Option<Wait>, deadline: Option<Instant>) -> Option<Reply> {
+    let mut stop = pin!(stopped(client, deadline));
+    loop {
+        tokio::select! {
+            reply = &mut stop => return Some(reply),
+            () = sleep(PAUSE) => if wait.is_none_or(|wait| wait.is_over(client)) { return None },
+        }
+    }
+}
+
+/// How long a command may block, or `None` if it may not.
+fn timeout_of(command: &[Bytes]) -> Option<Option<Duration>> {
+    match table::find(&command[0])?.name {
+        "xreadgroup" => ReadOptions::parse(Args(&command[1..]), true, 0).ok()?.block,
+        "blmpop" | "bzmpop" => Args(&command[1..]).timeout().ok(),
+        _ => Args(&command[command.len() - 1..]).timeout().ok(),
+    }
+}
+
+async fn complete(client: &Client, command: Vec<Bytes>, started: Instant) -> Result<Reply> {
     let first = FirstRun { command, context: client.context(), left: client.left.clone(), admission: Arc::default() };
     let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
     let Some(blocked) = blocked else { return Ok(reply) };

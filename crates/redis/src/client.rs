@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::multi::Multi;
+use crate::outage::Pipeline;
 use crate::pubsub::Subscriptions;
 use crate::redeliver::Deliveries;
 use crate::registry::Entry;
@@ -32,6 +33,9 @@ pub(crate) struct Client {
     pub deliveries: Arc<Deliveries>,
     /// Whether its first command after logging in was `SENTINEL`. StackExchange.Redis then checks the mode in `INFO`.
     pub is_sentinel: Option<bool>,
+    /// Whether it has sent `PING`, as Celery does before it pops, and `redis-cli` does not.
+    pub has_pinged: bool,
+    pub pipeline: Pipeline,
     /// Closes the connection after the running command. A stopping node cancels it too.
     pub killed: CancellationToken,
     /// Cancelled with `killed`, or when the peer has closed its side.
@@ -87,6 +91,8 @@ impl Client {
             subscriptions,
             deliveries: Arc::default(),
             is_sentinel: None,
+            has_pinged: false,
+            pipeline: Pipeline::default(),
             killed,
             left,
             entry,

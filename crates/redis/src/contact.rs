@@ -26,10 +26,14 @@ impl Contact {
         if self.0.load(Ordering::Relaxed) < MAX_FAILURES { Ok(()) } else { Err(CUT_OFF) }
     }
 
+    /// Whether the cluster seems out of reach.
+    pub fn is_suspect(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= SUSPECT_FAILURES
+    }
+
     /// Whether the cluster seems out of reach, and the client's latest command began at least one probe ago.
     pub fn delays(&self, client: &Entry) -> bool {
-        self.0.load(Ordering::Relaxed) >= SUSPECT_FAILURES
-            && client.status.lock().command.is_some_and(|(_, began)| began.elapsed() >= PROBE_INTERVAL)
+        self.is_suspect() && client.status.lock().command.is_some_and(|(_, began)| began.elapsed() >= PROBE_INTERVAL)
     }
 
     /// Probes the catalog, and disconnects blocked clients and subscribers while it is out of reach. Never returns.

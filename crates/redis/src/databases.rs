@@ -11,7 +11,7 @@ use drover_keys::{Interval, KeyspaceId};
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use crate::{Node, Result, backlog, forward, rows};
+use crate::{Node, Result, backlog, dispatch, forward, rows};
 
 pub(crate) const COUNT: u8 = drover_protocols::REDIS.databases;
 /// A placeholder id for checking grants on a database that does not exist yet. Only a grant on all keyspaces covers it.
@@ -85,7 +85,7 @@ impl Databases {
             tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)), backlogs, pops);
         };
         let others = self.all[1..].iter().map(|database| database.follow(serve));
-        tokio::join!(self.database(0).maintain(serve), join_all(others));
+        tokio::join!(self.database(0).maintain(serve), join_all(others), Box::pin(dispatch::keep_credit(node)));
     }
 
     fn database(&self, index: u8) -> &PerAttachment<Arc<Store>> {

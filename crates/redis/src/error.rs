@@ -74,6 +74,14 @@ impl Error {
         }
     }
 
+    /// Gives a temporary failure a code on which libraries do not send a pipeline again.
+    pub fn into_busy(self) -> Self {
+        match self {
+            Self::Cluster(error) if code(&error) == TEMPORARY => Self::coded("BUSY", &error.message),
+            other => other,
+        }
+    }
+
     /// Classifies the error as the client's or the server's fault, for the metrics.
     pub fn result(&self) -> RequestResult {
         match self {

@@ -10,10 +10,46 @@
 //! | `SENTINEL`, `ROLE` | redis-rb does not ask the next sentinel |
 //! | `SUBSCRIBE` | ioredis stays connected without the subscription that it meant to restore |
 //! | A script | BullMQ records a job as failed, although only the report of its success failed |
+//!
+//! After either, redis-py sends a whole pipeline again. Only an outage may make it repeat a write, so contention and
+//! overload answer `BUSY` in a [`Pipeline`] whose other commands may take effect.
+
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use crate::table::{self, Flag};
+
+/// A pipeline has ended once its client has sent no commands together for this long. The protocol does not mark the
+/// end, and a long pipeline arrives in parts.
+const PIPELINE_GAP: Duration = Duration::from_secs(1);
+
+/// The commands that a client is sending together, outside a transaction.
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    pub has_written: bool,
+    /// Whether further input had arrived when the latest command ended.
+    has_more: bool,
+    /// When the node ran out of its commands.
+    drained_at: Option<Instant>,
+}
+
+impl Pipeline {
+    /// Takes note that commands have arrived.
+    pub fn receive(&mut self) {
+        if self.drained_at.is_some_and(|at| at.elapsed() > PIPELINE_GAP) {
+            *self = Self::default();
+        }
+    }
+
+    /// Takes note that `count` commands have run together, and whether further input had arrived by then.
+    pub fn advance(&mut self, count: usize, has_more: bool, has_written: impl FnOnce() -> bool) {
+        if count > 1 || has_more || self.has_more {
+            self.has_written = self.has_written || has_written();
+            (self.has_more, self.drained_at) = (has_more, (!has_more).then(Instant::now));
+        }
+    }
+}
 
 /// Whether a temporary failure of `command` closes its connection.
 pub(crate) fn closes(command: &[Bytes]) -> bool {

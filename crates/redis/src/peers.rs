@@ -40,6 +40,9 @@ pub(crate) enum Question {
     /// The answer is the number of bytes that were paid. Needs cluster version 0.6.
     #[prost(message, tag = "7")]
     Claim(Claim),
+    /// The answer is how many microseconds ago Celery stored this delivery tag. Needs cluster version 0.6.
+    #[prost(bytes, tag = "8")]
+    StoredTag(Vec<u8>),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -58,7 +61,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     question: Option<Question>,
 }
 
@@ -82,6 +85,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::KillScript(()) => script::kill::here().encode_to_vec(),
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
         Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
+        Question::StoredTag(tag) => node.redelivery.stored_tags.age_us(&tag).encode_to_vec(),
     }))
 }
 
@@ -106,6 +110,7 @@ mod tests {
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
             (Question::KillScript(()), b"\x2a\0"),
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
+            (Question::StoredTag(vec![7]), b"\x42\x01\x07"),
             (
                 Question::Claim(Claim {
                     keyspace: 1,

@@ -11,8 +11,8 @@ use crate::{PROTOCOL, Reply, table};
 
 const UNKNOWN: &str = "unknown";
 /// The error codes that are used as metric labels. A script can make up others, which count as `ERR`.
-const CODES: [&str; 9] =
-    ["EXECABORT", "LOADING", "NOAUTH", "NOPERM", "NOSCRIPT", "OOM", "TRYAGAIN", "WRONGPASS", "WRONGTYPE"];
+const CODES: [&str; 10] =
+    ["BUSY", "EXECABORT", "LOADING", "NOAUTH", "NOPERM", "NOSCRIPT", "OOM", "TRYAGAIN", "WRONGPASS", "WRONGTYPE"];
 
 pub(crate) struct Statistics {
     metrics: Arc<Metrics>,
@@ -49,7 +49,8 @@ impl Statistics {
         self.commands.fetch_add(1, Relaxed);
         if let Reply::Error(line) = reply {
             self.errors.fetch_add(1, Relaxed);
-            call.open.fail(CODES.into_iter().find(|code| line.starts_with(code.as_bytes())).unwrap_or("ERR"));
+            let first = line.split(|byte| *byte == b' ').next();
+            call.open.fail(CODES.into_iter().find(|code| first == Some(code.as_bytes())).unwrap_or("ERR"));
         }
     }
 

@@ -25,7 +25,7 @@ use drover_adapter::node::Txn;
 use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Memory, Operation};
 use drover_hlc::Timestamp;
-pub(crate) use space::{Admission, Claim, Space, admit_script, take_changes};
+pub(crate) use space::{Admission, Claim, Space, Wait, admit_script, end_step, keep_credit, take_changes};
 
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
@@ -35,30 +35,54 @@ use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
 #[derive(Debug)]
 pub(crate) struct Close(pub &'static str);
 
-/// Runs one or more commands from the front of `queue`, and returns a reply for each.
+/// Runs commands from the front of `queue`, and returns the result of each that it has removed. There are none if the
+/// first must run again.
 pub(crate) async fn step(
     client: &mut Client,
     memory: &Memory,
     queue: &mut VecDeque<Vec<Bytes>>,
-) -> Result<Vec<Reply>, Close> {
+) -> Result<Vec<Result<Reply>>, Close> {
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let may_close = crate::outage::closes(&command);
-    let results = traced.run(pin!(run(client, command, queue))).await;
+    let copy = (may_close && client.multi.queued().is_none()).then(|| command.clone());
+    let mut results = traced.run(pin!(run(client, command, queue))).await;
+    let wait = end_step(client, results.iter().all(is_temporary));
+    let again = first_to_run_again(&results);
+    results.truncate(again.filter(|index| *index > 0).unwrap_or(usize::MAX));
     results
         .iter()
         .filter_map(|result| result.as_ref().err())
         .for_each(|error| client.node.redelivery.note_failure(error));
     traced.finish_pipeline(&mut results.iter().map(result_of), &|| (db, Some(client.entry.status.lock().name.clone())));
+    if results.iter().any(|result| result.as_ref().is_err_and(Error::is_unknown)) {
+        return Err(Close("unknown_outcome"));
+    }
+    // A script must not get the error, and closing would make the client repeat the writes of its pipeline.
+    if let (Some(command), Some(0)) = (copy, again)
+        && (wait.is_some() || client.pipeline.has_written && !client.node.contact.is_suspect())
+    {
+        queue.push_front(command);
+        return Box::pin(blocking::pause(client, wait, None)).await.map_or(Ok(Vec::new()), |_| Err(Close("outage")));
+    }
     // Closing must not discard the reply of a pipelined command that succeeded.
-    if may_close && results.iter().all(|result| result.as_ref().is_err_and(Error::is_temporary)) {
+    if may_close && results.iter().all(is_temporary) {
         return Err(Close("outage"));
     }
-    let reply = |result: Result<Reply>| match result {
-        Err(error) if error.is_unknown() => Err(Close("unknown_outcome")),
-        result => Ok(result.unwrap_or_else(Reply::from)),
-    };
-    results.into_iter().map(reply).collect()
+    queue.drain(..results.len() - 1);
+    Ok(results)
+}
+
+fn is_temporary(result: &Result<Reply>) -> bool {
+    result.as_ref().is_err_and(Error::is_temporary)
+}
+
+/// The first command that may succeed later, and that no later command has overtaken.
+fn first_to_run_again(results: &[Result<Reply>]) -> Option<usize> {
+    let has_failed = |result: &&Result<Reply>| result.as_ref().is_err_and(|error| !error.is_unknown());
+    let start = results.len() - results.iter().rev().take_while(has_failed).count();
+    let find = |is_match: fn(&Result<Reply>) -> bool| results[start..].iter().position(is_match);
+    Some(start + find(Wait::has_stopped).or_else(|| find(is_temporary))?)
 }
 
 /// Classifies a result for the metrics. An error reply counts as the client's fault whatever its code, because the
@@ -76,7 +100,7 @@ fn describe(spec: &Spec, command: &[Bytes]) {
     trace::describe(spec.name, spec.keys(command).next().map_or(&[], |(key, _)| key), spec.has(Flag::Script));
 }
 
-async fn run(client: &mut Client, command: Vec<Bytes>, queue: &mut VecDeque<Vec<Bytes>>) -> Vec<Result<Reply>> {
+async fn run(client: &mut Client, command: Vec<Bytes>, queue: &VecDeque<Vec<Bytes>>) -> Vec<Result<Reply>> {
     if let Ok(session) = client.session() {
         trace::identify(session);
     }
@@ -123,6 +147,7 @@ fn is_subscriber(client: &Client) -> bool {
 async fn run_alone(client: &mut Client, spec: &Spec, command: Vec<Bytes>) -> Result<Reply> {
     let args = Args(&command[1..]);
     if spec.name == "ping" {
+        client.has_pinged = true;
         client.node.contact.check()?;
     }
     match spec.function {

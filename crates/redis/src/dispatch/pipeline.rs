@@ -61,12 +61,12 @@ pub(super) fn takes(spec: &Spec) -> bool {
     matches!(spec.function, Function::Data(_)) && !spec.has(Flag::Local) && !spec.has(Flag::Blocking)
 }
 
-/// Runs `command` and some of those at the front of `queue`, which it removes.
+/// Runs `command` and some of those at the front of `queue`.
 pub(super) async fn run(
     client: &Client,
     spec: &'static Spec,
     command: Vec<Bytes>,
-    queue: &mut VecDeque<Vec<Bytes>>,
+    queue: &VecDeque<Vec<Bytes>>,
 ) -> Vec<Result<Reply>> {
     let results = async {
         let first = Single::prepare(client, spec, command).await?;
@@ -90,7 +90,6 @@ pub(super) async fn run(
         {
             super::describe(spec, command);
         }
-        queue.drain(..results.len() - 1);
         Ok(results.into_iter().map(|done| Ok(done?.output)).collect())
     };
     results.await.unwrap_or_else(|error| vec![Err(error)])

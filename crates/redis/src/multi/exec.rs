@@ -31,6 +31,9 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
         Reply::Array(replies) => replies.into_iter(),
         refusal => return Ok(refusal),
     };
+    if let (true, [(_, first), (_, second)]) = (client.node.redelivery.is_on(), &queue[..]) {
+        client.node.redelivery.stored_tags.note(first, second);
+    }
     // Connection commands run after the commit, because a conflict would run them twice. Those that can be queued
     // change no data.
     let (mut replies, mut connection_bytes) = (Vec::with_capacity(queue.len()), 0);

@@ -16,7 +16,7 @@ use super::socket::Socket;
 use super::{End, Limits};
 use crate::registry::Entry;
 use crate::statistics::Call;
-use crate::{Client, Reply, Result, dispatch};
+use crate::{Client, Reply, Result, dispatch, table};
 
 /// The capacity to which the command queues shrink when they are empty.
 const KEPT_COMMANDS: usize = 16;
@@ -62,6 +62,7 @@ impl<'a> Connection<'a> {
                 message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
             }
             self.client.deliveries.confirm(self.socket.input.command_offset());
+            self.client.pipeline.receive();
             self.run_commands().await?;
             // Add the pending pub/sub messages to the same write, so that a stream of commands cannot starve them.
             while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
@@ -114,8 +115,9 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Runs at least one command, and queues the replies.
+    /// Runs some commands, and queues the replies.
     async fn step(&mut self) -> Result<(), End> {
+        let is_plain = self.client.multi.queued().is_none();
         let (replies, io_result) = {
             let mut running = pin!(dispatch::step(&mut self.client, self.entry.slot.memory(), &mut self.commands));
             tokio::select! {
@@ -131,7 +133,16 @@ impl<'a> Connection<'a> {
         assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
         self.client.publish();
         self.client.deliveries.settle();
+        let has_more = !self.commands.is_empty() || self.socket.input.has_more();
+        self.client.pipeline.advance(replies.len(), has_more, || {
+            let writes = |call: &Call| table::find(call.name.as_bytes()).is_some_and(table::Spec::is_write);
+            is_plain && self.calls.iter().zip(&replies).any(|(call, reply)| reply.is_ok() && writes(call))
+        });
+        let forbids_resend =
+            is_plain && (has_more || self.client.pipeline.has_written) && !self.client.node.contact.is_suspect();
         for (call, reply) in self.calls.drain(..replies.len()).zip(replies) {
+            let reply =
+                reply.unwrap_or_else(|error| Reply::from(if forbids_resend { error.into_busy() } else { error }));
             self.client.node.statistics.finish(call, &reply);
             if self.client.reply_mode.passes(&reply) {
                 self.socket.output.push(reply, self.client.protocol);

@@ -75,8 +75,9 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     drop(socket);
     if let Some(tcp) = stream.into_inner().and_then(drover_tls::Stream::into_tcp)
         && close_cleanly(tcp).await
+        && let Some(node) = server.node.get()
     {
-        deliveries.confirm(u64::MAX);
+        Box::pin(deliveries.confirm_by_close(node)).await;
     }
 }
 

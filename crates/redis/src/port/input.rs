@@ -203,6 +203,13 @@ impl Input {
         tokio::task::unconstrained(self.watch(left)).now_or_never().map_or(0, |()| UNREAD_BYTES)
     }
 
+    /// Whether any input has arrived after the latest whole command.
+    pub fn has_more(&mut self) -> bool {
+        // `watch` has not read ahead of a large command.
+        self.buffer.received > self.last_command.end
+            || self.budget.is_charged() && self.buffer.read().now_or_never() > Some(0)
+    }
+
     /// How many bytes have been read, or `None` if the stream has ended.
     pub fn offset(&self) -> Option<u64> {
         (!self.buffer.has_ended).then_some(self.buffer.received)

@@ -16,9 +16,10 @@ use drover_adapter::node::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::celery::Task;
 use super::{Claim, Recording, Redelivery, SINCE};
 use crate::table::{self, Flag};
-use crate::{Client, Result};
+use crate::{Client, Node, Reply, Result};
 
 /// Keeps a connection in [`Redelivery::connections`] until it is dropped.
 struct Registration {
@@ -64,6 +65,8 @@ struct State {
     unsent: Vec<Record>,
     sent: Vec<Sent>,
     spares: VecDeque<Record>,
+    /// Set while the latest pop is Celery's, and unconfirmed.
+    task: Option<Task>,
 }
 
 impl State {
@@ -71,7 +74,7 @@ impl State {
         node.connections.lock().insert(connection);
         let registration = Arc::new(Registration { node: Arc::clone(node), connection, has_orphans: false.into() });
         let (pops, running, unsent, sent, spares) = Default::default();
-        Self { registration, pops, running, unsent, sent, spares }
+        Self { registration, pops, running, unsent, sent, spares, task: None }
     }
 
     fn clear_spares(&mut self) {
@@ -144,11 +147,27 @@ impl Deliveries {
         let Some(state) = &mut *self.0.lock() else { return };
         if let Some(last) = state.sent.iter().rposition(|sent| sent.offset <= offset) {
             state.spares.extend(state.sent.drain(..=last).flat_map(|sent| sent.records));
+            state.task = None;
         }
     }
 
-    /// Whether a clean close would confirm anything. In an outage it does not: Celery stores a popped job through
-    /// another connection, and if that fails, it drops the job and closes all its connections.
+    /// Takes note of the reply of a `BRPOP` that may be Celery's.
+    pub fn note_task(&self, reply: &Reply) {
+        let Some(state) = &mut *self.0.lock() else { return };
+        state.task = Task::of(reply);
+    }
+
+    /// Confirms all replies after a clean close, unless Celery has dropped its task.
+    pub async fn confirm_by_close(&self, node: &Node) {
+        let task = self.0.lock().as_ref().and_then(|state| state.task);
+        match task {
+            Some(task) if !task.is_stored(node).await => {}
+            _ => self.confirm(u64::MAX),
+        }
+    }
+
+    /// Whether a clean close may confirm anything. In an outage it does not: a worker that fails to record its job
+    /// through another connection may drop the job and close all its connections.
     pub fn is_confirmed_by_close(&self) -> bool {
         let Some(state) = &*self.0.lock() else { return false };
         state.sent.first().is_some_and(|sent| !state.registration.node.has_outage_after(sent.at))

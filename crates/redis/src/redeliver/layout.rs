@@ -12,20 +12,33 @@
 //! directory does not list are *void*. The index row lasts from a segment's first record until it is empty for good.
 
 use bytes::{Buf, Bytes};
-use drover_keys::Interval;
+use drover_keys::{Interval, memcomparable};
 
 use crate::rows::meta_key;
 
 /// Follows `N` in a record's key, where an element's key has its generation.
-pub(crate) const RECORD_MARK: &[u8; 8] = b"\0popped\0";
+const RECORD_MARK: &[u8; 8] = b"\0popped\0";
 pub(super) const INDEX_PREFIX: &[u8] = b"\0\0p";
-/// The owner in the directory of a segment that takes no further records.
+/// The owner in the directory of a segment that takes no further records, and in a restored index row.
 pub(super) const SEALED: u64 = 0;
 /// The length of a record's key after the segment.
 const SUFFIX_BYTES: usize = 21;
 
 pub(super) fn directory_key(list: &[u8]) -> Bytes {
     [&meta_key(list)[..], &RECORD_MARK[..7]].concat().into()
+}
+
+/// The key of the directory and the prefix of the segment, if `row` is a record or such a prefix.
+pub(crate) fn segment_of(row: &Bytes) -> Option<(Bytes, Bytes)> {
+    let (_, end) = memcomparable::decode(row).ok()?;
+    (row[end..].starts_with(RECORD_MARK) && row.len() >= end + 16)
+        .then(|| (row.slice(..end + 7), row.slice(..end + 16)))
+}
+
+/// The name of the list, or its short form, if `key` is that of a directory.
+pub(crate) fn list_of(key: &[u8]) -> Option<Bytes> {
+    let (name, end) = memcomparable::decode(key).ok()?;
+    (key[end..] == RECORD_MARK[..7]).then(|| name.into())
 }
 
 pub(super) fn lease_key(owner: u64) -> Bytes {
@@ -35,6 +48,11 @@ pub(super) fn lease_key(owner: u64) -> Bytes {
 /// The index rows of an owner's segments.
 pub(super) fn index_of(owner: u64) -> Interval {
     Interval::prefix([INDEX_PREFIX, &owner.to_be_bytes()].concat())
+}
+
+/// The index rows of the later owners.
+pub(super) fn index_after(owner: u64) -> Option<Interval> {
+    Interval::new(index_of(owner).end().as_key()?.clone(), Interval::prefix(INDEX_PREFIX).end().clone()).ok()
 }
 
 /// Encodes pairs of a segment and its owner.

@@ -10,6 +10,7 @@
 //! | `layout` | the stored form |
 //! | `records` | the parts of transactions that write, void and return records |
 //! | `deliveries` | decides which records a connection has confirmed |
+//! | `celery` | decides whether Celery's close confirms a task |
 //! | `clear` | deletes confirmed records in batches |
 //! | `reclaim` | keeps the node's lease, and returns the records of ended connections and dead nodes |
 //!
@@ -18,6 +19,7 @@
 //! - A record is deleted or overwritten only if it is confirmed or void, or by the transaction that returns it.
 //! - Leases and timers decide only when an element returns. A wrong guess repeats a job, and loses none.
 
+mod celery;
 mod clear;
 mod deliveries;
 pub(crate) mod layout;
@@ -41,7 +43,7 @@ use drover_front::trace::RequestResult;
 use drover_metrics::Metrics;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-pub(crate) use reclaim::void_all;
+pub(crate) use reclaim::{restore_index, void_all};
 pub(crate) use records::{Claim, Recording};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -68,6 +70,7 @@ pub(crate) struct Redelivery {
     renewed_at: Mutex<Instant>,
     /// When an outage last failed a client's command.
     failed_at: Mutex<Option<Instant>>,
+    pub stored_tags: celery::StoredTags,
     metrics: Arc<Metrics>,
 }
 
@@ -81,6 +84,7 @@ impl Redelivery {
             orphaned: watch::Sender::new(()),
             renewed_at: Mutex::new(Instant::now()),
             failed_at: Mutex::default(),
+            stored_tags: celery::StoredTags::default(),
             metrics,
         })
     }

@@ -15,8 +15,8 @@ use drover_keys::Interval;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::layout::{INDEX_PREFIX, RecordKey, Segment, directory_key, index_of, lease_key};
-use super::records::Step;
+use super::layout::{INDEX_PREFIX, RecordKey, Segment, directory_key, index_after, index_of, lease_key};
+use super::records::{Step, reindex};
 use super::{LEASE, PARALLEL, RENEWAL_INTERVAL, Redelivery, SINCE, run_job};
 use crate::rows::meta_key;
 use crate::view::native;
@@ -148,6 +148,15 @@ pub(crate) async fn void_all(store: &Arc<Store>) -> Result<()> {
     Ok(())
 }
 
+/// Restores the index rows of a list's segments, which a recovery from quorum loss may have lost.
+pub(crate) async fn restore_index(store: &Arc<Store>, list: Bytes) -> Result<()> {
+    run_job(store, Vec::new(), move |txn| {
+        let list = list.clone();
+        Box::pin(async move { reindex(&mut Db::new(txn, &Context::default()), list).await.map_err(native) })
+    })
+    .await
+}
+
 async fn wait_for_version(store: &Store) {
     let mut has_logged = false;
     loop {
@@ -167,8 +176,7 @@ async fn wait_for_version(store: &Store) {
 
 /// Polls the leases of the other owners that have segments. Returns how many polls in a row have missed each.
 async fn count_misses(store: &Arc<Store>, own: u64, before: &HashMap<u64, u32>) -> Result<HashMap<u64, u32>> {
-    let (index, mut misses) = (Interval::prefix(INDEX_PREFIX), HashMap::new());
-    let mut rest = Some(index.clone());
+    let (mut rest, mut misses) = (Some(Interval::prefix(INDEX_PREFIX)), HashMap::new());
     while let Some(range) = rest {
         let (first, next) = segments(store, range, 1).await?;
         rest = next;
@@ -177,7 +185,7 @@ async fn count_misses(store: &Arc<Store>, own: u64, before: &HashMap<u64, u32>) 
             let is_alive = has_lease(store, owner).await?;
             misses.insert(owner, if is_alive { 0 } else { before.get(&owner).unwrap_or(&0) + 1 });
         }
-        rest = index_of(owner).end().as_key().and_then(|end| Interval::new(end.clone(), index.end().clone()).ok());
+        rest = index_after(owner);
     }
     Ok(misses)
 }

@@ -1,10 +1,13 @@
 //! Writes, voids and returns records, within a transaction.
 
 use bytes::Bytes;
+use drover_keys::Interval;
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::layout::{RecordKey, SEALED, Segment, decode_directory, directory_key, encode_directory};
+use super::layout::{
+    INDEX_PREFIX, RecordKey, SEALED, Segment, decode_directory, directory_key, encode_directory, index_after,
+};
 use crate::commands::list;
 use crate::rows::{Kind, damaged, expiry};
 use crate::{Db, Result};
@@ -154,6 +157,23 @@ impl Step {
         }
         Ok(0)
     }
+}
+
+/// Gives each segment without an index row one whose owner has no lease, so that any node reclaims it.
+pub(super) async fn reindex(db: &mut Db<'_>, list: Bytes) -> Result<()> {
+    let list = db.whole_name(list).await?;
+    let key = |owner, id| Segment { owner, id, list: Bytes::new() }.index_key();
+    let (mut missing, mut rest) = (Directory::open(db, &list).await?.entries, Some(Interval::prefix(INDEX_PREFIX)));
+    // The directory does not name the owner of a sealed segment, so try each owner in the index.
+    while let Some(range) = rest.take().filter(|_| !missing.is_empty()) {
+        let Some(first) = db.txn.keys(range, 1).await?.pop() else { break };
+        let owner = Segment::decode(&first, Bytes::new()).ok_or_else(damaged)?.owner;
+        let keys: Vec<_> = missing.iter().map(|(id, _)| key(owner, *id)).collect();
+        let mut rows = db.txn.get_many(&keys).await?.into_iter();
+        missing.retain(|_| rows.next().flatten().is_none());
+        rest = index_after(owner);
+    }
+    Ok(missing.into_iter().try_for_each(|(id, _)| db.txn.put(key(SEALED, id), list.clone(), None))?)
 }
 
 /// Moves records into their list. If that creates the list, it gets `expire_at`.

@@ -4,7 +4,7 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
 use super::layout::*;
-use super::records::Step;
+use super::records::{Step, reindex};
 use super::*;
 use crate::rows::expiry;
 use crate::{Context, Db, testing};
@@ -27,7 +27,7 @@ async fn pop(txn: &mut Txn, command: &str, pop: u64, spare: Bytes) -> Vec<Bytes>
 }
 
 async fn segments(txn: &mut Txn) -> Vec<Segment> {
-    let rows = txn.scan(index_of(1), false, usize::MAX).await.unwrap();
+    let rows = txn.scan(Interval::prefix(INDEX_PREFIX), false, usize::MAX).await.unwrap();
     rows.into_iter().map(|(key, row)| Segment::decode(&key, row.value).unwrap()).collect()
 }
 
@@ -113,6 +113,8 @@ async fn a_pop_overwrites_its_spare_only_at_the_same_end_of_an_open_segment() {
     assert_ne!(pop(txn, "RPOP q", 3, first[0].clone()).await, first);
     let sealed = segments(txn).await.remove(0);
     Step::Seal.apply(&mut Db::new(txn, &Context::default()), &sealed).await.unwrap();
+    reindex(&mut Db::new(txn, &Context::default()), "q".into()).await.unwrap();
+    assert_eq!(segments(txn).await.len(), 1, "a sealed segment keeps its owner");
     assert!(!pop(txn, "LPOP q", 4, first[0].clone()).await[0].starts_with(&sealed.prefix()));
     assert_eq!([call(txn, "DBSIZE").await, call(txn, "KEYS *").await], ["0", "[]"]);
     reclaim_all(txn).await;

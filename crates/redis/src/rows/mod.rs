@@ -15,6 +15,7 @@
 //! | `N 00 "popped" …` | the elements of a list that are on their way to a client; see `redeliver::layout` |
 //! | `N 00 "receipt" …` | the adapter's reply record of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
+//! | `00 00 j …` | the credit of a taken job; see `dispatch::space::ledger` |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
 //! | `00 00 o …`, `00 00 p …` | the leases and the index of popped elements |

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::map::draft_key;
 use super::{KeyMeta, Kind, nested};
-use crate::redeliver::layout::RECORD_MARK;
+use crate::redeliver::{self, layout};
 
 const PAGE_ROWS: usize = 1024;
 
@@ -30,11 +30,12 @@ struct Generations<'a>(&'a Arc<Store>);
 
 impl Layout for Generations<'_> {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        nested::owner(row).filter(|(_, prefix)| !prefix.ends_with(RECORD_MARK))
+        // A segment of popped elements counts as a generation that is live while its list has a directory.
+        layout::segment_of(row).or_else(|| nested::owner(row))
     }
 
     fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
-        is_live(prefix, meta)
+        layout::segment_of(&Bytes::copy_from_slice(prefix)).is_some() || is_live(prefix, meta)
     }
 
     fn draft(&self, meta_key: &Bytes) -> Option<Bytes> {
@@ -42,7 +43,10 @@ impl Layout for Generations<'_> {
     }
 
     fn maintain(&self, key: Bytes, meta: Bytes) -> BoxFuture<'_, Result<()>> {
-        Box::pin(prune(self.0, key, meta))
+        match layout::list_of(&key) {
+            Some(list) => Box::pin(redeliver::restore_index(self.0, list)),
+            None => Box::pin(prune(self.0, key, meta)),
+        }
     }
 }
 

@@ -87,10 +87,14 @@ impl Allowance {
 
     /// Returns whether the pool could pay.
     pub fn spend(&mut self, pool: Pool, bytes: usize) -> bool {
-        let (share, spent) = (self.share(pool), &mut self.spent[pool as usize]);
-        let fits = *spent < share && *spent + bytes <= share + OVERDRAFT_BYTES;
-        *spent += if fits { bytes } else { 0 };
+        let fits = self.fits(pool, bytes);
+        self.spent[pool as usize] += if fits { bytes } else { 0 };
         fits
+    }
+
+    pub fn fits(&self, pool: Pool, bytes: usize) -> bool {
+        let (share, spent) = (self.share(pool), self.spent[pool as usize]);
+        spent < share && spent + bytes <= share + OVERDRAFT_BYTES
     }
 
     /// Counts an admitted unit. A small part of what it removed returns to the pools, so they last through a long

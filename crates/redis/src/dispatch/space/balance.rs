@@ -1,5 +1,6 @@
 //! The credit of one connection. It serves the workers whose writes contain no recognizable id.
 
+use super::taken::fingerprint;
 use super::tally::Tally;
 
 /// Caps the credit that small removals accumulate.
@@ -20,6 +21,8 @@ pub(super) struct Balance {
     update_bytes: usize,
     /// Whether it has tried to store more than it removed.
     is_producer: bool,
+    /// The fingerprint of its last refused element. A producer of equal jobs must not spend the credit of those taken.
+    pub refused: Option<u64>,
 }
 
 impl Balance {
@@ -36,7 +39,7 @@ impl Balance {
 
     /// Like [`Balance::earn`], while there is space. Nothing is spent then, so credit must not accumulate.
     pub fn renew(&mut self, tally: &Tally) {
-        self.is_producer = false;
+        (self.is_producer, self.refused) = (false, None);
         if tally.pops || tally.unschedules {
             (self.store_bytes, self.update_bytes) = (self.store_bytes.min(KEPT_BYTES), 0);
             self.earn(tally);
@@ -52,7 +55,8 @@ impl Balance {
     }
 
     /// Notes a refused store. Its pops then earn no stores, so a client that pops and pushes drains its queue.
-    pub fn mark_producer(&mut self) {
+    pub fn mark_producer(&mut self, tally: &Tally) {
+        self.refused = tally.elements.first().map(|element| fingerprint(element));
         (self.store_bytes, self.is_producer) = (0, true);
     }
 

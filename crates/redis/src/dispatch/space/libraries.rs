@@ -35,6 +35,11 @@ pub(super) fn pool(name: &str, key: &[u8], value: &[u8], bytes: usize) -> Option
     })
 }
 
+/// Whether Bull or BullMQ ends a running job with this command.
+pub(super) fn completes(name: &str, key: &[u8]) -> bool {
+    name == "lrem" && key.ends_with(b":active")
+}
+
 /// Whether Sidekiq lists its running jobs in this hash. Those copies must not spend the jobs' credit.
 pub(super) fn is_report(key: &[u8]) -> bool {
     key.ends_with(b":workers") || key.ends_with(b":work")

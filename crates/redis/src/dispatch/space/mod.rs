@@ -16,7 +16,7 @@
 //!
 //! 1. the credit of the `taken` jobs whose ids it contains, on this node;
 //! 2. the `balance` that its connection has earned by taking jobs;
-//! 3. the credit of those jobs on the other nodes;
+//! 3. the credit of those jobs on the other nodes, or its copy in the `ledger`;
 //! 4. a pool of the `allowance`. *Updates*, such as `HSET`, have one that is open to every client. *Stores*, such as
 //!    pushes, do not.
 //!
@@ -24,14 +24,16 @@
 //!
 //! - No key or value earns credit or exempts a write. Looking like one of the `libraries` only selects a pool.
 //! - Credit for a job's own size is always honoured, because a refused retry can lose the job. Workers that grow the
-//!   database too far are stopped at their next pop instead.
+//!   database too far are stopped at their next pop instead, where they `wait` if they can.
 
 mod allowance;
 mod balance;
+mod ledger;
 mod libraries;
 mod shared;
 mod taken;
 mod tally;
+mod wait;
 
 use allowance::{Growth, Pool};
 use balance::Balance;
@@ -40,15 +42,17 @@ use drover_adapter::node::{Result, Txn};
 use drover_adapter::{Purpose, Version};
 use drover_front::Session;
 use drover_keys::KeyspaceId;
+pub(crate) use ledger::keep_credit;
 use parking_lot::{Mutex, MutexGuard};
 pub(crate) use shared::{Space, admit_script};
 pub(crate) use taken::Claim;
 use tally::{COMMAND_BYTES, Tally};
+pub(crate) use wait::Wait;
 
 use crate::forward::Changes;
-use crate::{Context, Node, Reply};
+use crate::{Client, Context, Node, Reply};
 
-/// The version from which nodes answer a [`Claim`].
+/// The version from which nodes answer a [`Claim`], and store credit.
 const CLAIMS_SINCE: Version = Version::new(0, 6);
 /// A unit that removes something and adds more than this is taken to move jobs in bulk. Refusing it loses no job.
 const BULK_BYTES: usize = 4 << 20;
@@ -60,6 +64,22 @@ const OVERWRITE_BYTES: usize = 4 << 10;
 struct Account {
     tally: Tally,
     balance: Balance,
+    /// The balance before the running step changed it.
+    initial: Option<Balance>,
+    wait: Option<Wait>,
+}
+
+/// Ends a step of a connection, and returns what it must wait for. A step that has failed gets its balance back.
+pub(crate) fn end_step(client: &Client, has_failed: bool) -> Option<Wait> {
+    let mut account = account(client.session().ok()?);
+    account.balance = account.initial.take().filter(|_| has_failed).unwrap_or(account.balance);
+    account.wait.take()
+}
+
+/// How many levels of a pop's reply can hold jobs without an id. `LMPOP` has three. A stream keeps its entries, which
+/// lie deeper, and so does a script that also adds.
+fn job_levels(added_bytes: usize) -> u8 {
+    if added_bytes == 0 { 3 } else { 0 }
 }
 
 fn account(session: &Session) -> MutexGuard<'_, Account> {
@@ -89,6 +109,8 @@ pub(crate) fn take_changes(context: &Context) -> Changes {
 pub(crate) struct Admission {
     /// The `added_bytes` of the run that has paid.
     settled_bytes: Mutex<Option<usize>>,
+    /// The claim of that run. Each later run must spend it in the `ledger` again.
+    claim: Mutex<Claim>,
 }
 
 impl Admission {
@@ -98,6 +120,14 @@ impl Admission {
 
     /// Tells `txn` how to admit what the unit has written since [`Admission::begin`].
     pub async fn end(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) -> Result<()> {
+        let is_waiting = || context.session.as_ref().is_some_and(|session| account(session).wait.is_some());
+        if !is_waiting() {
+            self.admit(context, txn, reply).await?;
+        }
+        if is_waiting() { Err(Wait::error()) } else { Ok(()) }
+    }
+
+    async fn admit(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) -> Result<()> {
         let tally = take_tally(context);
         let purpose = match tally.added_bytes {
             added if tally.pops || tally.removed_bytes > 0 && added > BULK_BYTES => Purpose::Takes,
@@ -116,9 +146,13 @@ impl Admission {
         if !is_full {
             node.space.reset(session, keyspace);
             account(session).balance.renew(&tally);
-        } else if !is_settled {
-            let unit = Unit { node, session, keyspace, database: context.database, tally: &tally };
+        } else if is_settled {
+            let claim = self.claim.lock().clone();
+            Box::pin(ledger::pay(txn, &claim)).await?;
+        } else {
+            let unit = Unit { node, session, keyspace, database: context.database, tally: &tally, claim: &self.claim };
             if !txn.has_space(purpose) {
+                account(session).wait = tally.completes.then_some(Wait { keyspace, bytes: 0 });
                 return Ok(());
             }
             if !Box::pin(unit.settle(txn)).await? {
@@ -128,11 +162,15 @@ impl Admission {
             *self.settled_bytes.lock() = Some(tally.added_bytes);
         }
         // Remember popped jobs even while there is space, because the database may fill before the worker finishes.
-        if let Some(reply) = reply.filter(|_| tally.pops) {
-            node.space.taken.lock().remember(context.database, reply, is_full);
+        let ids = if let Some(reply) = reply.filter(|_| tally.pops) {
+            node.space.taken.lock().remember(context.database, reply, is_full, job_levels(tally.added_bytes))
         } else if let Some(job) = tally.unscheduled.filter(|_| is_full && purpose == Purpose::Frees) {
-            node.space.taken.lock().remember_unscheduled(context.database, &job);
-        }
+            node.space.taken.lock().remember_unscheduled(context.database, &job)
+        } else {
+            return Ok(());
+        };
+        let is_stored = is_full && Box::pin(ledger::grant(node, txn, &ids, purpose)).await?;
+        node.space.taken.lock().add_latest(context.database, &ids, is_stored);
         Ok(())
     }
 
@@ -144,7 +182,9 @@ impl Admission {
         let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
         account(session).balance.renew(&Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
         if pops {
-            node.space.taken.lock().remember(context.database, reply, false);
+            let mut taken = node.space.taken.lock();
+            let ids = taken.remember(context.database, reply, false, job_levels(added_bytes));
+            taken.add_latest(context.database, &ids, false);
         }
     }
 }
@@ -156,6 +196,7 @@ struct Unit<'a> {
     keyspace: KeyspaceId,
     database: Option<u8>,
     tally: &'a Tally,
+    claim: &'a Mutex<Claim>,
 }
 
 impl Unit<'_> {
@@ -167,16 +208,19 @@ impl Unit<'_> {
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
         let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
         if tally.pops && growth >= stops_at && !(adds && tally.removes && bytes == 0) {
+            account(session).wait = (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0 });
             return Ok(false);
         }
         let mut balance = account(session).balance;
+        account(session).initial.get_or_insert(balance);
         if tally.pops || growth == Growth::Allowed {
             balance.earn(tally);
         }
         if adds && !self.pay(txn, &mut balance, bytes, growth).await? {
             if tally.stores {
-                account(session).balance.mark_producer();
+                account(session).balance.mark_producer(tally);
             }
+            account(session).wait = tally.completes.then_some(Wait { keyspace, bytes });
             return Ok(false);
         }
         account(session).balance = balance;
@@ -185,13 +229,18 @@ impl Unit<'_> {
         Ok(true)
     }
 
-    async fn pay(&self, txn: &Txn, balance: &mut Balance, grown_bytes: usize, growth: Growth) -> Result<bool> {
-        let Self { node, session, keyspace, database, tally } = *self;
+    async fn pay(&self, txn: &mut Txn, balance: &mut Balance, grown_bytes: usize, growth: Growth) -> Result<bool> {
+        let Self { node, session, keyspace, database, tally, .. } = *self;
         let may_be_free = tally.removed_bytes > 0 || !tally.stores && tally.added_bytes <= OVERWRITE_BYTES;
         let bytes = if may_be_free { grown_bytes } else { grown_bytes.max(COMMAND_BYTES) };
         let mut claim = Claim::new(keyspace.0, &tally.words, bytes, tally.only_stores());
         claim.database = session.exceeded_quota(keyspace).and(database).map(u32::from);
         claim.is_runaway = growth == Growth::Runaway;
+        let has_id = !claim.ids.is_empty();
+        let unnamed = tally.elements.iter().map(|element| taken::fingerprint(element));
+        claim.ids.extend(unnamed.filter(|id| Some(*id) != balance.refused));
+        self.claim.lock().clone_from(&claim);
+        let stored_bytes = ledger::pay(txn, &claim).await?;
         let mut owed = bytes - node.space.pay(&claim);
         if balance.pay(tally, owed) {
             return Ok(true);
@@ -202,11 +251,12 @@ impl Unit<'_> {
             claim.bytes = owed as u64;
             if txn.has_version(CLAIMS_SINCE).await? {
                 owed -= shared::claim_elsewhere(node, &claim, is_likely_retry).await;
-            } else if is_likely_retry {
+            } else if is_likely_retry && has_id {
                 // Until the upgrade ends, the node that has the job's credit cannot be asked.
                 return Ok(true);
             }
         }
+        owed = owed.min(bytes - stored_bytes);
         // A small push grows the rows by more than its size when it makes a list outgrow its metadata row.
         if owed > tally.added_bytes && balance.pay(tally, tally.added_bytes) {
             owed -= tally.added_bytes;

@@ -38,10 +38,7 @@ impl Space {
     /// Forgets what a database has spent, if it is within its quota and all its groups have space again.
     pub(super) fn reset(&self, session: &Session, keyspace: KeyspaceId) {
         let mut allowances = self.allowances.lock();
-        if allowances.contains_key(&keyspace)
-            && session.check_quota(keyspace).is_ok()
-            && session.full_nodes(keyspace).is_empty()
-        {
+        if allowances.contains_key(&keyspace) && !is_full(session, keyspace) {
             allowances.remove(&keyspace);
         }
     }
@@ -63,6 +60,10 @@ impl Space {
         self.allowance(KeyspaceId(claim.keyspace), |allowance| allowance.record(paid, 0));
         paid as u64
     }
+}
+
+pub(super) fn is_full(session: &Session, keyspace: KeyspaceId) -> bool {
+    session.check_quota(keyspace).is_err() || !session.full_nodes(keyspace).is_empty()
 }
 
 /// Brings the allowance of a full database up to date.

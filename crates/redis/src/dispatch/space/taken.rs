@@ -2,8 +2,9 @@
 //!
 //! A worker retries a job, promotes it or enqueues its successor with the same commands as a producer, and may lose the
 //! job if they are refused. In any library, such a write contains the popped job's id, which tells it from a new job.
+//! For a job without an id, the [`fingerprint`] of its bytes serves as one.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -23,17 +24,39 @@ const MAX_JOBS: usize = 4;
 const SLACK_BYTES: usize = 16 << 10;
 /// The stores that one pop pays for. They are few, because unrelated new jobs may contain the same id, such as a
 /// user's.
-const STORES_PER_TAKE: u8 = 2;
+const STORES_PER_TAKE: u64 = 2;
 const GENERATION_IDS: usize = 100_000;
+/// What storing a job without an id may cost besides its bytes.
+const OVERHEAD_BYTES: u64 = 256;
 
 /// What the writes that repeat an id may still add.
-#[derive(Default)]
-struct Credit {
-    database: Option<u8>,
-    stores: u8,
-    bytes: usize,
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct Credit {
+    #[prost(uint64, tag = "1")]
+    pub stores: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
     /// What is left of [`SLACK_BYTES`]. It is spent last.
-    slack_bytes: usize,
+    #[prost(uint64, tag = "3")]
+    pub slack_bytes: u64,
+}
+
+impl Credit {
+    /// Returns how much of `owed` it has paid. Its slack also counts against `slack_left`.
+    pub fn pay(&mut self, claim: &Claim, owed: usize, slack_left: &mut usize) -> usize {
+        let part = self.bytes.min(owed as u64);
+        let slack = self.slack_bytes.min(owed as u64 - part).min(*slack_left as u64);
+        let Some(stores) = self.stores.checked_sub(claim.stores.into()).filter(|_| part + slack > 0) else { return 0 };
+        *self = Self { stores, bytes: self.bytes - part, slack_bytes: self.slack_bytes - slack };
+        *slack_left -= slack as usize;
+        (part + slack) as usize
+    }
+}
+
+#[derive(Default)]
+struct Entry {
+    database: Option<u8>,
+    credit: Credit,
     jobs: usize,
 }
 
@@ -69,64 +92,105 @@ impl Claim {
 /// dropped.
 #[derive(Default)]
 pub(super) struct TakenJobs {
-    young: HashMap<u64, Credit>,
-    old: HashMap<u64, Credit>,
+    young: HashMap<u64, Entry>,
+    old: HashMap<u64, Entry>,
+    /// The ids that the `ledger` has yet to see, the latest first, and whether each already has its row.
+    latest: HashMap<Option<u8>, VecDeque<(u64, bool)>>,
 }
 
 impl TakenJobs {
-    /// Remembers the jobs in the reply of a pop. Each may add twice its size, because a sorted set stores its members
-    /// twice, and some libraries keep a copy of a running job.
-    pub fn remember(&mut self, database: Option<u8>, reply: &Reply, is_full: bool) {
+    /// Remembers the jobs in the reply of a pop, and returns their ids. Each may add twice its size, because a sorted
+    /// set stores its members twice, and some libraries keep a copy of a running job. Only the first `levels` of the
+    /// reply can hold jobs without an id.
+    pub fn remember(&mut self, database: Option<u8>, reply: &Reply, is_full: bool, levels: u8) -> Vec<u64> {
+        let mut descend = |item: &Reply| self.remember(database, item, is_full, levels.saturating_sub(1));
         match reply {
-            Reply::Array(items) | Reply::Set(items) => {
-                items.iter().for_each(|item| self.remember(database, item, is_full))
+            Reply::Array(items) | Reply::Set(items) => items.iter().flat_map(descend).collect(),
+            Reply::Map(pairs) => pairs.iter().flat_map(|(_, value)| descend(value)).collect(),
+            Reply::Bulk(job) => {
+                let ids = self.grant(database, ids_of_job(job, is_full), 2 * job.len(), SLACK_BYTES);
+                if ids.is_empty() && levels > 0 { self.grant_unnamed(database, job, is_full) } else { ids }
             }
-            Reply::Map(pairs) => pairs.iter().for_each(|(_, value)| self.remember(database, value, is_full)),
-            Reply::Bulk(job) => self.grant(database, &ids_of_job(job, is_full), 2 * job.len(), SLACK_BYTES),
-            _ => {}
+            _ => Vec::new(),
         }
     }
 
     /// Remembers a job that has left a sorted set. Such a removal is never refused, so it earns only what it has freed.
-    pub fn remember_unscheduled(&mut self, database: Option<u8>, job: &[u8]) {
-        self.grant(database, ids_of_job(job, true).last().copied().as_slice(), 2 * job.len(), 0);
+    pub fn remember_unscheduled(&mut self, database: Option<u8>, job: &[u8]) -> Vec<u64> {
+        let id = ids_of_job(job, true).pop().unwrap_or_else(|| fingerprint(job));
+        self.grant(database, vec![id], 2 * job.len(), 0)
     }
 
-    fn grant(&mut self, database: Option<u8>, ids: &[u64], bytes: usize, slack_bytes: usize) {
+    /// Returns the ids that have earned credit.
+    fn grant(&mut self, database: Option<u8>, mut ids: Vec<u64>, bytes: usize, slack_bytes: usize) -> Vec<u64> {
+        let is_new_job = ids.iter().any(|id| self.credit(*id).is_none());
+        ids.retain(|id| {
+            let Entry { credit, jobs, .. } = self.entry(database, *id);
+            *jobs += usize::from(is_new_job);
+            let (bytes, slack_bytes) = (credit.bytes.max(bytes as u64), credit.slack_bytes.max(slack_bytes as u64));
+            *credit = if *jobs <= MAX_JOBS {
+                Credit { stores: STORES_PER_TAKE, bytes, slack_bytes }
+            } else {
+                Credit::default()
+            };
+            *jobs <= MAX_JOBS
+        });
+        ids
+    }
+
+    /// Lets one more job with these bytes return. Producers may repeat old jobs, so those that are taken while there is
+    /// space earn only slack, and only for a few copies.
+    fn grant_unnamed(&mut self, database: Option<u8>, job: &[u8], is_full: bool) -> Vec<u64> {
+        let (id, bytes) = (fingerprint(job), 2 * job.len() as u64 + OVERHEAD_BYTES);
+        let credit = &mut self.entry(database, id).credit;
+        let stores = (credit.stores + 1).min(if is_full { u64::MAX } else { MAX_JOBS as u64 });
+        *credit = match is_full {
+            true => Credit { stores, bytes: (credit.bytes + bytes).min(stores * bytes), ..*credit },
+            false => Credit { stores, bytes: 0, slack_bytes: stores * bytes },
+        };
+        vec![id]
+    }
+
+    fn entry(&mut self, database: Option<u8>, id: u64) -> &mut Entry {
         if self.young.len() >= GENERATION_IDS {
             self.old = std::mem::take(&mut self.young);
         }
-        let is_new_job = ids.iter().any(|id| !self.young.contains_key(id) && !self.old.contains_key(id));
-        for id in ids {
-            let credit = self.young.entry(*id).or_insert_with(|| self.old.remove(id).unwrap_or_default());
-            credit.jobs += usize::from(is_new_job);
-            (credit.bytes, credit.slack_bytes) = match credit.jobs <= MAX_JOBS {
-                true => (bytes.max(credit.bytes), slack_bytes.max(credit.slack_bytes)),
-                false => (0, 0),
-            };
-            (credit.database, credit.stores) = (database, STORES_PER_TAKE);
-        }
+        let entry = self.young.entry(id).or_insert_with(|| self.old.remove(&id).unwrap_or_default());
+        entry.database = database;
+        entry
+    }
+
+    pub fn credit(&self, id: u64) -> Option<Credit> {
+        self.young.get(&id).or_else(|| self.old.get(&id)).map(|entry| entry.credit)
+    }
+
+    pub fn add_latest(&mut self, database: Option<u8>, ids: &[u64], is_stored: bool) {
+        let latest = self.latest.entry(database).or_default();
+        ids.iter().for_each(|id| latest.push_front((*id, is_stored)));
+        latest.truncate(GENERATION_IDS / 2);
+    }
+
+    pub fn take_latest(&mut self, database: u8) -> VecDeque<(u64, bool)> {
+        self.latest.remove(&Some(database)).unwrap_or_default()
     }
 
     /// Returns how many of the claimed bytes the jobs have paid. Their slack also counts against `slack_left`.
     pub fn pay(&mut self, claim: &Claim, slack_left: &mut usize) -> usize {
         let mut paid = 0;
         for id in &claim.ids {
-            let Some(credit) = self.young.get_mut(id).or(self.old.get_mut(id)) else { continue };
-            if claim.database.is_some() && claim.database != credit.database.map(u32::from) {
-                continue;
-            }
-            let owed = claim.bytes as usize - paid;
-            let part = credit.bytes.min(owed);
-            let slack = credit.slack_bytes.min(owed - part).min(*slack_left);
-            if let Some(stores) = credit.stores.checked_sub(u8::from(claim.stores)).filter(|_| part + slack > 0) {
-                (credit.stores, credit.bytes, paid) = (stores, credit.bytes - part, paid + part + slack);
-                credit.slack_bytes -= slack;
-                *slack_left -= slack;
+            let Some(entry) = self.young.get_mut(id).or(self.old.get_mut(id)) else { continue };
+            if claim.database.is_none() || claim.database == entry.database.map(u32::from) {
+                paid += entry.credit.pay(claim, claim.bytes as usize - paid, slack_left);
             }
         }
         paid
     }
+}
+
+/// A hash of a job's size and of both its ends.
+pub(super) fn fingerprint(job: &[u8]) -> u64 {
+    let (start, rest) = job.split_at(job.len().min(EDGE_BYTES));
+    hash(start) ^ hash(&rest[rest.len().saturating_sub(EDGE_BYTES)..]).rotate_left(32) ^ job.len() as u64
 }
 
 fn ids_of_job(job: &[u8], is_full: bool) -> Vec<u64> {
@@ -183,8 +247,8 @@ mod tests {
     #[test]
     fn a_taken_job_pays_for_its_own_retry_but_for_no_new_job() {
         let mut taken = TakenJobs::default();
-        taken.remember(None, &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
-        taken.remember(None, &Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false);
+        taken.remember(None, &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false, 0);
+        taken.remember(None, &Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false, 0);
         let mut pay = |text: String, bytes| taken.pay(&Claim::new(1, &[text.into()], bytes, true), &mut (1 << 20));
         assert_eq!([100, 7, 7, 7].map(|number| pay(job(number), 9)), [0, 9, 9, 0]);
         assert_eq!(pay(job(8), 99_000), 2 * job(8).len() + SLACK_BYTES);
@@ -195,7 +259,7 @@ mod tests {
     #[test]
     fn a_job_pays_for_no_other_databases_quota_and_its_slack_can_run_out() {
         let mut taken = TakenJobs::default();
-        taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false);
+        taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false, 0);
         let (own, mut slack_left) = (2 * job(0).len(), 10);
         let paid = [(1, Some(1)), (1, Some(0)), (2, None)].map(|(number, database)| {
             taken.pay(&Claim { database, ..Claim::new(1, &[job(number).into()], 99_000, true) }, &mut slack_left)

@@ -49,6 +49,10 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
 #[derive(Default)]
 pub(super) struct Tally {
     pub pops: bool,
+    /// Whether a pop is of a kind that can block.
+    pub blocks: bool,
+    /// See [`libraries::completes`].
+    pub completes: bool,
     pub stores: bool,
     /// Whether it removes something other than by a pop, as the completion of a job does.
     pub removes: bool,
@@ -62,6 +66,8 @@ pub(super) struct Tally {
     pub commands: Vec<(&'static str, Bytes, Bytes)>,
     /// The added keys and values that may contain a job's id.
     pub words: Vec<Bytes>,
+    /// The added elements that may be whole jobs.
+    pub elements: Vec<Bytes>,
 }
 
 impl Tally {
@@ -70,9 +76,13 @@ impl Tally {
         let key = command.get(1).cloned().unwrap_or_default();
         match effect(name, command) {
             Effect::Expires => return,
-            Effect::Pops => (self.pops, self.removed_bytes) = (true, self.removed_bytes + bytes + reply_bytes),
+            Effect::Pops => {
+                (self.pops, self.removed_bytes) = (true, self.removed_bytes + bytes + reply_bytes);
+                self.blocks |= name.starts_with('b') || name == "xreadgroup";
+            }
             Effect::Removes => {
                 self.removes = true;
+                self.completes |= libraries::completes(name, &key);
                 self.unschedules |= name == "zrem";
                 if let ("zrem", [_, _, member]) = (name, command) {
                     self.unscheduled = Some(member.clone());
@@ -83,6 +93,10 @@ impl Tally {
             effect @ (Effect::Updates | Effect::Stores) => {
                 self.stores |= effect == Effect::Stores;
                 self.added_bytes += bytes;
+                if matches!(name, "lpush" | "rpush" | "sadd" | "zadd") {
+                    let elements = command[2..].iter().rev().step_by(if name == "zadd" { 2 } else { 1 });
+                    self.elements.extend(elements.take(SEARCHED_WORDS - self.elements.len()).cloned());
+                }
                 if !(name == "hset" && libraries::is_report(&key)) {
                     let words = command.iter().filter(|word| word.len() >= MIN_ID_BYTES);
                     self.words.extend(words.take(SEARCHED_WORDS - self.words.len()).cloned());

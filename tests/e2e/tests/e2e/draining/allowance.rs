@@ -1,11 +1,12 @@
 //! A full Redis database admits a bounded amount from any producer, and still admits the retries of taken jobs.
 
-use drover_keys::NodeId;
+use drover_keys::{Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
+use crate::redis::batches::{assert_waits, reply, send};
 use crate::redis::{Redis, dial, pipeline, text};
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
@@ -114,7 +115,64 @@ async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     assert!(retries * JOB_BYTES > 8 << 20, "{retries}");
+    // A read that may block waits for space instead.
+    let block = |ms| format!("XREADGROUP GROUP g c BLOCK {ms} STREAMS s >");
+    assert_eq!(text(&mut client, &block(300)).await, "nil");
+    send(&mut client, &block(0)).await;
+    assert_waits(&mut client).await;
     expect(cluster, 1, "XTRIM s MAXLEN 1", &retries.to_string()).await;
-    let poll = async || text(&mut client, read).await.contains(&job).then_some(()).ok_or("no job");
-    wait_until("the last retry", 3 * TIMEOUT, poll).await.unwrap();
+    assert!(reply(&mut client).await.contains(&job));
+}
+
+async fn wait_stored_credits(redis: &Redis, expected: u64) {
+    let native = redis.native().await;
+    let poll = async || match native.count(Interval::prefix("\0\0j"), None).await.unwrap() {
+        found if found == expected => Ok(()),
+        found => Err(found),
+    };
+    wait_until("the stored credit", TIMEOUT, poll).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credit_outlasts_a_restart_and_a_rollback_and_needs_no_id() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (cluster, [a, b]) = (&redis.cluster, [1, 2].map(|number| job(number, JOB_BYTES)));
+    let others: String = (0..100).map(|number| format!(" {number}")).collect();
+    expect(cluster, 1, &format!("RPUSH q {a} {b} plain plain{others}; LPOP q"), "104; {").await;
+    exceed_quota(cluster).await;
+    wait_stored_credits(&redis, 1).await;
+    expect(cluster, 1, "LPOP q 3", "[{").await;
+    cluster.node(NodeId(1)).restart().unwrap();
+    redis.wait_serving().await;
+    use_up_allowance(cluster).await;
+    for (unit, expected) in [
+        (format!("RPUSH back {a} {a} {a} {a} {a} {a} {a} {a} {a} {a}").as_str(), "OOM"),
+        (&format!("ZADD retry 1 {a}"), "1"),
+        (&format!("ZADD retry 1 {b}"), "1"),
+        ("RPUSH back plain; RPUSH back plain; RPUSH back plain", "1; 2; OOM"),
+        ("LPOP q 100", "[0, 1"),
+    ] {
+        expect(cluster, 1, unit, expected).await;
+    }
+    // The node keeps its latest rows, and those from before its restart expire.
+    wait_stored_credits(&redis, 64 + 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completion_that_does_not_fit_waits_for_space_with_the_commands_behind_it() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (cluster, worker) = (&redis.cluster, &mut redis.client(1).await);
+    text(worker, "RPUSH q:active 1 2").await;
+    exceed_quota(cluster).await;
+    use_up_allowance(cluster).await;
+    let script = "return{redis.call('lrem','q:active',1,1),redis.call('rpush','results',unpack(ARGV))}";
+    let commands =
+        format!("LLEN q:active; EVAL {script} 0 {}; LPOP q:active", vec!["x".repeat(JOB_BYTES); 9].join(" "));
+    for command in commands.split(';') {
+        send(worker, command).await;
+    }
+    assert_eq!(reply(worker).await, "2");
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), worker.receive()).await.is_err());
+    cluster.client().await.unwrap().set_keyspace_quota("redis", None, "test").await.unwrap();
+    assert_eq!([reply(worker).await, reply(worker).await], ["[1, 9]", "2"]);
 }

@@ -1,7 +1,7 @@
 //! The Redis front, and what its tests share.
 
 mod bad_input;
-mod batches;
+pub mod batches;
 mod bitmaps;
 mod blocking;
 mod cluster_wide;

@@ -6,6 +6,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use futures::future::join_all;
 
+use super::batches::{UNSENT, hold, release};
 use super::{Redis, show, text, try_dial};
 
 /// Sends each pipeline on its own connection to node 1, and checks the first words of its replies.
@@ -71,4 +72,23 @@ async fn without_a_majority_commands_fail_as_libraries_expect_and_change_nothing
     expect(&redis, &cases).await;
     redis.cluster.start_all(TIMEOUT).await.unwrap();
     wait_reply("EXISTS a b d", "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn contention_makes_no_library_resend_a_pipeline_that_has_taken_effect() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("limits.default_deadline_ms", 2_000)).await;
+    let _first = hold(&redis, UNSENT, "INCR hot").await;
+    // `ECHO` separates batches. Deleting an absent key needs no commit, so it is not held.
+    let cases = [
+        ("INCR hot", "LOADING"),
+        ("INCR hot; INCR hot", "LOADING; LOADING"),
+        ("MULTI; INCR hot; EXEC", "OK; QUEUED; LOADING"),
+        ("INCR hot; ECHO x; INCR after", "BUSY; x; 1"),
+        ("DEL absent; ECHO x; INCR hot", "0; x; BUSY"),
+        ("DEL other; ECHO x; EVAL return(7) 1 hot", "0; x; 7"),
+    ];
+    tokio::join!(expect(&redis, &cases), async {
+        tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+        release(&redis);
+    });
 }

@@ -2,13 +2,15 @@
 
 use drover_client::Grant;
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::{Interval, NodeId};
+use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::wait::wait_until;
 
 use super::batches::{assert_waits, reply, send};
 use super::forwarding::{self, forwarded, make_busy};
 use super::*;
+use crate::cli::Cli;
+use crate::recovery::{apply_and_start, layout, plan};
 use crate::watch_service::wait_metric;
 
 const FIRST: NodeId = NodeId(1);
@@ -135,4 +137,73 @@ async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
     assert_eq!(text(other, "BLPOP jobs 25").await, "nil", "a live connection keeps its pops beyond a lease");
     redis.cluster.node(FIRST).kill().unwrap();
     wait_reply(other, "LRANGE jobs 0 -1", "[a, b]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn celerys_close_confirms_a_task_only_if_some_node_has_stored_it_since_the_pop() {
+    let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("redis.redeliver", "jobs")).await;
+    let (other, tag) = (&mut redis.client(2).await, "1bfbc086-b020-40cb-af18-c22650d4b3ab");
+    let task = format!(r#"{{"properties": {{"correlation_id": "1", "delivery_tag": "{tag}"}}}}"#);
+    // The last client is `redis-cli`, which sends no `PING`.
+    for (first, stores, returned) in [("PING", true, "0"), ("PING", false, "1"), ("ECHO a", false, "0")] {
+        other.call(["RPUSH", "jobs", task.as_str()]).await.unwrap();
+        let mut worker = redis.client(1).await;
+        text(&mut worker, first).await;
+        assert_eq!(text(&mut worker, "BRPOP jobs 1").await, format!("[jobs, {task}]"));
+        if stores {
+            // The store must follow the pop by more than the delay of a message between the nodes.
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            pipeline(other, &format!("MULTI; ZADD unacked_index 1 {tag}; HSET unacked {tag} task; EXEC")).await;
+        }
+        drop(worker);
+        wait_records(&redis, 0).await;
+        assert_eq!(text(other, "DEL jobs").await, returned, "{first}, {stores}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pop_in_flight_outlasts_a_move_a_merge_and_a_revert_but_not_a_drop() {
+    let redis = Redis::start(builder().nodes(1).data_groups(2)).await;
+    let (native, admin) = (redis.native().await, &mut redis.client(1).await);
+    let pop = async || {
+        let mut worker = redis.client(1).await;
+        assert_eq!(text(&mut worker, "LPOP jobs").await, "a");
+        worker
+    };
+    text(admin, "RPUSH jobs a b").await;
+    let _moved = pop().await;
+    redis.churn().await.start(&[head_key("jobs")]).finish().await;
+    text(admin, "CLIENT KILL TYPE normal").await;
+    wait_reply(admin, "LRANGE jobs 0 -1", "[a, b]").await;
+
+    let (to, _reverted) = (native.now().await.unwrap(), pop().await);
+    Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --timeout 1m --all --to {to}")).await;
+    text(admin, "CLIENT KILL TYPE normal").await;
+    wait_reply(admin, "LRANGE jobs 0 -1", "[a, a, b]").await;
+
+    let _dropped = pop().await;
+    native.detach_keyspace("redis", "test").await.unwrap();
+    native.drop_keyspace("redis", "test").await.unwrap();
+    wait_reply(admin, "LLEN jobs", "0").await;
+    text(admin, "RPUSH jobs a").await;
+    let _recreated = pop().await;
+    text(admin, "CLIENT KILL TYPE normal").await;
+    wait_records(&redis, 0).await;
+    assert_eq!(text(admin, "LRANGE jobs 0 -1").await, "[a]");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_pop_in_flight_returns_after_a_recovery_that_loses_the_index() {
+    let redis = Redis::start(layout([&[1], &[2], &[1]]).set("redis.redeliver", "jobs")).await;
+    let (churn, worker) = (redis.churn().await, &mut redis.client(1).await);
+    assert_eq!(churn.split(&head_key("a")).await.unwrap(), GroupId(3));
+    churn.split(b"\0\0p").await.unwrap();
+    churn.place(b"\0\0p", GroupId(2)).await.unwrap();
+    assert_eq!(pipeline(worker, "RPUSH jobs a b; LPOP jobs").await, "2; a");
+    wait_records(&redis, 1).await;
+    redis.cluster.kill_all().unwrap();
+    apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    redis.wait_serving().await;
+    wait_reply(&mut redis.client(1).await, "LRANGE jobs 0 -1", "[a, b]").await;
 }

@@ -1,0 +1,38 @@
+//! Makes a unit wait for space where a refusal would do harm: Celery exits if its blocking pop is refused, and BullMQ
+//! records a job as failed if its completion is.
+
+use drover_keys::KeyspaceId;
+use drover_kv::Reason;
+use drover_kv::node::Error;
+
+use super::allowance::{Growth, Pool};
+use super::shared;
+use crate::{Client, Reply, Result};
+
+/// What a connection waits for. Its units fail with [`Wait::error`] for the rest of the step, which keeps their order.
+#[derive(Clone, Copy)]
+pub(crate) struct Wait {
+    pub(super) keyspace: KeyspaceId,
+    pub(super) bytes: usize,
+}
+
+impl Wait {
+    /// A client sees it only for a unit that cannot wait, such as a transaction.
+    pub(super) fn error() -> Error {
+        let message = "the database is full; nothing was changed; delete data, add space or raise its quota";
+        Error::definite(Reason::DiskFull, message)
+    }
+
+    pub fn has_stopped(result: &Result<Reply>) -> bool {
+        matches!(result, Err(crate::Error::Cluster(error)) if *error == Self::error())
+    }
+
+    /// Whether to run the unit again. Trying earlier is not harmless: once its lock has expired, BullMQ would give up
+    /// the job, and take another that it cannot complete.
+    pub fn is_over(self, client: &Client) -> bool {
+        let (Self { keyspace, bytes }, node) = (self, &client.node);
+        let Some(session) = client.session().ok().filter(|one| shared::is_full(one, keyspace)) else { return true };
+        shared::observe(node, session, keyspace) < Growth::Runaway
+            && (bytes == 0 || node.space.allowance(keyspace, |allowance| allowance.fits(Pool::Excess, bytes)))
+    }
+}
