@@ -4,7 +4,8 @@
 //! and repeats that one lookup in the same view, so the caller never learns of the miss. This takes a thread per waiting
 //! task. Callers whose number the clients choose use [`cached_only`] instead, and queue.
 //!
-//! Range iterators always may read the disk, so a miss cannot end a scan.
+//! Range iterators always may read the disk, so a miss cannot end a scan. RocksDB's `MultiGet` must not use the cache
+//! tier either, because it reports some misses as success.
 
 use std::cell::Cell;
 
