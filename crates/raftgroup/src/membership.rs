@@ -91,6 +91,7 @@ impl Group {
             // the learner gets a snapshot, waiting needs no such read.
             let is_purged = self.raft.metrics().borrow_watched().purged.is_some();
             if is_purged && matches!(step, Some(MembershipStep::WaitForLearner { .. })) {
+                leadership.wake();
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
