@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter, Mode, Moves, ReplicaChanges};
+use drover_catalog::PolicySetting::{GroupCooldown, MergeAfter, Mode, Moves, ReplicaChanges};
 use drover_catalog::ReplicaState;
 use drover_keys::NodeId;
 use drover_planner::{Observations, Rule};
@@ -179,7 +179,9 @@ fn a_split_needs_no_poll_that_has_the_statistics_of_every_group() {
 #[ignore = "deep tier"]
 fn fifty_nodes_of_a_terabyte_repair_split_and_settle() {
     let mut world = fifty_nodes(3_000);
-    world.set(MaxReplicasPerNode, 2_048);
+    for node in 1..=50 {
+        world.machine(node).edit = Some(|status| status.resources.get_or_insert_default().replica_limit = 2_048);
+    }
     let dead = kill_fullest_node(&mut world);
     world.run_until("add-replica");
     let repairs = world.log.iter().filter(|action| action.rule == Rule::Repair).count();
