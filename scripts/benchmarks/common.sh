@@ -213,6 +213,25 @@ random_rows() {
     paste -d , <(seq -f 'bench/%012.0f' 0 $(($1 - 1))) <(base64 -w "$2" /dev/urandom 2>/dev/null | head -n "$1")
 }
 
+# Loads some of $KEYS keys, in order at each of $STREAMS places. The values have 1,000 bytes and compress about threefold.
+#   load_rows FROM TO
+load_rows() {
+    head -c $((300 * ($2 - $1))) /dev/urandom | base64 -w 400 |
+        awk -v n="$1" -v streams="${STREAMS:-1}" -v keys="${KEYS:?}" '{
+            printf "bench/%012.0f\t%s%s%s\n", n % streams * keys + int(n / streams), $0, $0, substr($0, 1, 200); n++ }' |
+        "$DROVER" load --format tsv - >&2
+}
+
+# Waits up to two minutes until the nodes together use at most a quarter of a core.
+wait_for_compactions() {
+    local n before
+    for ((n = 0; n < 60; n++)); do
+        before="$(cpu_ms "${PIDS[@]}")"
+        sleep 2
+        (($(cpu_ms "${PIDS[@]}") - before > 500)) || break
+    done
+}
+
 # Prints the peak memory of each node, after a space.
 peak_mib() {
     local pid

@@ -4,11 +4,16 @@
 # A request that starts this close to the kill may fail.
 KILL_SECONDS=5
 
-#   check_size DISK_MB
-check_size() {
+#   require_space DISK_MB
+require_space() {
     local free
     free="$(df --output=avail -B 1000000 "$WORK" | tail -n 1)"
     ((free >= $1)) || die "this needs $1 MB in $WORK, and $((free)) MB are free; set BENCH_DIR or lower MEGABYTES"
+}
+
+#   check_size DISK_MB
+check_size() {
+    require_space "$1"
     ((MEGABYTES > 8600)) || [[ "$POLICY" == *group_bytes=* ]] || die "one group holds $MEGABYTES MB; set a lower group_bytes in POLICY"
 }
 
@@ -34,6 +39,11 @@ is_repaired() {
     is_replicated && query "all(.groups[].replicas[]; .node != $LOST)" group list >/dev/null
 }
 
+largest_disk_mib() {
+    # Files vanish while they are counted.
+    { du -sm "$NODES"/node-*/ 2>/dev/null || true; } | cut -f 1 | sort -n | tail -n 1
+}
+
 # Runs a step. Records its seconds, the data groups, and the most disk space and peak memory of any node.
 #   run_step LABEL COMMAND...
 run_step() {
@@ -41,8 +51,7 @@ run_step() {
     say "$1"
     "${@:2}"
     kill -0 "${PIDS[@]}" || die "a node has exited: $(tail -n 5 "$NODES"/node-*.log)"
-    # Files vanish while they are counted.
-    disk="$({ du -sm "$NODES"/node-*/ 2>/dev/null || true; } | cut -f 1 | sort -n | tail -n 1)"
+    disk="$(largest_disk_mib)"
     memory="$(peak_mib | tr ' ' '\n' | sort -n | tail -n 1)"
     echo "$1;$((SECONDS - began));$(data_groups);$disk;$memory" | tee -a "$WORK/steps" >&2
 }

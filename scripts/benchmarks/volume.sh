@@ -1,5 +1,6 @@
 # Loads more data than one group holds into three nodes at default settings. The planner splits it, a node is lost and
 # replaced, and a backup is restored into a new cluster. Until then, a client writes, reads and watches other keys.
+# `scripts/bench volume groups` is a second run, with many groups and a slow disk.
 #
 #   CHART=target/volume.svg
 #   MEGABYTES=12000    total size of the values, which have 1,000 bytes and compress about threefold
@@ -21,22 +22,10 @@ source "$ROOT/scripts/benchmarks/steps.sh"
 # Three replicas and the backup take a third of the size each. The rest is for compactions, Raft logs and the reserve.
 DISK_MB=$((MEGABYTES * (STREAMS > 1 ? 18 : 15) / 10 + (MEGABYTES < 2000 ? 2 * MEGABYTES : 4000) + 1500))
 
-#   load_rows FROM TO
-load_rows() {
-    head -c $((300 * ($2 - $1))) /dev/urandom | base64 -w 400 |
-        awk -v n="$1" -v streams="$STREAMS" -v keys="$KEYS" '{
-            printf "bench/%012.0f\t%s%s%s\n", n % streams * keys + int(n / streams), $0, $0, substr($0, 1, 200); n++ }' |
-        "$DROVER" load --format tsv - >&2
-}
-
-# Prints the median p99 of gets of one key, in ms. First waits up to two minutes for compactions to end.
+# Prints the median p99 of gets of one key, in ms.
 cached_p99() {
-    local n before
-    for ((n = 0; n < 60; n++)); do
-        before="$(cpu_ms "${PIDS[@]}")"
-        sleep 2
-        (($(cpu_ms "${PIDS[@]}") - before > 500)) || break
-    done
+    local n
+    wait_for_compactions
     for n in 1 2 3 4 5; do
         query 'select(.missed == 0).by_request.get.p99_us / 1000' bench --mix get --keys 1 --no-prefill --clients 16 \
             --seconds 2 --warm-up 200ms || exit
