@@ -67,7 +67,7 @@ async fn a_hundred_idle_groups_log_nothing_and_serve_after_a_kill() {
     let quiet = wait_until("two rounds of housekeeping without an entry", 10 * TIMEOUT, async || {
         let before = total(&cluster, "last_log_index").await;
         tokio::time::sleep(Duration::from_secs(21)).await;
-        let logged = total(&cluster, "last_log_index").await - before;
+        let logged = total(&cluster, "last_log_index").await.abs_diff(before);
         if logged == 0 { Ok(()) } else { Err(logged) }
     });
     quiet.await.unwrap();
