@@ -205,12 +205,12 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
-                    queue.entry_ended(batch.size);
                     let took = batch.began.elapsed();
                     self.linger.entry_finished(took);
                     self.pace.entry_finished(took.saturating_sub(batch.waited));
                     let round_trip = self.parts.contact.round_trips.lock().to_quorum();
-                    self.window.entry_finished(took.saturating_sub(batch.waited), round_trip);
+                    self.window.entry_finished(queue.in_flight_cost, took.saturating_sub(batch.waited), round_trip);
+                    queue.entry_ended(batch.size);
                     self.finish(batch, outcome);
                 }
                 Some((batch, issued)) = requested.next() => match issued {

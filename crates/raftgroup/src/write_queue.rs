@@ -88,7 +88,7 @@ pub struct Queue {
     /// The number of operations in the entries in flight.
     in_flight: usize,
     waiting_cost: usize,
-    in_flight_cost: usize,
+    pub in_flight_cost: usize,
     /// Limits the cost in flight while the node is shared.
     pub window: Option<usize>,
 }

@@ -19,9 +19,13 @@ impl Window {
         self.0
     }
 
-    pub fn entry_finished(&mut self, took: Duration, round_trip: Duration) {
-        let next = if took > TARGET + 2 * round_trip { self.0 / 4 * 3 } else { self.0 / 8 * 9 };
-        self.0 = next.clamp(MIN_COST, MAX_COST);
+    /// The window grows only while the cost `in_flight` uses it, or it would not hold back a burst after a light load.
+    pub fn entry_finished(&mut self, in_flight: usize, took: Duration, round_trip: Duration) {
+        if took > TARGET + 2 * round_trip {
+            self.0 = MIN_COST.max(self.0 / 4 * 3);
+        } else if in_flight >= self.0 / 2 {
+            self.0 = MAX_COST.min(self.0 / 8 * 9);
+        }
     }
 }
 
@@ -33,8 +37,12 @@ mod tests {
     fn the_window_follows_the_rate_and_the_distance() {
         let (mut window, ms) = (Window::INITIAL, |ms: usize| Duration::from_millis(ms as u64));
         for (kib_per_ms, trip, expected_kib) in [(500, 0, 20_000), (25, 0, 1_000), (25, 160, 5_000), (1, 0, 256)] {
-            (0..50).for_each(|_| window.entry_finished(ms(trip + (window.cost() >> 10) / kib_per_ms), ms(trip)));
+            for _ in 0..50 {
+                window.entry_finished(window.cost(), ms(trip + (window.cost() >> 10) / kib_per_ms), ms(trip));
+            }
             assert!((window.cost() >> 10).abs_diff(expected_kib) <= expected_kib / 4, "{}", window.cost());
         }
+        window.entry_finished(1, ms(1), ms(0));
+        assert_eq!(window.cost(), MIN_COST);
     }
 }
