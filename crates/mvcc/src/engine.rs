@@ -39,6 +39,8 @@ const MEMTABLES_PER_FAMILY: i32 = 4;
 /// below. This is twice RocksDB's default because a node's stores share their write buffers, so flushed files are a
 /// third of the size that RocksDB assumes.
 pub(crate) const COMPACTION_FILES: u64 = 8;
+/// Number of L0 files at which RocksDB slows writes down by default.
+const SLOWDOWN_FILES: u64 = 20;
 /// Maximum size of the base level, about the combined size of the L0 files that are compacted into it.
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
 /// Target file size in the base level and the level below it. RocksDB compacts these files further down one at a time,
@@ -149,6 +151,14 @@ pub(crate) fn compact_due(db: &Db) {
     for family in Family::ALL.into_iter().filter(|&family| flushed_files(db, family) >= COMPACTION_FILES) {
         db.compact_range_cf(handle(db, family), None::<&[u8]>, None::<&[u8]>);
     }
+}
+
+/// Whether one more memtable or L0 file would slow writes down. RocksDB makes an explicit flush wait until it would not.
+pub(crate) fn flush_would_wait(db: &Db) -> bool {
+    Family::ALL.into_iter().any(|family| {
+        property(db, family, properties::NUM_IMMUTABLE_MEM_TABLE) + 2 >= MEMTABLES_PER_FAMILY as u64
+            || flushed_files(db, family) + 1 >= SLOWDOWN_FILES
+    })
 }
 
 /// Returns the number of L0 files in a column family.

@@ -126,7 +126,8 @@ fn flush_largest(slots: &Mutex<Vec<Slot>>, target_bytes: usize) {
         if total <= target_bytes {
             return;
         }
-        if let Some(db) = slot.lock().as_deref() {
+        // A skipped store counts as flushed, because flushing smaller ones instead would free little.
+        if let Some(db) = slot.lock().as_deref().filter(|db| !engine::flush_would_wait(db)) {
             start_flush(db);
         }
         total -= bytes;
