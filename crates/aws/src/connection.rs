@@ -120,7 +120,10 @@ impl Connection {
     ) -> Result<Reply> {
         trace::describe(operation.as_ref().unwrap_or(&""), &[], false);
         let (login, operation) = (self.log_in(api.dialect, head).await?, operation?);
-        let (session, body) = self.read(login, head, body, Format::Json(api.bulky)).await?;
+        let (session, mut body) = self.read(login, head, body, Format::Json(api.bulky)).await?;
+        if kombu::is_poll(head, operation) {
+            kombu::shorten_wait(&mut body.members);
+        }
         self.call(api, operation, head, session, body).await
     }
 

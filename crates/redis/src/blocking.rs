@@ -36,10 +36,11 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
     let started = Instant::now();
     let reply = loop {
         let result = complete(client, command.clone(), started).await;
-        let Some(timeout) = Wait::has_stopped(&result).then(|| timeout_of(&command)).flatten() else { break result? };
+        let wait = dispatch::end_step(client, false).filter(|_| Wait::has_stopped(&result));
+        let Some(timeout) = wait.and_then(|_| timeout_of(&command)) else { break result? };
         let deadline = timeout.and_then(|timeout| started.checked_add(timeout));
         client.deliveries.settle();
-        if let Some(reply) = pause(client, dispatch::end_step(client, false), deadline).await {
+        if let Some(reply) = pause(client, wait, deadline).await {
             break reply;
         }
     };

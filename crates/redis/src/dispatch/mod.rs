@@ -45,7 +45,8 @@ pub(crate) async fn step(
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let may_close = crate::outage::closes(&command);
-    let copy = (may_close && client.multi.queued().is_none()).then(|| command.clone());
+    // After a conflict, a command can also be stopped by the `Wait` of one behind it.
+    let copy = ((may_close || !queue.is_empty()) && client.multi.queued().is_none()).then(|| command.clone());
     let mut results = traced.run(pin!(run(client, command, queue))).await;
     let wait = end_step(client, results.iter().all(is_temporary));
     let again = first_to_run_again(&results);
@@ -60,7 +61,7 @@ pub(crate) async fn step(
     }
     // A script must not get the error, and closing would make the client repeat the writes of its pipeline.
     if let (Some(command), Some(0)) = (copy, again)
-        && (wait.is_some() || client.pipeline.has_written && !client.node.contact.is_suspect())
+        && (wait.is_some() || may_close && client.pipeline.has_written && !client.node.contact.is_suspect())
     {
         queue.push_front(command);
         return Box::pin(blocking::pause(client, wait, None)).await.map_or(Ok(Vec::new()), |_| Err(Close("outage")));

@@ -63,8 +63,10 @@ pub(super) async fn pay(txn: &mut Txn, claim: &Claim) -> Result<usize> {
     let (rows, mut slack_left) = (txn.get_many(&keys).await?, if claim.is_runaway { 0 } else { usize::MAX });
     for (id, row) in ids.into_iter().zip(rows) {
         let Some(mut credit) = row.and_then(|row| Credit::decode(row.value).ok()) else { continue };
-        owed -= credit.pay(claim, owed, &mut slack_left);
-        write(txn, (id, Some(credit)))?;
+        if let paid @ 1.. = credit.pay(claim, owed, &mut slack_left) {
+            owed -= paid;
+            write(txn, (id, Some(credit)))?;
+        }
     }
     Ok(claim.bytes as usize - owed)
 }
