@@ -82,6 +82,7 @@ impl<'a> Round<'a> {
                 is_substitute,
                 zones.sharing(node.zone),
                 is_tight,
+                self.usage(node).replicas >= self.replica_limit(node),
                 self.budget.check_join(node.id, rule).is_err(),
                 self.usage(node).replicas,
             )

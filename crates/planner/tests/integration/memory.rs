@@ -1,6 +1,6 @@
 //! Nodes that report their own replica limit.
 
-use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter};
+use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter, Mode};
 use drover_wire::proto::v1;
 
 use crate::world::{GIB, World};
@@ -42,4 +42,15 @@ fn balancing_fills_a_small_node_only_to_its_limit() {
     world.join(4);
     world.run(60);
     assert_eq!(world.replica_counts()[3], 32, "{:?}", world.replica_counts());
+}
+
+#[test]
+fn repair_prefers_a_node_below_its_limit() {
+    let mut world = cluster(72, report::<100>);
+    world.set(Mode, 1);
+    (4..=5).for_each(|node| world.join(node));
+    world.machine(5).edit = Some(report::<100>);
+    world.kill(3);
+    world.run(15);
+    assert_eq!(world.replica_counts(), [72, 72, 0, 32, 40]);
 }
