@@ -322,7 +322,8 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), Error> {
         let (mut safe_point, state) = (before(now, self.options.retention), self.fsm.state());
-        if leadership.is_asleep() && !self.needs_safe_point(safe_point) && !self.keeps_too_much(deadline).await? {
+        let may_skip = leadership.is_asleep() && !self.keeps_too_much(deadline).await?;
+        if may_skip && !self.needs_safe_point(safe_point) {
             return Ok(());
         }
         // The default group keeps the catalog's floor moving while all others sleep.
@@ -334,7 +335,7 @@ impl Group {
         let coalesce_at = state.coalesces_at();
         let safe_point = coalesce_at.map_or(safe_point, |at| at.max(safe_point));
         // Kept history is released even while a hold stops the safe point.
-        let keeps_history = !self.fsm.store().kept().is_empty();
+        let keeps_history = !may_skip && !self.fsm.store().kept().is_empty();
         if coalesce_at.is_some() || keeps_history || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
             self.raise_safe_points(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
         }

@@ -60,7 +60,7 @@ pub struct LockSweep {
 pub(super) const LOCKS_PER_READ: u32 = 1_000;
 
 /// Spreads a new leader's scan of the records over several sweeps.
-const RECORD_PAGES_PER_ROUND: usize = 50;
+const RECORD_PAGES_PER_ROUND: usize = 10;
 /// Number of transactions whose locks are resolved concurrently.
 pub(super) const RESOLVE_CONCURRENCY: usize = 16;
 /// Timeout for one lookup or one transaction's resolution, since the group it needs may be unavailable.

@@ -6,6 +6,7 @@
 mod list;
 
 use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use drover_guards::{self as guards, Guard};
@@ -22,8 +23,11 @@ use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::read::MAX_LISTED_KEY_BYTES;
 use crate::{ApplyError, FsmHandle, ReadError, UnfinishedTxn};
 
-/// The memory that is left for the lists of this process. A name takes about 60 bytes.
-static FREE_BYTES: AtomicUsize = AtomicUsize::new(32 << 20);
+/// The least memory for the lists of this process. A name takes about 60 bytes.
+const MIN_BUDGET_BYTES: usize = 32 << 20;
+static FREE_BYTES: AtomicUsize = AtomicUsize::new(MIN_BUDGET_BYTES);
+/// Unfinished transactions are listed only briefly, and other records must not crowd them out.
+static FREE_UNFINISHED_BYTES: AtomicUsize = AtomicUsize::new(MIN_BUDGET_BYTES);
 /// The most records that one call reads or returns.
 const PAGE_RECORDS: usize = 2_000;
 
@@ -36,6 +40,12 @@ pub enum RecordClass {
     Finished,
     /// The records of committed transactions that may have locks in other groups, by their start.
     Unfinished,
+}
+
+impl RecordClass {
+    fn new_list(self) -> List {
+        List::new(if self == Self::Unfinished { &FREE_UNFINISHED_BYTES } else { &FREE_BYTES })
+    }
 }
 
 /// Returns a record's class, and when it is due.
@@ -67,7 +77,13 @@ pub struct DueRecords {
 impl DueRecords {
     /// Starts with a scan.
     pub fn new(class: RecordClass) -> Self {
-        Self { class, list: Arc::new(Mutex::new(List::new(&FREE_BYTES))), resume: None, reads: 0 }
+        Self { class, list: Arc::new(Mutex::new(class.new_list())), resume: None, reads: 0 }
+    }
+
+    /// Lets the lists of this process take at least `bytes`.
+    pub fn raise_budget(bytes: usize) {
+        static BUDGET_BYTES: AtomicUsize = AtomicUsize::new(MIN_BUDGET_BYTES);
+        FREE_BYTES.fetch_add(bytes.saturating_sub(BUDGET_BYTES.fetch_max(bytes, Relaxed)), Relaxed);
     }
 
     /// How many records it has read from the store.
@@ -148,7 +164,7 @@ impl DueRecords {
                 return Ok(list.take_due(horizon));
             }
             // Apply lists a record after it has written it, so the scan sees everything that this forgets.
-            *list = List::new(&FREE_BYTES);
+            *list = self.class.new_list();
         }
         let (from, mut page) = (self.resume.clone(), Vec::new());
         self.resume = fsm.each_record(from.as_ref(), PAGE_RECORDS as u64, &mut |row, _| {

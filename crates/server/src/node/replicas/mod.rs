@@ -22,6 +22,7 @@ use drover_coordinator::{Coordinator, GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_datadir::{DataDir, RecordState, ReplicaRecords};
 use drover_fsm::ValidationLimits;
+use drover_fsm::node::DueRecords;
 use drover_hlc::WallClock;
 use drover_keys::{GroupId, NodeId};
 use drover_migrator::MigratorOptions;
@@ -138,6 +139,7 @@ impl Replicas {
             max_open_files: u32::try_from(storage.max_open_files).unwrap_or(u32::MAX),
             in_step: parts.stores_in_step,
         })?;
+        DueRecords::raise_budget(usize::try_from(storage.block_cache_bytes.0 / 4).unwrap_or(usize::MAX));
         let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
         let joins = config.bootstrap.groups.is_empty();
         let options = group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?);
