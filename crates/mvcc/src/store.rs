@@ -223,7 +223,7 @@ impl GroupStore {
 
     /// Writes the exact bounds of the spans, and what sweeps have found since the last commit.
     fn close_spans(&self) -> Result<(), StoreError> {
-        let _commits = self.derived();
+        let _commits = self.lock_for_write()?;
         self.spans().close();
         let has_unsaved = self.spans().has_unsaved();
         if has_unsaved { self.write(WriteBatch::default()) } else { Ok(()) }
@@ -364,6 +364,14 @@ impl GroupStore {
 
     pub(crate) fn derived(&self) -> MutexGuard<'_, Derived> {
         self.derived.try_lock_for(SHORT_WAIT).unwrap_or_else(|| blocking::anywhere(|| self.derived.lock()))
+    }
+
+    /// Excludes commits. Readers take the same lock, so this first waits out a write stall.
+    pub(crate) fn lock_for_write(&self) -> Result<MutexGuard<'_, Derived>, StoreError> {
+        if self.is_write_stalled() {
+            self.wait_until_writable()?;
+        }
+        Ok(self.derived())
     }
 
     pub(crate) fn spans(&self) -> MutexGuard<'_, Spans> {

@@ -3,7 +3,7 @@
 use drover_hlc::Timestamp;
 
 use crate::spans::{Span, target_bytes};
-use crate::value::absent_from;
+use crate::value::{absent_from, is_tombstone};
 
 /// The totals of one span.
 pub(super) struct Census {
@@ -14,6 +14,8 @@ pub(super) struct Census {
     history_until: Timestamp,
     /// The sum, over those bytes, of the timestamp at which each becomes garbage.
     history_moment: u128,
+    /// The expiry and the size of each newest version that has one.
+    expiries: Vec<(Timestamp, u64)>,
     /// Key prefix and commit timestamp of the previous version, which may belong to the previous step.
     prefix: Vec<u8>,
     commit_ts: Timestamp,
@@ -21,8 +23,8 @@ pub(super) struct Census {
 
 impl Census {
     pub fn new() -> Self {
-        let (keys, history, history_until, history_moment, prefix, commit_ts) = Default::default();
-        Self { span: Span::EMPTY, keys, history, history_until, history_moment, prefix, commit_ts }
+        let (keys, history, history_until, history_moment, expiries, prefix, commit_ts) = Default::default();
+        Self { span: Span::EMPTY, keys, history, history_until, history_moment, expiries, prefix, commit_ts }
     }
 
     /// Whether the span is so large that the key with this prefix should start another.
@@ -44,6 +46,7 @@ impl Census {
         if self.prefix != prefix {
             prefix.clone_into(&mut self.prefix);
             self.keys += 1;
+            self.expiries.extend(absent_from(value).map(|at| (at.max(commit_ts), bytes)));
         } else if Some(replaced_at) <= safe_point {
             // The compaction filter removes this version.
             return;
@@ -53,13 +56,13 @@ impl Census {
             self.history_moment += u128::from(bytes) * u128::from(replaced_at.raw());
         }
         self.span.bytes += bytes;
-        if let Some(absent_from) = absent_from(value) {
-            self.span.expect_garbage(absent_from.max(commit_ts));
+        if is_tombstone(value) {
+            self.span.expect_garbage(commit_ts);
         }
     }
 
     /// Returns the span. `lazily` delays a sweep that would find little.
-    pub fn finish(&self, keeps_history: bool, lazily: impl FnOnce(Timestamp) -> Timestamp) -> Span {
+    pub fn finish(&mut self, keeps_history: bool, lazily: impl Fn(Timestamp) -> Timestamp) -> Span {
         let (mut span, live) = (self.span, self.span.bytes - self.history);
         span.spare_writes = self.keys * live.max(target_bytes(&self.prefix)) / (2 * live).max(1);
         span.expect_garbage(match self.history {
@@ -69,6 +72,13 @@ impl Census {
             bytes if keeps_history => Timestamp::from_raw((self.history_moment / u128::from(bytes)) as u64),
             _ => self.history_until,
         });
+        // Scattered expiries would keep every span due, so wait for an eighth of its size or for the last of them.
+        self.expiries.sort_unstable();
+        let mut awaited = self.expiries.iter().map(|(_, bytes)| bytes).sum::<u64>().min(span.bytes / 8);
+        for &(at, bytes) in &self.expiries {
+            awaited = awaited.saturating_sub(bytes);
+            span.expect_garbage(if awaited == 0 { at } else { lazily(at) });
+        }
         span
     }
 }

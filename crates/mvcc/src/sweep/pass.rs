@@ -80,7 +80,7 @@ impl Pass {
         progress.more = !next.is_empty();
         progress.removed = batch.len() as u64;
         // A commit reads its sequence number after its write, so no other write may come between.
-        let _commits = store.derived();
+        let _commits = store.lock_for_write()?;
         if !batch.is_empty() {
             store.write(batch)?;
         }

@@ -110,6 +110,13 @@ fn one_change_costs_no_more_in_a_store_of_ten_times_the_size() {
     assert_cost_follows_the_change(1_000, 7_919);
 }
 
+#[test]
+fn scattered_expiries_are_collected_many_at_a_time() {
+    let Fixture { store, .. } = &Fixture::new();
+    (0..80).for_each(|n| fill(store, [n], 1, &Stored::Put { value: "v".into(), expire_at: Some(ts(11 + n)) }));
+    assert_eq!([1, 19, 20, 21, 90].map(|safe_point| sweep(store, safe_point)), [0, 0, 10, 0, 70]);
+}
+
 /// Closes the store, lets `access` use its database as release 0.5 would, and opens it again.
 fn as_older_release(fixture: Fixture, access: impl FnOnce(&rocksdb::DB)) -> Fixture {
     let Fixture { store, env, root } = fixture;
