@@ -92,7 +92,7 @@ impl Connection {
             Ok(reply) => response::success(reply),
             Err(error) => {
                 timer.fail(error.name(dialect));
-                if is_kombu && error.status(dialect) >= 500 {
+                if is_kombu && (error.status(dialect) >= 500 || error.name(dialect) == "DiskFullException") {
                     return response::success(Reply::empty());
                 }
                 response::failure(dialect, &error)

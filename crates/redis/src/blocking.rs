@@ -37,7 +37,8 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
     let reply = loop {
         let result = complete(client, command.clone(), started).await;
         let wait = dispatch::end_step(client, false).filter(|_| Wait::has_stopped(&result));
-        let Some(timeout) = wait.and_then(|_| timeout_of(&command)) else { break result? };
+        let timeout = wait.and_then(|wait| timeout_of(&command).filter(|limit| limit.is_some() || !wait.is_for_disk));
+        let Some(timeout) = timeout else { break result? };
         let deadline = timeout.and_then(|timeout| started.checked_add(timeout));
         client.deliveries.settle();
         if let Some(reply) = pause(client, wait, deadline).await {

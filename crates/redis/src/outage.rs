@@ -23,6 +23,8 @@ use crate::table::{self, Flag};
 /// A pipeline has ended once its client has sent no commands together for this long. The protocol does not mark the
 /// end, and a long pipeline arrives in parts.
 const PIPELINE_GAP: Duration = Duration::from_secs(1);
+/// A command that fails for this long has met an outage of its group.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The commands that a client is sending together, outside a transaction.
 #[derive(Default)]
@@ -32,6 +34,7 @@ pub(crate) struct Pipeline {
     has_more: bool,
     /// When the node ran out of its commands.
     drained_at: Option<Instant>,
+    failing_since: Option<Instant>,
 }
 
 impl Pipeline {
@@ -42,8 +45,14 @@ impl Pipeline {
         }
     }
 
+    /// Whether to run a failed command again, instead of closing the connection.
+    pub fn should_retry(&mut self) -> bool {
+        self.has_written && self.failing_since.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT
+    }
+
     /// Takes note that `count` commands have run together, and whether further input had arrived by then.
     pub fn advance(&mut self, count: usize, has_more: bool, has_written: impl FnOnce() -> bool) {
+        self.failing_since.take_if(|_| count > 0);
         if count > 1 || has_more || self.has_more {
             self.has_written = self.has_written || has_written();
             (self.has_more, self.drained_at) = (has_more, (!has_more).then(Instant::now));

@@ -61,7 +61,7 @@ pub(crate) async fn step(
     }
     // A script must not get the error, and closing would make the client repeat the writes of its pipeline.
     if let (Some(command), Some(0)) = (copy, again)
-        && (wait.is_some() || may_close && client.pipeline.has_written && !client.node.contact.is_suspect())
+        && (wait.is_some() || may_close && client.pipeline.should_retry() && !client.node.contact.is_suspect())
     {
         queue.push_front(command);
         return Box::pin(blocking::pause(client, wait, None)).await.map_or(Ok(Vec::new()), |_| Err(Close("outage")));
@@ -74,7 +74,7 @@ pub(crate) async fn step(
     Ok(results)
 }
 
-fn is_temporary(result: &Result<Reply>) -> bool {
+pub(crate) fn is_temporary(result: &Result<Reply>) -> bool {
     result.as_ref().is_err_and(Error::is_temporary)
 }
 

@@ -133,13 +133,15 @@ impl<'a> Connection<'a> {
         assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
         self.client.publish();
         self.client.deliveries.settle();
-        let has_more = !self.commands.is_empty() || self.socket.input.has_more();
-        self.client.pipeline.advance(replies.len(), has_more, || {
-            let writes = |call: &Call| table::find(call.name.as_bytes()).is_some_and(table::Spec::is_write);
+        let has_input = self.socket.input.has_more();
+        let writes = |call: &Call| table::find(call.name.as_bytes()).is_some_and(table::Spec::is_write);
+        self.client.pipeline.advance(replies.len(), has_input || !self.commands.is_empty(), || {
             is_plain && self.calls.iter().zip(&replies).any(|(call, reply)| reply.is_ok() && writes(call))
         });
-        let forbids_resend =
-            is_plain && (has_more || self.client.pipeline.has_written) && !self.client.node.contact.is_suspect();
+        let forbids_resend = is_plain
+            && replies.iter().any(dispatch::is_temporary)
+            && !self.client.node.contact.is_suspect()
+            && (self.client.pipeline.has_written || has_input || self.calls.iter().skip(replies.len()).any(writes));
         for (call, reply) in self.calls.drain(..replies.len()).zip(replies) {
             let reply =
                 reply.unwrap_or_else(|error| Reply::from(if forbids_resend { error.into_busy() } else { error }));

@@ -152,7 +152,8 @@ impl Admission {
         } else {
             let unit = Unit { node, session, keyspace, database: context.database, tally: &tally, claim: &self.claim };
             if !txn.has_space(purpose) {
-                account(session).wait = tally.completes.then_some(Wait { keyspace, bytes: 0 });
+                account(session).wait =
+                    (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0, is_for_disk: true });
                 return Ok(());
             }
             if !Box::pin(unit.settle(txn)).await? {
@@ -208,7 +209,8 @@ impl Unit<'_> {
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
         let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
         if tally.pops && growth >= stops_at && !(adds && tally.removes && bytes == 0) {
-            account(session).wait = (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0 });
+            account(session).wait =
+                (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0, is_for_disk: false });
             return Ok(false);
         }
         let mut balance = account(session).balance;
@@ -220,7 +222,7 @@ impl Unit<'_> {
             if tally.stores {
                 account(session).balance.mark_producer(tally);
             }
-            account(session).wait = tally.completes.then_some(Wait { keyspace, bytes });
+            account(session).wait = tally.completes.then_some(Wait { keyspace, bytes, is_for_disk: false });
             return Ok(false);
         }
         account(session).balance = balance;

@@ -14,6 +14,8 @@ use crate::{Client, Reply, Result};
 pub(crate) struct Wait {
     pub(super) keyspace: KeyspaceId,
     pub(super) bytes: usize,
+    /// Whether a disk is too full for any pop. A pop without a timeout then fails, because it could hang unnoticed.
+    pub is_for_disk: bool,
 }
 
 impl Wait {
@@ -30,7 +32,7 @@ impl Wait {
     /// Whether to run the unit again. Trying earlier is not harmless: once its lock has expired, BullMQ would give up
     /// the job, and take another that it cannot complete.
     pub fn is_over(self, client: &Client) -> bool {
-        let (Self { keyspace, bytes }, node) = (self, &client.node);
+        let (Self { keyspace, bytes, .. }, node) = (self, &client.node);
         let Some(session) = client.session().ok().filter(|one| shared::is_full(one, keyspace)) else { return true };
         shared::observe(node, session, keyspace) < Growth::Runaway
             && (bytes == 0 || node.space.allowance(keyspace, |allowance| allowance.fits(Pool::Excess, bytes)))

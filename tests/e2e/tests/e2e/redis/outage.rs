@@ -80,7 +80,7 @@ async fn contention_makes_no_library_resend_a_pipeline_that_has_taken_effect() {
     let _first = hold(&redis, UNSENT, "INCR hot").await;
     // `ECHO` separates batches. Deleting an absent key needs no commit, so it is not held.
     let cases = [
-        ("INCR hot", "LOADING"),
+        ("INCR hot; ECHO x", "LOADING; x"),
         ("INCR hot; INCR hot", "LOADING; LOADING"),
         ("MULTI; INCR hot; EXEC", "OK; QUEUED; LOADING"),
         ("INCR hot; ECHO x; INCR after", "BUSY; x; 1"),
