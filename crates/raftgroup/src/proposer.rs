@@ -257,7 +257,7 @@ impl Pipeline {
         // The caller prefers other events, and a heartbeat must not stay in the channel meanwhile.
         receive(queue);
         let now = tokio::time::Instant::now();
-        queue.window = self.parts.sharing.is_shared(now.into_std()).then_some(self.window.cost());
+        queue.window = self.parts.sharing.is_shared(now.into_std()).then_some(self.window.cost(queue.waiting_cost));
         self.linger.observe(queue.unfinished(), now);
         let round_trip = self.parts.contact.round_trips.lock().to_quorum();
         loop {

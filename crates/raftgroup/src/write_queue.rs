@@ -87,7 +87,7 @@ pub struct Queue {
     bytes: usize,
     /// The number of operations in the entries in flight.
     in_flight: usize,
-    waiting_cost: usize,
+    pub waiting_cost: usize,
     pub in_flight_cost: usize,
     /// Limits the cost in flight while the node is shared.
     pub window: Option<usize>,

@@ -8,6 +8,9 @@ const TARGET: Duration = Duration::from_millis(40);
 const MIN_COST: usize = 256 << 10;
 /// More than the pipeline's other limits allow.
 const MAX_COST: usize = 32 << 20;
+/// The most windows that a backlog may fill. If a slow disk or a busy machine delays even small entries, a window that
+/// followed only their time would make the queued writes time out.
+const MAX_ROUNDS: usize = 32;
 
 /// A congestion window, in the [cost](crate::write_queue::cost) of writes.
 pub(crate) struct Window(usize);
@@ -15,8 +18,9 @@ pub(crate) struct Window(usize);
 impl Window {
     pub const INITIAL: Self = Self(MIN_COST);
 
-    pub fn cost(&self) -> usize {
-        self.0
+    /// The limit while writes of the cost `waiting` are queued.
+    pub fn cost(&self, waiting: usize) -> usize {
+        self.0.max(waiting / MAX_ROUNDS)
     }
 
     /// The window grows only while the cost `in_flight` uses it, or it would not hold back a burst after a light load.
@@ -38,11 +42,11 @@ mod tests {
         let (mut window, ms) = (Window::INITIAL, |ms: usize| Duration::from_millis(ms as u64));
         for (kib_per_ms, trip, expected_kib) in [(500, 0, 20_000), (25, 0, 1_000), (25, 160, 5_000), (1, 0, 256)] {
             for _ in 0..50 {
-                window.entry_finished(window.cost(), ms(trip + (window.cost() >> 10) / kib_per_ms), ms(trip));
+                window.entry_finished(window.cost(0), ms(trip + (window.cost(0) >> 10) / kib_per_ms), ms(trip));
             }
-            assert!((window.cost() >> 10).abs_diff(expected_kib) <= expected_kib / 4, "{}", window.cost());
+            assert!((window.cost(0) >> 10).abs_diff(expected_kib) <= expected_kib / 4, "{}", window.cost(0));
         }
         window.entry_finished(1, ms(1), ms(0));
-        assert_eq!(window.cost(), MIN_COST);
+        assert_eq!((window.cost(0), window.cost(64 << 20)), (MIN_COST, 2 << 20));
     }
 }
