@@ -750,6 +750,10 @@ mod tests {
         Guard::UnlistedWritesWalked,
         // No mutant counts large values.
         Guard::HeadsCatchUp,
+        // These need a race within one step of a sweep, or an older release on a newer store.
+        Guard::SpansCatchUp,
+        Guard::OldSnapshotsIgnoreSpans,
+        Guard::SpansMatchApplied,
     ];
 
     #[test]

@@ -56,6 +56,8 @@ const WINDOW_BITS: i32 = -14;
 /// with the levels below. If a workload eventually deletes everything it writes, half of each file is deletions. Such
 /// files must not be marked, because each of them overlaps all the others.
 const DELETION_RATIO: f64 = 0.9;
+/// A smaller file has at most a few hundred deletions. They are not worth rewriting the files that they overlap.
+const DELETION_FILE_BYTES: u64 = 2 << 10;
 const BLOCK_BYTES: usize = 8 << 10;
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 const INFO_LOG_BYTES: usize = 2 << 20;
@@ -208,7 +210,6 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     options.set_disable_auto_compactions(env.options.in_step);
     if let Some(gc) = gc.filter(|_| family == Family::Data) {
         options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
-        options.add_compact_on_deletion_collector_factory(0, 0, DELETION_RATIO);
     }
     ColumnFamilyDescriptor::new(family.name(), options)
 }
@@ -241,6 +242,13 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
         // A follower takes no snapshots, so it would rewrite them all when it becomes the leader. Sweeps free the space.
         let never = format!("bottommost_file_compaction_delay={}", u32::MAX);
         options = options.get_options_from_string(never).expect("RocksDB has this option");
+    }
+    if family == Family::Data && block_cache.is_some() {
+        // The bindings' setter has no minimum size.
+        let limits = format!("deletion_ratio={DELETION_RATIO};min_file_size={DELETION_FILE_BYTES}");
+        let collector =
+            ["table_properties_collectors={{id=CompactOnDeletionCollector;", limits.as_str(), "}};"].concat();
+        options = options.get_options_from_string(collector).expect("RocksDB has this option");
     }
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);

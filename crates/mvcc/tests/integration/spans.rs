@@ -158,8 +158,9 @@ fn a_store_that_an_older_release_wrote_is_read_whole_until_it_is_swept() {
         sweep(&fixture.store, 0);
         assert!(fixture.store.gc_awaits_flush(), "an idle replica saves what it has found");
         fixture.store.flush().unwrap();
+        assert!(!fixture.store.gc_awaits_flush());
         fixture = fixture.reopen();
-        assert!(read_change(&fixture) < 2 * MIB && !fixture.store.gc_awaits_flush());
+        assert!(read_change(&fixture) < 2 * MIB);
         fixture = as_older_release(fixture, |db| apply_without_spans(db, 2_000, at + 1));
     }
 }
