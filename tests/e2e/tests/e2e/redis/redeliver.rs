@@ -177,7 +177,8 @@ async fn a_pop_in_flight_outlasts_a_move_a_merge_and_a_revert_but_not_a_drop() {
     wait_reply(admin, "LRANGE jobs 0 -1", "[a, b]").await;
 
     let (to, _reverted) = (native.now().await.unwrap(), pop().await);
-    Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --timeout 1m --all --to {to}")).await;
+    let times = format!("--to {to} --until {}", native.now().await.unwrap());
+    Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --timeout 1m --all {times}")).await;
     text(admin, "CLIENT KILL TYPE normal").await;
     wait_reply(admin, "LRANGE jobs 0 -1", "[a, a, b]").await;
 
