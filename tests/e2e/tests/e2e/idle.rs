@@ -63,7 +63,7 @@ async fn sleeping_groups_replace_a_dead_leader_without_a_request() {
 #[ignore = "deep tier"]
 async fn a_hundred_idle_groups_log_nothing_and_serve_after_a_kill() {
     let cluster = builder(100).start().await.unwrap();
-    // Each group logs its first safe point, and the planner spreads the leaders.
+    // Each group logs its first safe point.
     let quiet = wait_until("two rounds of housekeeping without an entry", 10 * TIMEOUT, async || {
         let before = total(&cluster, "last_log_index").await;
         tokio::time::sleep(Duration::from_secs(21)).await;
