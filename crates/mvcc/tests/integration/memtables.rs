@@ -29,9 +29,19 @@ fn flushes(store: &GroupStore) -> u64 {
 }
 
 #[test]
+fn puts_force_no_flush_although_empty_memtables_would_fill_the_budget() {
+    assert_puts_force_no_flush(25, budget(8 * MIB));
+}
+
+#[test]
+#[ignore = "deep tier"]
 fn puts_over_200_stores_force_no_flush() {
+    assert_puts_force_no_flush(200, StoreEnvOptions::default());
+}
+
+fn assert_puts_force_no_flush(stores: usize, options: StoreEnvOptions) {
     let root = tempfile::tempdir().unwrap();
-    let stores = open(root.path(), 200, StoreEnvOptions::default());
+    let stores = open(root.path(), stores, options);
     for n in 1..=100 {
         for store in &stores {
             assert!(!store.is_write_stalled());
