@@ -18,4 +18,5 @@ task = app.task(perform, acks_late=True)
 if sys.argv[1] == "work":
     app.worker_main(["worker", "--concurrency", "1"])
 else:
-    produce(task.delay, OperationalError)
+    # If Kombu reconnects while it declares the queue, it publishes on the closed channel and raises AttributeError.
+    produce(task.delay, OperationalError, AttributeError)
