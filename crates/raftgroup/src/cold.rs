@@ -16,8 +16,9 @@ use tokio::sync::Semaphore;
 use crate::fair::{Keyed, Tenant};
 use crate::group::Group;
 use crate::read::MAX_INLINE_KEYS;
+use crate::readers;
 
-/// Limits the reads of this process that wait for the disk. Each takes a thread, and builds an uncharged response.
+/// Limits the reads of this process that wait for the disk. Each may take a thread, and builds an uncharged response.
 pub(crate) static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Semaphore::new((4 * cores).clamp(32, 256))
@@ -64,14 +65,14 @@ impl Group {
         // The wait ends with the leadership, so the queue does not keep a closed replica's store open.
         let turn = self.leadership()?.wait(deadline, turn).await?.expect("the semaphore is never closed");
         let fsm = self.fsm.clone();
-        let reading = blocking::aside(move || {
+        let reading = readers::run(move || {
             // The thread keeps the turn even if the client leaves.
             let _turn = turn;
             read(&fsm)
         });
         match reading.await {
-            Ok(result) => result.map_err(|error| self.read_error(error)),
-            Err(error) => Err(Error::definite(Reason::Internal, format!("a read failed: {error}; nothing happened"))),
+            Some(result) => result.map_err(|error| self.read_error(error)),
+            None => Err(Error::definite(Reason::Internal, "a read panicked; nothing happened")),
         }
     }
 }

@@ -53,6 +53,7 @@ mod proposal;
 mod proposer;
 mod proven;
 mod read;
+mod readers;
 mod released;
 mod reservations;
 mod retention;
