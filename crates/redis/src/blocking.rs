@@ -34,18 +34,23 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
+    let may_be_celery = client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop");
     let reply = loop {
         let result = complete(client, command.clone(), started).await;
         let wait = dispatch::end_step(client, false).filter(|_| Wait::has_stopped(&result));
         let timeout = wait.and_then(|wait| timeout_of(&command).filter(|limit| limit.is_some() || !wait.is_for_disk));
         let Some(timeout) = timeout else { break result? };
-        let deadline = timeout.and_then(|timeout| started.checked_add(timeout));
+        // After an error, Celery reconnects and writes. It exits if those writes are refused, so its pop keeps waiting.
+        let deadline = timeout.filter(|_| !may_be_celery).and_then(|timeout| started.checked_add(timeout));
         client.deliveries.settle();
-        if let Some(reply) = pause(client, wait, deadline).await {
-            break reply;
+        match pause(client, wait, deadline).await {
+            // A null would claim that there is nothing to pop.
+            Some(Reply::NullArray) => return Err(Wait::timed_out().into()),
+            Some(reply) => break reply,
+            None => {}
         }
     };
-    if client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop") {
+    if may_be_celery {
         client.deliveries.note_task(&reply);
     }
     if reply == NO_REPLY {

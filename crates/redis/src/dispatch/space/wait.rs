@@ -25,6 +25,11 @@ impl Wait {
         Error::definite(Reason::DiskFull, message)
     }
 
+    /// The temporary error of a blocking pop whose timeout has ended the wait.
+    pub fn timed_out() -> Error {
+        Error::definite(Reason::Timeout, Self::error().message)
+    }
+
     pub fn has_stopped(result: &Result<Reply>) -> bool {
         matches!(result, Err(crate::Error::Cluster(error)) if *error == Self::error())
     }

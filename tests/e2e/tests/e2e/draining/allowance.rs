@@ -117,7 +117,7 @@ async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
     assert!(retries * JOB_BYTES > 8 << 20, "{retries}");
     // A read that may block waits for space instead.
     let block = |ms| format!("XREADGROUP GROUP g c BLOCK {ms} STREAMS s >");
-    assert_eq!(text(&mut client, &block(300)).await, "nil");
+    assert!(text(&mut client, &block(300)).await.starts_with("LOADING the database is full"));
     send(&mut client, &block(0)).await;
     assert_waits(&mut client).await;
     expect(cluster, 1, "XTRIM s MAXLEN 1", &retries.to_string()).await;
