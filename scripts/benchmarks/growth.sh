@@ -181,6 +181,22 @@ print_table() {
     done
 }
 
+# The nodes use their whole quota under load, so it gives the CPU time per request.
+print_costs() {
+    local row size
+    printf "\n| Nodes | Idle CPU of the oracle's node, %% | Of the others, %% |"
+    for row in $ROWS; do printf ' CPU µs per %s |' "$row"; done
+    printf '\n|---:|---:|---:|'
+    for row in $ROWS; do printf -- '---:|'; done
+    for size in $SIZES; do
+        printf '\n| %s | %s |' "$size" "${IDLE[$size]}"
+        for row in $ROWS; do
+            printf ' %.0f |' "$(ratio $((1000 * size * MILLICORES)) "$(median "drover-$row:$size.per_second")")"
+        done
+    done
+    echo
+}
+
 print_marks() {
     local row size seconds
     print_marks_header
@@ -212,6 +228,7 @@ create_cgroups "${SIZES##* }"
 limit_time $(($(wc -w <<<"$SIZES") * $(wc -w <<<"$ROWS") * (SETTLE_SECONDS + REST_SECONDS + 2 * ROUNDS * SECONDS_EACH + 60) + 120))
 for system in $SYSTEMS; do "run_$system"; done
 print_table
+[[ "$SYSTEMS" == etcd ]] || print_costs
 [[ "$SIZES" != 3*9 || "$SYSTEMS" == etcd ]] || print_marks
 print_chart >"$CHART"
 check_failures
