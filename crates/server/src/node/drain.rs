@@ -1,11 +1,15 @@
 //! Hands a node's work to its peers before it stops.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_catalog::CatalogRow;
 use drover_front::Front;
+use drover_keys::NodeId;
 use drover_socket::Listener;
 use drover_transport::PeerPool;
+use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use tokio_util::sync::CancellationToken;
@@ -19,6 +23,8 @@ use crate::lifecycle::Drain;
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for leadership transfer, after which the drain proceeds anyway.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping node waits to learn which nodes an operator has drained.
+const CATALOG_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The components involved in draining a node.
 pub(super) struct Node {
@@ -32,14 +38,36 @@ pub(super) struct Node {
     pub listeners: Vec<Listener>,
 }
 
+impl Node {
+    /// The nodes that an operator has drained or is decommissioning. Without the catalog, any successor will do.
+    async fn drained_nodes(&self) -> BTreeSet<NodeId> {
+        if !self.replicas.leads() {
+            return BTreeSet::new();
+        }
+        let deadline = Instant::now() + CATALOG_TIMEOUT;
+        let rows = self.front.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await;
+        let drained = |row| match row {
+            CatalogRow::Node(node) if node.draining => Some(node.id),
+            CatalogRow::Decommission(id) => Some(id),
+            _ => None,
+        };
+        rows.into_iter().flatten().filter_map(drained).collect()
+    }
+}
+
 impl Drain for Node {
     fn drain(&self) -> BoxFuture<'_, ()> {
         async move {
             self.leaving.cancel();
             set_health(&self.health, false).await;
             join_all(self.listeners.iter().map(Listener::drain)).await;
+            let drained = self.drained_nodes().await;
             // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
             let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
+            if !drained.is_empty() {
+                let preferred = &staying - &drained;
+                self.replicas.transfer_leadership(Successors::Staying(&preferred), TRANSFER_TIMEOUT).await;
+            }
             let staying = Successors::Staying(&staying);
             self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
             self.front.drain().await;

@@ -7,6 +7,8 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 
+use crate::cli::Cli;
+
 fn key(n: u64) -> String {
     format!("k{n:03}")
 }
@@ -100,4 +102,24 @@ async fn a_sleeping_leader_outlasts_a_followers_faults_and_yields_to_a_transfer_
     cluster.node(other).resume().unwrap();
     assert_eq!(client.get(key(0)).await.unwrap().unwrap().value, "v");
     cluster.assert_replicas_equal().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_stopping_node_spreads_its_sleeping_groups_over_the_nodes_that_are_not_drained() {
+    for (drain, expected) in [("node drain 3 --undo", [2, 2]), ("node drain 3", [4, 0])] {
+        let cluster = builder(4).start().await.unwrap();
+        let cli = Cli::of(&cluster);
+        cli.text(drain).await;
+        for group in 2..=5 {
+            cli.text(&format!("group transfer-leader {group} --to 1")).await;
+        }
+        all_asleep(&cluster).await;
+        cluster.node(NodeId(1)).terminate(TIMEOUT).await.unwrap();
+        let mut led = [0, 0];
+        for group in 2..=5 {
+            led[cluster.leader(GroupId(group), TIMEOUT).await.unwrap().0 as usize - 2] += 1;
+        }
+        assert_eq!(led, expected, "{drain}");
+    }
 }

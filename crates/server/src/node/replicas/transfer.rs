@@ -86,12 +86,12 @@ impl Replicas {
         let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().map(NodeId).collect();
         let (peers, mut candidates) = (&self.parts.peers, wanted.among(self.node, &voters));
         candidates.retain(|node| !tried.contains(node) && peers.is_connected(*node) && !peers.is_leaving(*node));
-        let progress = metrics.replication?;
-        progress
-            .into_iter()
-            .filter(|(node, _)| candidates.contains(&NodeId(*node)))
-            .max_by_key(|(_, matched)| matched.map(|log_id| log_id.index))
-            .map(|(node, _)| NodeId(node))
+        let mut progress: Vec<_> = metrics.replication?.into_iter().collect();
+        progress.retain(|(node, _)| candidates.contains(&NodeId(*node)));
+        // Each group breaks a tie differently, so that one node does not inherit them all.
+        let first = (group.id().0 as usize).checked_rem(progress.len())?;
+        progress.rotate_left(first);
+        progress.into_iter().max_by_key(|(_, matched)| matched.map(|log_id| log_id.index)).map(|(node, _)| NodeId(node))
     }
 }
 
