@@ -62,8 +62,17 @@ pub(super) async fn report(front: &Front, now: Timestamp) -> Answer {
     Answer { counts: counts.await.unwrap_or_default() }
 }
 
+/// The replica's applied index, once it has heard from a leader and applied an entry of its term. After a restart of all
+/// nodes, every replica lacks the latest writes until then, and their counts could lift a quota.
+fn current_index(group: &Group) -> Option<u64> {
+    group.last_contact()?;
+    let metrics = group.raft().metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.last_applied.filter(|log_id| log_id.leader_id.term == metrics.current_term).map(|log_id| log_id.index)
+}
+
 fn read(group: &Group, part: &Interval, now: Timestamp) -> Option<Count> {
-    let applied = group.raft().metrics().borrow_watched().last_applied.map_or(0, |log_id| log_id.index);
+    let applied = current_index(group)?;
     let range = Some(drover_wire::encode_range(part));
     let mut count = Count { group: group.id().0, range, applied, bytes: 0, is_complete: true };
     for (shard, keys) in stored(group, part)? {
