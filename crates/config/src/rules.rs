@@ -109,8 +109,9 @@ fn elections(config: &Config, reader: &mut Reader<'_>) {
 fn sizes(config: &Config, reader: &mut Reader<'_>) {
     let (limits, raft, storage, txn) = (&config.limits, &config.raft, &config.storage, &config.txn);
     let (key, value, batch) = (limits.key_bytes.0, limits.value_bytes.0, limits.batch_bytes.0);
-    // `Config::fit` makes such a cache large enough.
-    let cache_follows = config.node.memory.is_some() && !reader.is_given("storage.block_cache_bytes");
+    // `Config::fit` sizes the unset one of the cache and the write buffers to suit the other.
+    let is_fitted = config.node.memory.is_some()
+        && !(reader.is_given("storage.block_cache_bytes") && reader.is_given("storage.write_buffer_bytes"));
     let table: [(_, &[_], _, _); 10] = [
         (
             "limits.batch_bytes",
@@ -151,7 +152,7 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
         (
             "storage.write_buffer_bytes",
             &["storage.block_cache_bytes", "node.memory"],
-            cache_follows || storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
+            is_fitted || storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
             format!(
                 "{} is more than half of storage.block_cache_bytes ({}), which includes it: too little cache would \
                  remain for reads",

@@ -310,9 +310,9 @@ group = 3
 
     /// Memory, files and retention.
     storage: Storage {
-        /// Memory for uncompressed blocks and write buffers, shared by all replicas on the node.
+        /// Memory for uncompressed blocks and write buffers, shared by all replicas. If unset, follows `node.memory`.
         "block_cache_bytes" => block_cache_bytes: ByteSize, default "128MiB", range MIB..=u64::MAX;
-        /// Part of `block_cache_bytes` available to unflushed writes; at most half.
+        /// Part of `block_cache_bytes` available to unflushed writes; at most half. If unset, follows `node.memory`.
         "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "64MiB", range MIB..=u64::MAX;
         /// Flush and compaction threads per node. If unset, a quarter of the cores, from 2 to 32.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;

@@ -648,5 +648,6 @@ fn unset_budgets_follow_the_memory_and_threads_follow_the_cores() {
     assert_eq!(fit(512, true, &[(buffers, "64MiB")]), [128, 64, 384]);
     assert_eq!(fit(12_288, false, &[half]), [1_152, 256, 640]);
     assert_eq!(fit(12_288, true, &[half, ("storage.block_cache_bytes", "128MiB")]), [128, 64, 640]);
+    assert_eq!(fit(12_288, true, &[half, ("storage.block_cache_bytes", "32MiB")]), [32, 16, 640]);
     assert_eq!(fit(12_288, true, &[half, (buffers, "1GiB")]), [2_048, 1_024, 640]);
 }

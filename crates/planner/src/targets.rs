@@ -123,7 +123,11 @@ impl<'a> Round<'a> {
     pub fn check_first_node(&self, node: &Node, bytes: u64, rule: Rule) -> Result<(), Rejection> {
         self.check_node(node, bytes, rule)?;
         let limit = self.replica_limit(node);
-        if self.usage(node).replicas < limit { Ok(()) } else { Err("has reached max_replicas_per_node") }
+        if self.usage(node).replicas < limit {
+            Ok(())
+        } else {
+            Err("has reached its replica limit (max_replicas_per_node, or else by --memory and the open file limit)")
+        }
     }
 
     /// The nodes for a new group, including `founder`: `replicas` of them if possible, and at least `least`.

@@ -29,12 +29,23 @@ pub fn machine() -> Machine {
 pub(crate) fn replica_limit(config: &Config) -> u64 {
     let least = Policy::default().get(PolicySetting::MaxReplicasPerNode);
     let Some(memory_bytes) = machine().share(config.node.memory, 1) else {
-        tracing::info!("memory budgets default to a small node's; on a dedicated machine, pass --memory 90% or a size");
+        tracing::info!(
+            replica_limit = least,
+            "memory budgets default to a small node's; on a dedicated machine, pass --memory 90% or a size"
+        );
         return least;
     };
     let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let replica_limit = (memory_bytes / BYTES_PER_REPLICA).min(open_files / FILES_PER_REPLICA).max(least);
     let block_cache_bytes = config.storage.block_cache_bytes.0;
     tracing::info!(memory_bytes, open_files, block_cache_bytes, replica_limit, "sized the budgets that are not set");
+    if replica_limit < memory_bytes / BYTES_PER_REPLICA {
+        let needed = memory_bytes / BYTES_PER_REPLICA * FILES_PER_REPLICA;
+        tracing::info!(
+            open_files,
+            needed,
+            "the open file limit lowers the replica limit; raise it to host more groups"
+        );
+    }
     replica_limit
 }

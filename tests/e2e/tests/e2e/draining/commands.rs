@@ -82,7 +82,8 @@ async fn each_port_refuses_producers_and_admits_consumers_as_root() {
 
     // The consumers' part is used up. No job can be taken, but those in flight can finish.
     small.leave_free(1, 46).await;
-    expect(&mut worker, &[("BRPOP q 0", "OOM"), ("BLPOP q 0.1", "LOADING"), ("ZREM schedule later", "1")]).await;
+    expect(&mut worker, &[("BRPOP q 0", "OOM"), ("ZREM schedule later", "1")]).await;
+    expect(&mut small.redis(1).await, &[("BLPOP q 0.1", "LOADING")]).await;
     is_refused(aws.sqs("ReceiveMessage", json!({"QueueUrl": "q"})).await);
     small.leave_free(1, 41).await;
     expect(&mut small.redis(1).await, &[("DEL h", "OOM"), ("ZADD retry 1 h", "1")]).await;
