@@ -329,10 +329,15 @@ impl Group {
     /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
     pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
-        let raft = self.raft.clone();
+        let (raft, closed) = (self.raft.clone(), self.closed.clone());
         let linearizer = self.proofs.join(self.lease(), move |lease| async move {
             let option = LinearizerOption::new(Some(lease), true);
-            raft.get_read_linearizer(option).await.map_err(|error| error.to_string())
+            // This task can outlive its callers, and openraft logs an error for a request that waits while it stops.
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => Err("the replica stopped".to_owned()),
+                proof = raft.get_read_linearizer(option) => proof.map_err(|error| error.to_string()),
+            }
         });
         let proof = leadership
             .wait(
