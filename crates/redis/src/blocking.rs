@@ -31,17 +31,17 @@ use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, redeliver
 /// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
 const PAUSE: Duration = Duration::from_millis(250);
+/// The most retries that a node holds for clients that have left. Each occupies a connection.
+const MAX_HELD: usize = 1024;
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
-    let may_be_celery = client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop");
     let reply = loop {
         let result = complete(client, command.clone(), started).await;
         let wait = dispatch::end_step(client, false).filter(|_| Wait::has_stopped(&result));
         let timeout = wait.and_then(|wait| timeout_of(&command).filter(|limit| limit.is_some() || !wait.is_for_disk));
         let Some(timeout) = timeout else { break result? };
-        // After an error, Celery reconnects and writes. It exits if those writes are refused, so its pop keeps waiting.
-        let deadline = timeout.filter(|_| !may_be_celery).and_then(|timeout| started.checked_add(timeout));
+        let deadline = timeout.and_then(|timeout| started.checked_add(timeout));
         client.deliveries.settle();
         match pause(client, wait, deadline).await {
             // A null would claim that there is nothing to pop.
@@ -50,7 +50,7 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
             None => {}
         }
     };
-    if may_be_celery {
+    if client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop") {
         client.deliveries.note_task(&reply);
     }
     if reply == NO_REPLY {
@@ -61,7 +61,7 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
 }
 
 /// Blocks the client briefly, and then until `wait` is over. Returns a reply if the client is [`stopped`] first.
-pub(crate) async fn pause(client: &Client, wait: Option<Wait>, deadline: Option<Instant>) -> Option<Reply> {
+async fn pause(client: &Client, wait: Option<Wait>, deadline: Option<Instant>) -> Option<Reply> {
     let mut stop = pin!(stopped(client, deadline));
     loop {
         tokio::select! {
@@ -69,6 +69,24 @@ pub(crate) async fn pause(client: &Client, wait: Option<Wait>, deadline: Option<
             () = sleep(PAUSE) => if wait.is_none_or(|wait| wait.is_over(client)) { return None },
         }
     }
+}
+
+/// Pauses before the command `name` runs again, and returns whether it should. A job's retry is held even after its
+/// client has left, because Sidekiq times out within seconds and then forgets the job.
+pub(crate) async fn pause_to_repeat(client: &mut Client, wait: Option<Wait>, name: &[u8]) -> bool {
+    if pause(client, wait, None).await.is_none() {
+        return true;
+    }
+    let Some(wait) = wait.filter(|wait| wait.is_retry && client.left.is_cancelled()) else { return false };
+    let (held, _blocked) = (Arc::clone(&client.node.space.held), client.blocked());
+    let is_within_limit = Arc::strong_count(&held) - 1 <= MAX_HELD;
+    client.held_command = Some(Bytes::copy_from_slice(name));
+    while is_within_limit && tokio::time::timeout(PAUSE, client.killed.cancelled()).await.is_err() {
+        if wait.is_over(client) {
+            return true;
+        }
+    }
+    false
 }
 
 /// How long a command may block, or `None` if it may not.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use drover_front::{Connection, Session};
 use drover_kv::Reason;
 use drover_resp::Protocol;
@@ -35,6 +36,8 @@ pub(crate) struct Client {
     pub is_sentinel: Option<bool>,
     /// Whether it has sent `PING`, as Celery does before it pops, and `redis-cli` does not.
     pub has_pinged: bool,
+    /// The name of the command with which it left a job's retry waiting for space. It gets no further replies.
+    pub held_command: Option<Bytes>,
     pub pipeline: Pipeline,
     /// Closes the connection after the running command. A stopping node cancels it too.
     pub killed: CancellationToken,
@@ -92,6 +95,7 @@ impl Client {
             deliveries: Arc::default(),
             is_sentinel: None,
             has_pinged: false,
+            held_command: None,
             pipeline: Pipeline::default(),
             killed,
             left,

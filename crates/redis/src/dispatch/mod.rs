@@ -42,11 +42,17 @@ pub(crate) async fn step(
     memory: &Memory,
     queue: &mut VecDeque<Vec<Bytes>>,
 ) -> Result<Vec<Result<Reply>>, Close> {
+    // A stopping Sidekiq sends a push for each queue. Nothing else may run long after its client has left.
+    if client.held_command.as_ref().is_some_and(|name| queue.iter().any(|command| command.first() != Some(name))) {
+        return Err(Close("outage"));
+    }
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let may_close = crate::outage::closes(&command);
+    let may_be_retry = ["lpush", "rpush", "zadd"].iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()));
     // After a conflict, a command can also be stopped by the `Wait` of one behind it.
-    let copy = ((may_close || !queue.is_empty()) && client.multi.queued().is_none()).then(|| command.clone());
+    let copy =
+        ((may_close || may_be_retry || !queue.is_empty()) && client.multi.queued().is_none()).then(|| command.clone());
     let mut results = traced.run(pin!(run(client, command, queue))).await;
     let wait = end_step(client, results.iter().all(is_temporary));
     let again = first_to_run_again(&results);
@@ -64,7 +70,8 @@ pub(crate) async fn step(
         && (wait.is_some() || may_close && client.pipeline.should_retry() && !client.node.contact.is_suspect())
     {
         queue.push_front(command);
-        return Box::pin(blocking::pause(client, wait, None)).await.map_or(Ok(Vec::new()), |_| Err(Close("outage")));
+        let repeats = Box::pin(blocking::pause_to_repeat(client, wait, &queue[0][0])).await;
+        return if repeats { Ok(Vec::new()) } else { Err(Close("outage")) };
     }
     // Closing must not discard the reply of a pipelined command that succeeded.
     if may_close && results.iter().all(is_temporary) {

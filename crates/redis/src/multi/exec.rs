@@ -4,10 +4,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{Multi, Queued, Watches, discarded};
+use crate::dispatch::Wait;
 use crate::dispatch::work::{self, Work};
 use crate::forward::{Exec, Unit, Words};
 use crate::table::{self, Flag, Function};
-use crate::{Args, Client, Db, Error, Reply, Result, dispatch, script};
+use crate::{Args, Client, Db, Error, Reply, Result, blocking, dispatch, script};
 
 pub(crate) struct Transaction {
     watches: Watches,
@@ -27,7 +28,15 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     if let Some((key, _)) = queue.iter().find_map(|(spec, command)| spec.keys(command).next()) {
         drover_front::trace::key(key);
     }
-    let mut committed = match commit(client, watches, &queue).await.map_err(discarded)? {
+    let result = loop {
+        let result = commit(client, watches.clone(), &queue).await;
+        let wait = if Wait::has_stopped(&result) { dispatch::end_step(client, false) } else { None };
+        if !wait.is_some_and(|wait| wait.is_retry) || !Box::pin(blocking::pause_to_repeat(client, wait, b"exec")).await
+        {
+            break result;
+        }
+    };
+    let mut committed = match result.map_err(discarded)? {
         Reply::Array(replies) => replies.into_iter(),
         refusal => return Ok(refusal),
     };

@@ -15,7 +15,7 @@ use crate::forward::Watch;
 use crate::rows::{meta_key, meta_keys};
 use crate::{Args, Client, Error, Reply, Result};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Watches {
     /// Each metadata row, and the time at which it was first watched.
     meta_rows: BTreeMap<Bytes, Timestamp>,

@@ -146,7 +146,7 @@ impl<'a> Connection<'a> {
             let reply =
                 reply.unwrap_or_else(|error| Reply::from(if forbids_resend { error.into_busy() } else { error }));
             self.client.node.statistics.finish(call, &reply);
-            if self.client.reply_mode.passes(&reply) {
+            if self.client.reply_mode.passes(&reply) && self.client.held_command.is_none() {
                 self.socket.output.push(reply, self.client.protocol);
             }
         }

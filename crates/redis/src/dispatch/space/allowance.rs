@@ -19,7 +19,7 @@ pub(super) enum Pool {
     Updates,
     /// What a worker writes beyond its credit, such as a large result.
     Excess,
-    /// Writes that look like the end of a job that no node remembers, as after a restart.
+    /// Retries that their credit does not cover, as when no node remembers the job. They wait while it is empty.
     Returns,
     /// What workers write between jobs. That data is short-lived, so the pool is renewed.
     Heartbeats,

@@ -7,23 +7,26 @@ const MAX_REPORT_BYTES: usize = 64 << 10;
 
 /// The pool for a unit that has this command and adds `bytes`. `value` is the command's longest argument.
 pub(super) fn pool(name: &str, key: &[u8], value: &[u8], bytes: usize) -> Option<Pool> {
-    let contains = |all: &[u8], part: &str| all.windows(part.len()).any(|window| window == part.as_bytes());
     let (has, key_has) = (|part: &str| contains(value, part), |part: &str| contains(key, part));
     Some(match name {
         // Sidekiq
-        "zadd" if has(r#""retry_count":"#) => Pool::Returns,
-        "rpush" if has(r#""jid":"#) && has(r#""enqueued_at":"#) => Pool::Returns,
+        "lpush" if key_has("queue:") && has(r#""jid":"#) && has(r#""retry_count":"#) => Pool::Returns,
+        "zadd"
+            if (key.ends_with(b"retry") || key.ends_with(b"dead")) && has(r#""jid":"#) && has(r#""retry_count":"#) =>
+        {
+            Pool::Returns
+        }
+        "rpush" if key_has("queue:") && has(r#""jid":"#) && has(r#""enqueued_at":"#) => Pool::Returns,
         "hset" | "hmset" if has(r#""identity":"#) || is_report(key) && bytes <= MAX_REPORT_BYTES => Pool::Heartbeats,
         "incrby" | "set" if key_has("stat:processed") || key_has("stat:failed") || key_has("process_cleanup") => {
             Pool::Heartbeats
         }
         // Celery
         "lpush" if has(r#""delivery_tag": "#) && has(r#""retries": "#) && !has(r#""retries": 0"#) => Pool::Returns,
-        "set" | "setex" | "publish" if key_has("celery-task-meta-") => Pool::Returns,
-        "sadd" | "set" if key_has("_kombu.binding.") || key_has("unacked_mutex") => Pool::Heartbeats,
-        "publish" if key_has("celeryev") || key_has(".pidbox") => Pool::Heartbeats,
+        "set" | "setex" | "publish" if key_has("celery-task-meta-") => Pool::Excess,
+        _ if connects_celery(name, key) => Pool::Heartbeats,
         // Dramatiq
-        "hset" if key.ends_with(b".msgs") && has(r#""retries":"#) => Pool::Returns,
+        "hset" if key.ends_with(b".msgs") && has(r#""retries":"#) && has(r#""traceback":"#) => Pool::Returns,
         "zadd" if key.ends_with(b"__heartbeats__") => Pool::Heartbeats,
         // RQ
         "set" | "zrem" if key.starts_with(b"rq:") => Pool::Heartbeats,
@@ -33,6 +36,16 @@ pub(super) fn pool(name: &str, key: &[u8], value: &[u8], bytes: usize) -> Option
         "set" if key.ends_with(b":stalled-check") => Pool::Heartbeats,
         _ => return None,
     })
+}
+
+fn contains(all: &[u8], part: &str) -> bool {
+    all.windows(part.len()).any(|window| window == part.as_bytes())
+}
+
+/// Whether Celery's worker sends this command as it connects. It exits on `OOM` there, and reconnects on `LOADING`.
+pub(super) fn connects_celery(name: &str, key: &[u8]) -> bool {
+    matches!(name, "sadd" | "set" | "zadd" | "publish")
+        && ["_kombu.binding", "unacked_mutex", "celeryev", ".pidbox"].iter().any(|part| contains(key, part))
 }
 
 /// Whether Bull or BullMQ ends a running job with this command.

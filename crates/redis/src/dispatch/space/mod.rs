@@ -25,6 +25,7 @@
 //! - No key or value earns credit or exempts a write. Looking like one of the `libraries` only selects a pool.
 //! - Credit for a job's own size is always honoured, because a refused retry can lose the job. Workers that grow the
 //!   database too far are stopped at their next pop instead, where they `wait` if they can.
+//! - A recognized retry that nothing pays for waits too, and is never refused.
 
 mod allowance;
 mod balance;
@@ -152,13 +153,14 @@ impl Admission {
         } else {
             let unit = Unit { node, session, keyspace, database: context.database, tally: &tally, claim: &self.claim };
             if !txn.has_space(purpose) {
-                account(session).wait =
-                    (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0, is_for_disk: true });
-                return Ok(());
+                let is_retry = tally.library_pool(0) == Some(Pool::Returns);
+                let wait = Wait { keyspace, bytes: 0, is_for_disk: true, is_retry };
+                account(session).wait = (tally.blocks || tally.completes || is_retry).then_some(wait);
+                return unit.refuse();
             }
             if !Box::pin(unit.settle(txn)).await? {
                 txn.admit_as(Purpose::Adds);
-                return Ok(());
+                return unit.refuse();
             }
             *self.settled_bytes.lock() = Some(tally.added_bytes);
         }
@@ -201,6 +203,12 @@ struct Unit<'a> {
 }
 
 impl Unit<'_> {
+    /// Leaves it to the adapter to answer `OOM`, unless the client needs a temporary error.
+    fn refuse(&self) -> Result<()> {
+        let connects = self.tally.commands.iter().any(|(name, key, _)| libraries::connects_celery(name, key));
+        if connects { Err(Wait::timed_out()) } else { Ok(()) }
+    }
+
     /// Earns and spends credit, and returns whether the unit is admitted. A refused unit earns nothing.
     async fn settle(&self, txn: &mut Txn) -> Result<bool> {
         let Self { node, session, keyspace, tally, .. } = *self;
@@ -209,8 +217,8 @@ impl Unit<'_> {
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
         let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
         if tally.pops && growth >= stops_at && !(adds && tally.removes && bytes == 0) {
-            account(session).wait =
-                (tally.blocks || tally.completes).then_some(Wait { keyspace, bytes: 0, is_for_disk: false });
+            let wait = Wait { keyspace, bytes: 0, is_for_disk: false, is_retry: false };
+            account(session).wait = (tally.blocks || tally.completes).then_some(wait);
             return Ok(false);
         }
         let mut balance = account(session).balance;
@@ -219,10 +227,9 @@ impl Unit<'_> {
             balance.earn(tally);
         }
         if adds && !self.pay(txn, &mut balance, bytes, growth).await? {
-            if tally.stores {
+            if tally.stores && account(session).wait.is_none() {
                 account(session).balance.mark_producer(tally);
             }
-            account(session).wait = tally.completes.then_some(Wait { keyspace, bytes, is_for_disk: false });
             return Ok(false);
         }
         account(session).balance = balance;
@@ -248,7 +255,7 @@ impl Unit<'_> {
             return Ok(true);
         }
         let library = tally.library_pool(bytes);
-        let is_likely_retry = library == Some(Pool::Returns);
+        let is_likely_retry = matches!(library, Some(Pool::Returns | Pool::Excess));
         if !claim.ids.is_empty() {
             claim.bytes = owed as u64;
             if txn.has_version(CLAIMS_SINCE).await? {
@@ -265,9 +272,15 @@ impl Unit<'_> {
         }
         let is_worker = owed < bytes || balance.is_worker() && !tally.only_stores();
         let owed = if is_worker || may_be_free { owed } else { owed.max(tally.added_bytes) };
+        // Sidekiq pushes a job that is due exactly as a new one. Only its credit tells them apart.
+        let is_covered = tally.only_stores() && !tally.elements.is_empty() && owed + tally.added_bytes <= bytes;
+        let library = if is_covered { Some(Pool::Returns) } else { library };
         // The open pool comes first, which keeps the others for the time when a producer has emptied it.
         let pools = [(!tally.only_stores()).then_some(Pool::Updates), is_worker.then_some(Pool::Excess), library];
         let spend = |pool| node.space.allowance(keyspace, |allowance| allowance.spend(pool, owed));
-        Ok(owed == 0 || pools.into_iter().flatten().any(spend))
+        let (is_paid, is_retry) = (owed == 0 || pools.into_iter().flatten().any(spend), library == Some(Pool::Returns));
+        let wait = Wait { keyspace, bytes: if is_retry { owed } else { grown_bytes }, is_for_disk: false, is_retry };
+        account(session).wait = (!is_paid && (is_retry || tally.completes)).then_some(wait);
+        Ok(is_paid)
     }
 }

@@ -1,6 +1,7 @@
 //! The credit and allowances that all connections of a node share, and the claims on other nodes' credit.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_front::Session;
@@ -26,6 +27,8 @@ const RUNAWAY_SLACK_BYTES: usize = 2 << 20;
 #[derive(Default)]
 pub(crate) struct Space {
     pub(super) taken: Mutex<TakenJobs>,
+    /// Has a further reference for each retry that waits after its client has left.
+    pub held: Arc<()>,
     allowances: Mutex<HashMap<KeyspaceId, Allowance>>,
     timeouts: Mutex<HashMap<NodeId, Instant>>,
 }

@@ -118,7 +118,7 @@ impl Tally {
 
     /// The pool of the library whose worker seems to have sent this unit, which adds `bytes`.
     pub fn library_pool(&self, bytes: usize) -> Option<Pool> {
-        let mut pools = self.commands.iter().filter_map(|(name, key, value)| libraries::pool(name, key, value, bytes));
-        pools.find(|pool| *pool == Pool::Returns || !self.only_stores())
+        let pools = self.commands.iter().filter_map(|(name, key, value)| libraries::pool(name, key, value, bytes));
+        pools.filter(|pool| *pool != Pool::Heartbeats || !self.only_stores()).min_by_key(|pool| *pool != Pool::Returns)
     }
 }

@@ -1,5 +1,7 @@
 //! A full Redis database admits a bounded amount from any producer, and still admits the retries of taken jobs.
 
+use std::time::Duration;
+
 use drover_keys::{Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
@@ -58,6 +60,53 @@ pub(super) async fn use_up_allowance(cluster: &Cluster) {
     }
 }
 
+/// Imitates Sidekiq's retries until one waits for space, and returns its connection.
+pub(super) async fn use_up_retries(cluster: &Cluster) -> Client {
+    let (mut client, mut observer) = (connect(cluster, 1).await, connect(cluster, 1).await);
+    let list = format!("CLIENT LIST ID {}", text(&mut client, "CLIENT ID").await);
+    for number in 1..10 {
+        send(&mut client, &format!("RPUSH queue:flood {}", job(2_000 + number, JOB_BYTES))).await;
+        let is_waiting = async || match text(&mut observer, "LLEN queue:flood").await {
+            length if length == number.to_string() => Ok(false),
+            length => text(&mut observer, &list).await.contains("flags=b").then_some(true).ok_or(length),
+        };
+        if wait_until("the retry to end or wait", TIMEOUT, is_waiting).await.unwrap() {
+            assert!(number > 5, "producers have spent the retries' part of the allowance");
+            return client;
+        }
+        assert_eq!(reply(&mut client).await, number.to_string());
+    }
+    panic!("retries exceed their part of the allowance");
+}
+
+/// Imitates Celery's events until they get the error that its worker survives.
+pub(super) async fn use_up_heartbeats(cluster: &Cluster) {
+    let mut client = connect(cluster, 1).await;
+    for _ in 0..10 {
+        let reply = text(&mut client, &format!("PUBLISH celeryev {}", "x".repeat(JOB_BYTES))).await;
+        if reply != "0" {
+            assert!(reply.starts_with("LOADING the database is full"), "{reply}");
+            return;
+        }
+    }
+    panic!("events exceed their part of the allowance");
+}
+
+/// Retries a job of the stream `s` until pops stop, and returns how often.
+pub(super) async fn grow_until_pops_stop(cluster: &Cluster) -> usize {
+    let job = job(1, JOB_BYTES);
+    expect(cluster, 1, &format!("XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "OK; 1-1").await;
+    exceed_quota(cluster).await;
+    let (mut client, mut retries) = (connect(cluster, 1).await, 0);
+    while !text(&mut client, "XREADGROUP GROUP g c STREAMS s >").await.starts_with("OOM") {
+        expect(cluster, 1, &format!("XADD s 1-* job {job}"), "1-").await;
+        retries += 1;
+        assert!(retries < 300);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    retries
+}
+
 async fn expect(cluster: &Cluster, node: usize, unit: &str, expected: &str) {
     let reply = pipeline(&mut connect(cluster, node).await, unit).await;
     assert!(reply.starts_with(expected), "{unit:.60}: {reply:.200}");
@@ -105,15 +154,7 @@ async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_a
 async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
     let (cluster, job) = (&redis.cluster, job(1, JOB_BYTES));
-    expect(cluster, 1, &format!("XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "OK; 1-1").await;
-    exceed_quota(cluster).await;
-    let (mut client, mut retries, read) = (redis.client(1).await, 0, "XREADGROUP GROUP g c STREAMS s >");
-    while !text(&mut client, read).await.starts_with("OOM") {
-        expect(cluster, 1, &format!("XADD s 1-* job {job}"), "1-").await;
-        retries += 1;
-        assert!(retries < 300);
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let (mut client, retries) = (redis.client(1).await, grow_until_pops_stop(cluster).await);
     assert!(retries * JOB_BYTES > 8 << 20, "{retries}");
     // A read that may block waits for space instead.
     let block = |ms| format!("XREADGROUP GROUP g c BLOCK {ms} STREAMS s >");
@@ -172,7 +213,48 @@ async fn a_completion_that_does_not_fit_waits_for_space_with_the_commands_behind
         send(worker, command).await;
     }
     assert_eq!(reply(worker).await, "2");
-    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), worker.receive()).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(1), worker.receive()).await.is_err());
     cluster.client().await.unwrap().set_keyspace_quota("redis", None, "test").await.unwrap();
     assert_eq!([reply(worker).await, reply(worker).await], ["[1, 9]", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (cluster, job) = (&redis.cluster, job(1, 10));
+    expect(cluster, 1, "RPUSH q x", "1").await;
+    exceed_quota(cluster).await;
+    use_up_allowance(cluster).await;
+    use_up_heartbeats(cluster).await;
+    let (mut waiting, mut observer) = (use_up_retries(cluster).await, redis.client(1).await);
+    let mut wait_for = async |command: &str, expected: &str| {
+        let poll = async || match text(&mut observer, command).await {
+            reply if reply.contains(expected) => Ok(()),
+            reply => Err(reply),
+        };
+        wait_until(command, TIMEOUT, poll).await.unwrap();
+    };
+    let dramatiq = r#"EVAL redis.call('hset','d.msgs',1,ARGV[1]) 0 {"retries":1,"traceback":""}"#;
+    for (unit, later) in [
+        ("ZADD retry 1 JOB", "LPOP q"),
+        ("RPUSH queue:a JOB", "RPUSH queue:b JOB"),
+        ("MULTI; ZADD dead 1 JOB; EXEC", "LPOP q"),
+        (dramatiq, "LPOP q"),
+    ] {
+        let mut worker = redis.client(1).await;
+        let id = text(&mut worker, "CLIENT ID").await;
+        for command in unit.replace("JOB", &job).split(';') {
+            send(&mut worker, command).await;
+        }
+        wait_for(&format!("CLIENT LIST ID {id}"), "flags=b").await;
+        send(&mut worker, &later.replace("JOB", &job)).await;
+    }
+    expect(cluster, 1, &format!("ZADD schedule 1 {job}"), "OOM").await;
+    expect(cluster, 1, r#"LPUSH queue:a {"jid":"1","enqueued_at":1}"#, "OOM").await;
+    let stored = "EXISTS retry queue:a queue:b dead d.msgs";
+    expect(cluster, 1, stored, "0").await;
+    cluster.client().await.unwrap().set_keyspace_quota("redis", None, "test").await.unwrap();
+    assert!(reply(&mut waiting).await.parse::<usize>().is_ok());
+    wait_for(stored, "5").await;
+    expect(cluster, 1, "LLEN q", "1").await;
 }

@@ -13,8 +13,9 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
 use super::Small;
-use super::allowance::{exceed_quota, use_up_allowance};
+use super::allowance::{exceed_quota, grow_until_pops_stop, use_up_allowance, use_up_heartbeats, use_up_retries};
 use crate::programs::{Process, confined, program, script};
+use crate::redis::{Redis, text};
 
 const JOBS: usize = 300;
 /// A quarter of it holds the log and the old versions that the producer and the large jobs leave.
@@ -60,6 +61,7 @@ async fn drain_once(library: impl Fn(&str) -> Command, roles: &[&str], has_quota
         small.wait_reply(1, "LPUSH q x", "OOM").await;
     }
     use_up_allowance(&small.cluster).await;
+    use_up_retries(&small.cluster).await;
     let mut workers: Vec<_> = roles.iter().map(|role| start(role)).collect();
     let done = || fs::read_to_string(dir.join("done")).unwrap();
     let is_done = async || {
@@ -131,4 +133,54 @@ fn rq_drains_a_full_disk_as_root() {
 #[ignore = "deep tier"]
 fn celery_drains_a_full_disk_as_root() {
     confined(drain(|_| python("celery", "redis/draining_celery.py"), &["work"]));
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn celery_shuts_down_or_resumes_where_pops_have_stopped_as_root() {
+    confined(async {
+        let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+        let (cluster, dir) = (&redis.cluster, redis.cluster.dir().join("jobs"));
+        let address = cluster.node(NodeId(1)).redis_address();
+        let start = |role: &str| {
+            let mut celery = python("celery", "redis/draining_celery.py");
+            celery.arg(role).env("PORT", address.rsplit(':').next().unwrap());
+            Process::start(celery, dir.join(format!("{role}.log")))
+        };
+        let wait_refused = async |worker: &mut Process, times: usize| {
+            let before = worker.log().matches("the database is full").count();
+            let poll = async || {
+                worker.assert_running();
+                let count = worker.log().matches("the database is full").count() - before;
+                if count >= times { Ok(()) } else { Err(count) }
+            };
+            wait_until("the worker to be refused", 3 * TIMEOUT, poll).await.unwrap();
+        };
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("immediate"), "job\n").unwrap();
+        fs::write(dir.join("delayed"), "").unwrap();
+        start("enqueue").succeeds(3 * TIMEOUT).await;
+        grow_until_pops_stop(cluster).await;
+
+        let mut worker = start("work");
+        wait_refused(&mut worker, 1).await;
+        // Kombu reads the reply of a pop in flight before it closes.
+        let mut observer = redis.client(1).await;
+        let is_popping =
+            async || text(&mut observer, "CLIENT LIST").await.contains("flags=b").then_some(()).ok_or("no");
+        wait_until("the worker to pop again", TIMEOUT, is_popping).await.unwrap();
+        worker.terminate();
+        worker.succeeds(TIMEOUT).await;
+
+        let mut worker = start("work");
+        wait_refused(&mut worker, 1).await;
+        use_up_heartbeats(cluster).await;
+        wait_refused(&mut worker, 10).await;
+        cluster.client().await.unwrap().set_keyspace_quota("redis", None, "test").await.unwrap();
+        let done = async || fs::metadata(dir.join("done")).map_err(|error| error.to_string());
+        wait_until("the job to run", 3 * TIMEOUT, done).await.unwrap();
+        worker.terminate();
+        worker.succeeds(TIMEOUT).await;
+        assert_eq!(fs::read_to_string(dir.join("done")).unwrap(), "job\n");
+    });
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drover_testkit::cluster::spawn;
 use drover_testkit::wait::wait_until;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Dropping it kills the program, and prints the end of its log if the test has failed.
 pub struct Process {
@@ -30,6 +31,10 @@ impl Process {
 
     pub fn assert_running(&mut self) {
         assert_eq!(self.child.try_wait().unwrap(), None, "see {}", self.log.display());
+    }
+
+    pub fn terminate(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
     }
 
     pub async fn succeeds(mut self, timeout: Duration) {
