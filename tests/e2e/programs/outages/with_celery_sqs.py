@@ -1,4 +1,4 @@
-"""Celery on SQS, with the manual's fix for polls that get no response."""
+"""Celery on SQS."""
 
 import os
 import sys
@@ -7,10 +7,6 @@ from botocore.exceptions import ClientError
 from celery import Celery
 from journal import perform, produce
 from kombu.exceptions import OperationalError
-from kombu.transport.SQS import Channel
-
-ready = Channel._on_messages_ready
-Channel._on_messages_ready = lambda self, url, name, reply: ready(self, url, name, reply or {})
 
 app = Celery(broker=os.environ["AWS_ENDPOINT_URL"].replace("http://", "sqs://any:any@"))
 app.conf.broker_transport_options = {"visibility_timeout": 30}
