@@ -16,7 +16,7 @@ use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::cli::{UsageError, format_error, notice};
+use crate::cli::{UsageError, format_error, notice, signals};
 
 /// Exit status if the node or cluster cannot start or continue: a local failure, as for the client commands.
 pub const FAILED: u8 = 5;
@@ -170,6 +170,8 @@ pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
 }
 
 fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<ExitCode> {
+    // Log rotation and a closing terminal send it. There is nothing to reload, and unwritable log lines are dropped.
+    signals::set_ignored(Signal::HUP, true).context("cannot ignore SIGHUP")?;
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }

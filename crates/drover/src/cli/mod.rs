@@ -84,7 +84,7 @@ pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
 use failure::{Syntax, print_failure, report_error};
-pub use lock::watchdog;
+pub use lock::{signals, watchdog};
 use notation::Notation;
 use output::Output;
 

@@ -4,7 +4,7 @@
 //! the terminal ([`tty`]), and is gone before the lock is released. If this process is killed, [`watchdog`] stops it.
 
 mod job;
-mod signals;
+pub mod signals;
 mod tty;
 pub mod watchdog;
 

@@ -41,7 +41,7 @@ pub fn set_ignored(signal: Signal, ignored: bool) -> io::Result<()> {
     }
 }
 
-fn is_ignored(signal: Signal) -> bool {
+pub fn is_ignored(signal: Signal) -> bool {
     // SAFETY: zeroes are a valid `sigaction`, and without a new action the call only writes the current one to it.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
@@ -40,6 +41,8 @@ pub trait Announce {
 
 struct Signals {
     stop: StopSignals,
+    /// `None` under `nohup`. A closing terminal may send it twice, so it never counts as a second signal.
+    hangup: Option<Signal>,
     child: Signal,
 }
 
@@ -55,7 +58,7 @@ enum Event {
     Ready(anyhow::Result<()>),
 }
 
-/// Runs the nodes until SIGINT or SIGTERM. Stops all of them before returning.
+/// Runs the nodes until SIGINT, SIGTERM or SIGHUP. Stops all of them before returning.
 ///
 /// # Errors
 /// If a node does not become ready, or all nodes exit.
@@ -89,6 +92,7 @@ async fn watch(
         let event = tokio::select! {
             biased;
             () = signals.stop.recv() => Event::Stop,
+            Some(_) = OptionFuture::from(signals.hangup.as_mut().map(Signal::recv)) => Event::Stop,
             _ = signals.child.recv() => Event::ChildChanged,
             () = sleep_until(restart_at) => Event::RestartDue,
             ready = &mut readiness, if !all_ready => Event::Ready(ready),
@@ -194,7 +198,9 @@ async fn sleep_until(when: Option<Instant>) {
 
 impl Signals {
     fn listen() -> std::io::Result<Self> {
-        Ok(Self { stop: StopSignals::listen()?, child: signal(SignalKind::child())? })
+        let is_ignored = crate::cli::signals::is_ignored(rustix::process::Signal::HUP);
+        let hangup = if is_ignored { None } else { Some(signal(SignalKind::hangup())?) };
+        Ok(Self { stop: StopSignals::listen()?, hangup, child: signal(SignalKind::child())? })
     }
 }
 

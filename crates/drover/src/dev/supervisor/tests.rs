@@ -202,7 +202,9 @@ fn kill(pid: Option<u32>) {
 
 #[test]
 fn nodes_are_announced_when_ready_and_stopped_gracefully() {
-    for signal in [UnixSignal::TERM, UnixSignal::INT] {
+    // The tests may run under `nohup`.
+    crate::cli::signals::set_ignored(UnixSignal::HUP, false).unwrap();
+    for signal in [UnixSignal::TERM, UnixSignal::INT, UnixSignal::HUP] {
         let mut supervisor = start(&["serves", "serves"], false, LONG);
         let pids = supervisor.announced(true);
         assert!(pids.len() == 2 && pids.iter().all(Option::is_some), "{pids:?}");
