@@ -37,6 +37,7 @@ pub fn parts() -> Vec<Vec<u8>> {
 }
 
 pub fn manifest(bytes: &[u8]) -> bool {
+    let _ = crate::format::limits::Limits::read(bytes);
     if let Ok(manifest) = Manifest::decode(&resealed(manifest::KIND, bytes)) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }

@@ -40,6 +40,7 @@ mod format;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod limits;
 mod location;
 mod markers;
 mod patch;

@@ -40,6 +40,9 @@ impl Runner {
             }
             settings.access = self.export_tokens().await?;
         }
+        if let Some(connection) = self.cluster.connection() {
+            connection.limits().await?.add_to(&mut settings);
+        }
         Ok(settings)
     }
 

@@ -47,7 +47,8 @@ pub struct PartEntry {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Users and roles, as the cluster exports them. Tokens too, if [`BackupJob::tokens`] is set.
+    /// Users and roles, as the cluster exports them. Tokens too, if [`BackupJob::tokens`] is set. A backup appends
+    /// the quotas.
     #[serde(with = "text")]
     pub access: Bytes,
     /// The balance policy.

@@ -9,6 +9,7 @@ pub mod envelope;
 pub mod fact;
 pub mod id;
 pub mod keyspace;
+pub mod limits;
 pub mod manifest;
 pub mod note;
 pub mod part;

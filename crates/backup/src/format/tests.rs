@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::envelope;
 use super::fact::Fact;
+use super::limits::Limits;
 use super::manifest::{self, Manifest};
 use super::part::{Part, PartWriter, Position, Sizes};
 use crate::{BackupJob, Cursor, Id, RestoreJob, Row, Settings};
@@ -101,6 +102,16 @@ fn keyspaces_have_their_golden_bytes_and_span_numbers() {
     let Fact::Begun(job) = &facts[0] else { panic!("{facts:?}") };
     let spans = job.spans().unwrap().into_iter().map(|(of, keys)| format!("{} {keys}", of.map_or(0, |of| of.id)));
     assert_eq!(spans.collect::<Vec<_>>(), ["0 [, ∞)", "2 [, m)", "2 [m, ∞)"]);
+}
+
+#[test]
+fn limits_have_their_golden_bytes() {
+    let limits = Limits { quotas: [("q".into(), 7)].into(), without_history: vec!["e".into()] };
+    let mut settings = Manifest::decode(MANIFEST).unwrap().settings.unwrap();
+    assert_eq!(Limits::read(&settings.access), Ok(None));
+    limits.clone().add_to(&mut settings);
+    assert_eq!(settings.access, &b"\n\0\xa2\x06\x0a\x0a\x05\x0a\x01q\x10\x07\x12\x01e"[..]);
+    assert_eq!(Limits::read(&settings.access), Ok(Some(limits)));
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct RestoreOptions {
     pub to_prefix: Option<Interval>,
     /// The default is the backup's snapshot.
     pub at: Option<Timestamp>,
-    /// Also restore users, roles and the balance policy.
+    /// Also restore users, roles, quotas and the policies.
     pub settings: bool,
     /// Continue an unfinished restore.
     pub resume: bool,
@@ -135,11 +135,19 @@ impl Runner {
         if job.in_place.is_none() {
             warnings.extend(self.place(&job.id, &open).await?);
         }
+        let limits = self.cluster.connection().zip(settings.as_ref());
+        if let Some((connection, settings)) = limits {
+            self.check_open(&job.id).await?;
+            connection.lift_quotas(settings, &pieces).await?;
+        }
         let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
         // The settings may take the right to attach from the caller.
         for served in &detached {
             self.end_served(&job, served).await?;
+        }
+        if let Some((connection, settings)) = limits {
+            warnings.extend(connection.set_limits(settings, &pieces).await?);
         }
         if let Some(settings) = settings {
             warnings.extend(self.write_settings(&job, &settings).await?);

@@ -29,8 +29,9 @@ pub fn warnings(evidence: &Evidence, groups: &[Group], ceiling: Timestamp) -> Ve
     }
     let catalog = match evidence.catalog {
         None => {
-            "No catalog survived. Users, roles and tokens are gone, so use the root certificate. The balance policy, the \
-             audit log and any freeze of the cluster version are gone too."
+            "No catalog survived. Users, roles and tokens are gone, so use the root certificate. The balance and \
+             keyspace policies, pins, drains, the audit log and any freeze of the cluster version are gone too. So are \
+             the records of the last backups: no alert fires if a schedule does not resume."
         }
         Some(_) if evidence.is_intact(GroupId::DEFAULT) => "Users, roles, tokens and the balance policy are kept.",
         Some(_) => {

@@ -182,7 +182,7 @@ pub struct RestoreArgs {
     pub dry_run: bool,
     #[command(flatten)]
     pub identities: IdentityArgs,
-    /// Also restore users, roles, and the balance and keyspace policies
+    /// Also restore users, roles, quotas, and the balance and keyspace policies
     #[arg(long)]
     pub with_settings: bool,
     /// Like --with-settings, and also restore the tokens and access keys, even those revoked since the backup

@@ -157,11 +157,12 @@ impl KeyspacesService {
         with_sizes: bool,
         deadline: Instant,
     ) -> Result<v1::KeyspacesStatus, Error> {
-        // The backup grant alone shows no keys, and no sizes.
+        // The backup grant alone shows no keys, and no sizes. A backup records the limit of each quota.
         let sees_all_keys = caller.sees_all_keys();
         let mut status = self.all(with_sizes && sees_all_keys, deadline).await?;
         for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_keys) {
-            (keyspace.cursor, keyspace.rows, keyspace.tries, keyspace.quota) = Default::default();
+            (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
+            keyspace.quota.iter_mut().for_each(|quota| quota.used_bytes = None);
         }
         Ok(status)
     }

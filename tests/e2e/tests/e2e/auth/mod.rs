@@ -9,7 +9,7 @@ mod lifecycle;
 mod objects;
 mod redis;
 mod s3;
-mod tokens;
+pub mod tokens;
 mod walk;
 mod watch;
 

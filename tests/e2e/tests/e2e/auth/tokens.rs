@@ -16,7 +16,7 @@ async fn serve() -> (Redis, Cli, Client) {
 }
 
 /// The arguments of a backup, and the command that restores it.
-pub(super) fn encrypted_repository(cluster: &Cluster) -> (String, String) {
+pub fn encrypted_repository(cluster: &Cluster) -> (String, String) {
     let (dir, recipient) = (cluster.dir().display(), IDENTITY.split_whitespace().find(|word| word.starts_with("age1")));
     std::fs::write(format!("{dir}/key"), IDENTITY).unwrap();
     let repository = format!("{dir}/backups --timeout 60s");

@@ -1,5 +1,6 @@
 //! `drover backup` and `drover restore` on real clusters. `crates/backup/src/tests` stops them at each step.
 
+mod catalog_rows;
 mod commands;
 mod keyspaces;
 mod markers;
