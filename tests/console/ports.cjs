@@ -36,6 +36,7 @@ async function run(page) {
   assert.equal(await page.locator("body script").count(), 0);
   drover("drover keyspace quota dynamodb --bytes 1");
   await check("Keyspaces", "keyspaces", { Keyspaces: "(?=.* of 1 B Exceeded).*B of 97.7 KiB" });
+  await check("Overview", "overview-quota", { Health: "^Refusing writes Keyspace dynamodb is over quota" });
   drover("drover keyspace quota dynamodb --bytes 100000");
 
   drover("drover route split 1 shop:jobs --keyspace redis");

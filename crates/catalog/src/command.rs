@@ -322,36 +322,6 @@ impl CatalogCommandKind {
             && !matches!(self, Self::Keyspace(command) if command.is_internal())
     }
 
-    /// Whether the command is allowed when disks are full, because the cluster needs it to keep running or operators
-    /// need it to free space.
-    pub fn is_allowed_on_full_disk(&self) -> bool {
-        match self {
-            CatalogCommandKind::Bootstrap(_)
-            | CatalogCommandKind::RegisterNode(_)
-            | CatalogCommandKind::Heartbeat(_)
-            | CatalogCommandKind::PromoteReplica { .. }
-            | CatalogCommandKind::DropReplica { .. }
-            | CatalogCommandKind::AddReplica { .. }
-            | CatalogCommandKind::RemoveReplicas { .. }
-            | CatalogCommandKind::StartJob(_)
-            | CatalogCommandKind::StartMerge { .. }
-            | CatalogCommandKind::Found { .. }
-            | CatalogCommandKind::Access(_)
-            | CatalogCommandKind::Hold(_)
-            | CatalogCommandKind::Keyspace(_)
-            | CatalogCommandKind::Placement(_)
-            | CatalogCommandKind::Planned(_)
-            | CatalogCommandKind::JobEvent { .. } => true,
-            CatalogCommandKind::SplitRange { .. }
-            | CatalogCommandKind::DrainNode { .. }
-            | CatalogCommandKind::RemoveNode { .. }
-            | CatalogCommandKind::Freeze
-            | CatalogCommandKind::Unfreeze
-            | CatalogCommandKind::MergeRoutes { .. }
-            | CatalogCommandKind::ReadCompat => false,
-        }
-    }
-
     /// The capability that this command requires of every node that is live or holds a replica. This suffices for
     /// behaviour outside the log. New log entries also need [`CatalogCommandKind::required_version`], because
     /// capabilities ignore a freeze.

@@ -98,13 +98,6 @@ impl Operation {
             Self::Base(kind) => kind.is_recorded(),
         }
     }
-
-    /// Whether the cluster needs it to keep running, or operators to free space.
-    pub fn is_allowed_on_full_disk(&self) -> bool {
-        match self {
-            Self::Base(kind) => kind.is_allowed_on_full_disk(),
-        }
-    }
 }
 
 impl Refusal {

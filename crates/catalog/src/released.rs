@@ -49,6 +49,12 @@ impl Catalog {
 }
 
 impl CatalogCommandKind {
+    /// Every command is.
+    #[doc(hidden)]
+    pub fn is_allowed_on_full_disk(&self) -> bool {
+        true
+    }
+
     #[doc(hidden)]
     pub fn is_upkeep(&self) -> bool {
         self.is_allowed_on_full_disk()

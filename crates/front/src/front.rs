@@ -229,11 +229,10 @@ impl Front {
         })
     }
 
-    /// Runs a catalog command for a client.
+    /// Runs a catalog command for a client, even on a full disk: it is small, and may be a step towards free space.
     ///
     /// # Errors
-    /// The catalog's refusal, [`Reason::ShuttingDown`], [`Reason::DiskFull`] (except for upkeep commands), or any write
-    /// error.
+    /// The catalog's refusal, [`Reason::ShuttingDown`], or any write error.
     pub async fn run_catalog(
         &self,
         id: RequestId,
@@ -242,10 +241,7 @@ impl Front {
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
         let kind: Operation = kind.into();
-        match kind.is_allowed_on_full_disk() {
-            true => self.check_serving()?,
-            false => self.may_write()?,
-        }
+        self.check_serving()?;
         self.parts.coordinator.change_catalog(id, actor, kind, deadline).await
     }
 

@@ -14,6 +14,7 @@ type Status = {
   verdict: string;
   problems: { message: string; fix: string }[];
   warnings: string[];
+  refusals: string[];
   healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
 };

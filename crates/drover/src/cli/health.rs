@@ -2,8 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobPhase, Reason};
+use drover_client::{BalancePolicy, Client, ClusterStatus, Error, Hold, JobFilter, JobPhase, Reason};
 use drover_report::health::{Healing, Health, Observation, Verdict, assess, leaderless_groups};
+use drover_wire::proto::v1;
 use futures::future::join_all;
 
 use super::exit::Exit;
@@ -55,12 +56,13 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     });
     let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
     let recent = JobFilter { limit: Some(RECENT_JOBS), ..JobFilter::default() };
-    let (policy, groups, jobs, recent, keyspaces, reached) = tokio::join!(
+    let (policy, groups, jobs, recent, keyspaces, holds, reached) = tokio::join!(
         client.balance_policy(),
         client.cached_groups(),
         client.jobs(&failed),
         client.jobs(&recent),
         client.keyspaces(false),
+        client.holds(),
         join_all(silent)
     );
     let mut observed = Observation::default();
@@ -69,6 +71,8 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
     observed.recent_jobs = recent.ok();
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
+    let encode = |Hold { name, at, .. }| v1::Hold { name, at: at.raw(), ..Default::default() };
+    observed.holds = holds.ok().map(|found| found.holds.into_iter().map(encode).collect());
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
     Ok(Report { status, health: assess(&observed), leaderless: leaderless_groups(&observed), policy: observed.policy })
 }

@@ -10,6 +10,8 @@ mod healing;
 mod moves;
 mod ports;
 mod problems;
+mod refusals;
+mod space;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -19,7 +21,7 @@ use std::fmt;
 
 use cluster::Cluster;
 pub use cluster::leader_of;
-use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
+use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Hold, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -42,6 +44,8 @@ pub struct Observation {
     pub recent_jobs: Option<Vec<SplitJobStatus>>,
     /// The keyspaces.
     pub keyspaces: Option<Vec<Keyspace>>,
+    /// The garbage collection holds.
+    pub holds: Option<Vec<Hold>>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.
     pub clock_unix_ms: u64,
 }
@@ -142,6 +146,8 @@ pub struct Health {
     pub problems: Vec<Problem>,
     /// Risks that do not affect the verdict.
     pub warnings: Vec<String>,
+    /// Why some clients cannot write, even if nothing has failed: an exceeded quota, an import or a closed port.
+    pub refusals: Vec<String>,
     /// Lost replicas and their repair.
     pub healing: Healing,
 }
@@ -166,6 +172,7 @@ impl Health {
             verdict: problems.first().map_or(Verdict::Healthy, |worst| worst.kind.verdict()),
             problems,
             warnings,
+            refusals: Vec::new(),
             healing: Healing::default(),
         }
     }
@@ -174,7 +181,8 @@ impl Health {
 /// Evaluates an observation.
 pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
-    Health { healing: Healing::of(&cluster), ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
+    let (healing, refusals) = (Healing::of(&cluster), refusals::find(&cluster));
+    Health { healing, refusals, ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
 }
 
 /// The groups in which no majority follows one leader. Their replicas may still name their last one.

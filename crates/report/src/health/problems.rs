@@ -10,7 +10,7 @@ use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
-use super::{Problem, ProblemKind as Kind, balance_summary, cluster_key, fixes, moves, ports, tokens};
+use super::{Problem, ProblemKind as Kind, balance_summary, cluster_key, fixes, moves, ports, space, tokens};
 use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
@@ -52,9 +52,12 @@ fn silent_node(cluster: &Cluster, node: &NodeStatus) -> Problem {
 fn disk(cluster: &Cluster, node: &NodeStatus) -> Option<Problem> {
     let (kind, state, fix) = match (node.disk_stalled, node.disk_full) {
         (true, _) => (Kind::DiskStalled, "stalled", "check the device with `dmesg`; the node resumes when it responds"),
-        (_, true) => {
-            (Kind::DiskFull, "full", "free space, or restart with a lower `drover server --disk-reserve-bytes SIZE`")
-        }
+        (_, true) => (
+            Kind::DiskFull,
+            "full",
+            "free space (`drover keyspace list` has the sizes), or restart with a lower `drover server \
+             --disk-reserve-bytes SIZE`",
+        ),
         _ => return None,
     };
     let message = format!("the disk of node {} is {state}", node.node_id);
@@ -201,6 +204,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     }
     let now_ms = cluster.clock().unwrap_or(observed.clock_unix_ms);
     warnings.extend(observed.recent_jobs.iter().flat_map(|jobs| moves::warnings(jobs, now_ms)));
+    warnings.extend(space::warnings(cluster, now_ms));
     if observed.failed_jobs.is_none() {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
     }

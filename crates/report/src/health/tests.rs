@@ -36,6 +36,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
         failed_jobs: Some(Vec::new()),
         recent_jobs: Some(Vec::new()),
         keyspaces: Some(vec![Keyspace { holds_gc: true, ..Default::default() }]),
+        holds: Some(Vec::new()),
         clock_unix_ms: NOW,
     }
 }
@@ -178,6 +179,7 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(3).replica(2, |one| one.committed_index = 2_000), &[ReplicaLagging], "2 is 2000 entries"),
             (nodes(3).replica(3, deposed), &[ReplicaLagging], "3 has no contact with its leader, node 1"),
             (nodes(3).full(2), &[DiskFull], "--disk-reserve-bytes"),
+            (nodes(3).full(2), &[DiskFull], "keeps all deleted data until it ends"),
             (nodes(3).node(2, |one| one.disk_stalled = true), &[DiskStalled], "decommission 2"),
             (nodes(3).clock(1, NOW + HOUR), &[ClockWrong], "node 1 is 1h ahead"),
             (cluster(2, &[&[1, 2]]).clock(2, NOW - HOUR), &[ClockWrong], "node 2 is 1h behind"),
@@ -286,6 +288,7 @@ fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
         move |node: &mut NodeStatus| node.ports.push(status)
     };
     let with = |state, counts| nodes(3).node(1, port(Ready, [100_000, 0, 0])).node(2, port(state, counts));
+    assert_eq!(assess(&with(Waiting, [0; 3])).refusals, ["a port for sqs is not open"]);
     check(
         Healthy,
         &[

@@ -16,7 +16,7 @@ import { overviewPage } from "../pages/overview.js";
 import { plannerPage } from "../pages/planner.js";
 import { routesPage } from "../pages/routes.js";
 import { closeDialog, drawDialog } from "../parts/dialog.js";
-import { badge, card, verdictTone } from "../parts/widgets.js";
+import { badge, card, headline } from "../parts/widgets.js";
 
 /** @typedef {{hash: string, title: string, draw: (address: URLSearchParams) => Child}} Page */
 
@@ -55,7 +55,7 @@ function themeButton() {
 
 /** @param {Session} who @param {Page[]} pages @param {string} current */
 function header(who, pages, current) {
-  const verdict = who.may_monitor && status.value && !status.problem ? status.value.verdict : "unknown";
+  const verdict = headline(status.problem ? undefined : status.value);
   const links = pages.map(({ hash, title }) =>
     h("a", { href: hash, "aria-current": hash === current && "page" }, title),
   );
@@ -67,7 +67,7 @@ function header(who, pages, current) {
     h(
       "div.row",
       {},
-      who.may_monitor && h("span", { role: "status" }, badge(capitalize(verdict), verdictTone(verdict))),
+      who.may_monitor && h("span", { role: "status" }, badge(verdict.title, verdict.tone)),
       h("span.muted", {}, who.user ?? "No authentication", who.may_monitor && !who.may_operate && " (monitor)"),
       themeButton(),
       token.get() && h("button.quiet", { onclick: logOut }, "Log out"),

@@ -8,7 +8,7 @@ import { repairCard } from "../parts/healing.js";
 import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
 import { clusterPorts, errorRate, errors, portSeries, protocols, requestRate } from "../parts/ports.js";
-import { badge, card, facts, notice, prose, staleness, verdictTone } from "../parts/widgets.js";
+import { badge, card, facts, headline, notice, prose, staleness } from "../parts/widgets.js";
 import { nodeTable } from "./nodes.js";
 
 /** @typedef {import("../parts/chart.js").Series} Series */
@@ -64,17 +64,12 @@ function charts() {
 
 function health() {
   const report = status.value;
-  const verdict = report && !status.problem ? report.verdict : "unknown";
+  const { title, tone } = headline(current(status));
   const fixes = Map.groupBy(report?.problems ?? [], (problem) => problem.fix);
   return h(
     "section.card.health",
-    { class: verdictTone(verdict), "aria-label": "Health" },
-    h(
-      "div.summary",
-      {},
-      h("div", {}, h("h2", {}, capitalize(verdict)), h("span.muted", {}, MEANINGS[verdict])),
-      totals(),
-    ),
+    { class: tone, "aria-label": "Health" },
+    h("div.summary", {}, h("div", {}, h("h2", {}, title), h("span.muted", {}, meaning(current(status)))), totals()),
     status.problem && staleness(status),
     h(
       "ul.findings",
@@ -89,6 +84,13 @@ function health() {
       report?.warnings.map((warning) => finding(badge("Warning", "warn"), [warning])),
     ),
   );
+}
+
+/** @param {Status | undefined} report */
+function meaning(report) {
+  if (!report?.refusals.length) return MEANINGS[report?.verdict ?? "unknown"];
+  const causes = `${report.refusals.join("; ")}.`;
+  return report.verdict === "healthy" ? capitalize(causes) : `${MEANINGS[report.verdict]} Refusing writes: ${causes}`;
 }
 
 /** @param {View} label @param {string[]} messages Problems that share the fix. */

@@ -54,9 +54,11 @@ export function badge(text, tone = "") {
   return h("span.badge", { class: tone }, text);
 }
 
-/** @param {string} verdict */
-export function verdictTone(verdict) {
-  return { healthy: "good", degraded: "warn", unavailable: "bad" }[verdict] ?? "";
+/** The verdict, unless it would hide refused writes. @param {Status | undefined} report */
+export function headline(report) {
+  if (report?.verdict === "healthy" && report.refusals.length > 0) return { title: "Refusing writes", tone: "warn" };
+  const verdict = report?.verdict ?? "unknown";
+  return { title: capitalize(verdict), tone: { healthy: "good", degraded: "warn", unavailable: "bad" }[verdict] ?? "" };
 }
 
 /** A key, or the start or end of the key space. @param {string | null} text */

@@ -9,7 +9,6 @@ use drover_coordinator::{GroupDirectory, RouteCache, is_misrouted};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_front::budget::Budget;
 use drover_front::disk_full;
-use drover_fsm::codec::catalog::node::decode_command;
 use drover_fsm::codec::table;
 use drover_fsm::{decode_export, decode_import_request, encode_exported, encode_import_response};
 use drover_hlc::{Issued, Timestamp};
@@ -294,7 +293,7 @@ fn table_id(file: Option<storage::v1::TableId>) -> Result<TableId, Error> {
         .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))
 }
 
-/// The disk space that a request needs. An undecodable command passes here and is refused later.
+/// The disk space that a request needs.
 fn disk_use(op: &GroupOp) -> DiskUse {
     match op {
         GroupOp::Write(op) => match &op.kind {
@@ -304,12 +303,8 @@ fn disk_use(op: &GroupOp) -> DiskUse {
             kind if kind.only_deletes() => DiskUse::Temporary,
             _ => DiskUse::Permanent,
         },
-        GroupOp::Catalog { command } => match decode_command(command.clone()) {
-            Ok(command) if !command.kind.is_allowed_on_full_disk() => DiskUse::Permanent,
-            Ok(_) | Err(_) => DiskUse::Negligible,
-        },
         GroupOp::Keyspace { step: KeyspaceStep::Backfill(_), .. } => DiskUse::Permanent,
-        GroupOp::Keyspace { .. } => DiskUse::Negligible,
+        GroupOp::Keyspace { .. } | GroupOp::Catalog { .. } => DiskUse::Negligible,
         // Let running moves finish: their steps need almost no space and free more than they use.
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }

@@ -51,7 +51,7 @@ impl HistoryService {
         }
     }
 
-    async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
+    pub(crate) async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
         let now = self.0.coordinator().next_timestamp(deadline).await?;
         let (floor, mut holds) = self.0.coordinator().read_holds(u32::MAX, deadline).await?;
         holds.sort_by(|a, b| a.name.cmp(&b.name));

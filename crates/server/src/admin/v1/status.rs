@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
+use crate::services::history::HistoryService;
 
 /// How long to wait for the catalog. The verdict does not need it, and matters most when it is down.
 const CATALOG_TIMEOUT_MS: u32 = 2_000;
@@ -82,14 +83,16 @@ struct NodeReport {
 pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
-    let (status, policy, jobs, recent, keyspaces) = tokio::join!(
+    let view = services.nodes.view();
+    let history = HistoryService(view.front.clone());
+    let (status, policy, jobs, recent, keyspaces, holds) = tokio::join!(
         services.cluster.status(Default::default()),
         services.balance.policy(v1::GetPolicyRequest { timeout_ms }),
         services.distribution.jobs.list(failed),
         services.distribution.jobs.list(v1::ListSplitJobsRequest { timeout_ms, ..Default::default() }),
         services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
+        history.list(call.deadline(timeout_ms)),
     );
-    let view = services.nodes.view();
     let mut observed = Observation::default();
     observed.nodes = status.nodes;
     observed.groups = present(encode_topology(&view.topology.current()).groups);
@@ -97,8 +100,13 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
     observed.recent_jobs = recent.ok().map(|recent| recent.jobs);
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
+    observed.holds = holds.ok().map(|found| found.holds);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
-    let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
+    let (mut health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
+    if view.front.is_disputed() {
+        health.refusals.push("this node may be on the wrong data directory".to_owned());
+        health.warnings.push(drover_front::DISPUTED.to_owned());
+    }
     Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))
 }
 

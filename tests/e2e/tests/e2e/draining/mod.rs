@@ -2,6 +2,7 @@
 
 mod allowance;
 mod commands;
+mod operator;
 mod space;
 mod workers;
 

@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{RESERVE_MEGABYTES, Small};
+use crate::cli::Cli;
 use crate::redis::{call, show, text};
 
 /// The Raft log keeps its default limits, which exceed the disk.
@@ -111,4 +112,25 @@ async fn the_sweeper_frees_a_list_that_is_deleted_on_a_full_disk_as_root() {
     small.leave_free(1, 47).await;
     assert_eq!(text(&mut client, "DEL q").await, "1");
     small.wait_reply(1, "SET k v", "OK").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_next_backup_frees_a_drained_backlog_that_the_last_one_held_as_root() {
+    let small = start(1, 320).await;
+    let (cli, mut client) = (Cli::of(&small.cluster), small.redis(1).await);
+    let backup = format!("backup create {}/backups --timeout 60s", small.cluster.dir().display());
+    let first = cli.json(&backup).await;
+    let jobs = produce(&mut client, 0..4_000).await;
+    assert!((500..4_000).contains(&jobs), "{jobs} jobs");
+    for number in 0..jobs {
+        assert!(call(&mut client, "RPOP q").await == Reply::Bulk(job(number)), "job {number}");
+    }
+    assert!(text(&mut client, "LPUSH q job").await.starts_with("OOM"));
+    let health = cli.run("health").await.out;
+    assert!(health.contains(&format!("hold backup/{} keeps the space", first["id"].as_str().unwrap())), "{health}");
+
+    assert_eq!(cli.json(&format!("{backup} --incremental")).await["parent"], first["id"]);
+    small.wait_reply(1, "LPUSH q job", "1").await;
+    assert!(!cli.run("health").await.out.contains("keeps the space"));
 }
