@@ -196,6 +196,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_replica_differed_timestamp_seconds{job="drover", instance="a", group="2"}', values: '0x4 300x70'}
+      - {series: 'drover_replica_differed_timestamp_seconds{job="drover", instance="b", group="2"}', values: '0x4 300x70'}
+    alert_rule_test:
+      - {alertname: DroverReplicasDiffer, eval_time: 4m, exp_alerts: []}
+      - {alertname: DroverReplicasDiffer, eval_time: 70m, exp_alerts: []}
+      - alertname: DroverReplicasDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, group: "2"}
+            exp_annotations: {summary: "Replicas of group 2 held different data in the last hour. Run `drover health`, and check the nodes' memory."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="a", group="2"}', values: '1001x30'}
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="b", group="2"}', values: '1000x30'}
     alert_rule_test:

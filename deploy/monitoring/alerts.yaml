@@ -109,6 +109,12 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} on {{ $labels.instance }} waits for compactions. Check storage.background_bytes_per_second."
 
+      - alert: DroverReplicasDiffer
+        expr: time() - max by (job, group) (drover_replica_differed_timestamp_seconds > 0) < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas of group {{ $labels.group }} held different data in the last hour. Run `drover health`, and check the nodes' memory."
+
       - alert: DroverReplicaLagging
         expr: drover_replica_apply_lag_entries > 1000
         for: 5m

@@ -750,6 +750,9 @@ mod tests {
         Guard::UnlistedWritesWalked,
         // No mutant counts large values.
         Guard::HeadsCatchUp,
+        // No workload falsifies a store, or delays a digest for a whole compaction.
+        Guard::LateDigestAbstains,
+        Guard::CopiesSettleNoDispute,
         // These need a race within one step of a sweep, or an older release on a newer store.
         Guard::SpansCatchUp,
         Guard::OldSnapshotsIgnoreSpans,

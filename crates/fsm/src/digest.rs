@@ -66,13 +66,13 @@ impl DigestCache {
 
 /// Computes the digest of a view's data, records, locks and control state, excluding anything GC may drop.
 pub fn compute(view: &View) -> Result<Digest, String> {
-    let scopes: Vec<DigestScope> = view
-        .state
-        .owned
-        .iter()
-        .map(|owned| DigestScope { shard: owned.shard, interval: owned.interval.clone(), safe_point: owned.safe_point })
-        .collect();
-    view.snapshot.digest(&scopes, &[MetaKey::GroupState]).map_err(|e| e.to_string())
+    view.snapshot.digest(&scopes(view), &[MetaKey::GroupState]).map_err(|e| e.to_string())
+}
+
+/// The intervals in which GC may have dropped versions.
+pub fn scopes(view: &View) -> Vec<DigestScope> {
+    let owned = view.state.owned.iter();
+    owned.map(|o| DigestScope { shard: o.shard, interval: o.interval.clone(), safe_point: o.safe_point }).collect()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::ApplyError;
 use crate::cell::{StateCell, View};
 use crate::codec::applied::Applied;
 use crate::codec::table;
+use crate::comparison::Compared;
 use crate::digest::{self, DigestCache};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) durable_imports: Mutex<Vec<(JobId, ShardId)>>,
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
+    pub(crate) compared: Mutex<Compared>,
     pub(crate) reply_slots: ReplySlots,
     pub(crate) apply_time: Mutex<Duration>,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
@@ -138,7 +140,7 @@ impl FsmHandle {
         self.shared.report_failure(why);
     }
 
-    /// Waits until the `TakeDigest` entry at `index` is applied and returns its digest. Waits forever if the index is
+    /// Waits until the entry at `index` is applied and returns its digest. Waits forever if the index is
     /// never applied, so the caller must set a deadline.
     ///
     /// # Errors
@@ -147,7 +149,10 @@ impl FsmHandle {
         let mut applied = self.applied_log_id();
         let reached = applied.wait_for(|applied| applied.is_some_and(|id| id.index >= index)).await;
         reached.map_err(|_| Error::definite(Reason::ShuttingDown, "the replica is closing"))?;
-        self.shared.digests.wait(index).await
+        match self.span_digest(index).await {
+            Some((digest, _)) => Ok(digest),
+            None => self.shared.digests.wait(index).await,
+        }
     }
 
     /// Makes everything applied so far durable and returns the last durable log id. Runs on a blocking thread.
@@ -236,7 +241,7 @@ impl Shared {
         done.inspect_err(|error| self.report_failure(&error.to_string()))
     }
 
-    fn report_failure(&self, why: &str) {
+    pub(crate) fn report_failure(&self, why: &str) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
             if first {

@@ -43,6 +43,7 @@ mod apply;
 mod atomic;
 mod cell;
 pub mod codec;
+mod comparison;
 mod cost;
 mod crash;
 mod digest;

@@ -23,6 +23,7 @@ use crate::codec::applied::Applied;
 use crate::codec::catalog::node::decode_row;
 use crate::codec::entry::{Command, TimedWrite};
 use crate::codec::{command, kept, state, table};
+use crate::comparison::Compared;
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
@@ -66,6 +67,7 @@ impl FsmStateMachine {
             tables: Arc::new(TableDir::open(tables)?),
             durable_imports: Default::default(),
             digests: DigestCache::new(),
+            compared: Compared::load(current.home.store())?.into(),
             reply_slots: Default::default(),
             apply_time: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
@@ -118,8 +120,13 @@ impl FsmStateMachine {
         if pending.entries.iter().any(DecodedEntry::frees_records) {
             shared.cell.due.rescan();
         }
-        if let Some(last) = pending.entries.last().filter(|entry| entry.takes_digest()) {
-            shared.take_digest(last.log_id.index, shared.cell.view());
+        for entry in &pending.entries {
+            match entry.admitted() {
+                Some(Command::TakeDigest { .. }) => shared.take_digest(entry.log_id.index, shared.cell.view()),
+                Some(Command::DigestSpan(cursor)) => shared.digest_span(entry.log_id.index, cursor.clone()),
+                Some(Command::RecordComparison(comparison)) => shared.note_comparison(comparison),
+                _ => {}
+            }
         }
         shared.publish_catalog(&committed.catalog);
         shared.applied.send_replace(committed.applied.log_id);
@@ -302,6 +309,7 @@ fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::
     check_snapshot(&live.applied, &contained, meta)?;
     let home = shared.dir.install(snapshot.path(), &live.home)?;
     let next = load(shared.group, home)?;
+    *shared.compared.lock() = Compared::load(next.home.store())?;
     shared.raise_flushed(next.applied.log_id);
     let (log_id, catalog) = (next.applied.log_id, Arc::clone(&next.catalog));
     drop(shared.cell.replace(next));

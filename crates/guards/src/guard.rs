@@ -160,6 +160,12 @@ guards! {
     /// H24: a replica's digest would depend on how it split the log into batches.
     DigestEndsBatch:
         "drover-fsm::integration" "driver::a_digest_shows_the_state_at_its_entry_and_nothing_later";
+    /// H101: a replica that has collected garbage since a digest's entry would seem to differ.
+    LateDigestAbstains:
+        "drover-fsm::integration" "comparison::a_replica_abstains_if_garbage_collection_overtakes_its_digest";
+    /// H101: a replica that was copied from one side of a dispute would outvote the other side.
+    CopiesSettleNoDispute:
+        "drover-planner::integration" "comparison::a_replica_that_was_added_during_a_dispute_does_not_settle_it";
     /// H30: an older snapshot would roll back a replica's state.
     SnapshotNotBack:
         "drover-fsm::integration" "driver::an_invalid_snapshot_changes_nothing",

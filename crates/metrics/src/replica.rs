@@ -86,6 +86,8 @@ pub struct ReplicaMetrics {
     fenced_ranges: IntGaugeVec,
     arriving_ranges: IntGaugeVec,
     ended_moves: IntGaugeVec,
+    compared: IntGaugeVec,
+    differed: IntGaugeVec,
     locks: IntGaugeVec,
     is_asleep: IntGaugeVec,
     stray_ranges: IntGaugeVec,
@@ -162,6 +164,8 @@ impl ReplicaMetrics {
             fenced_ranges: gauge("drover_replica_fenced_ranges", "Outgoing ranges that are fenced"),
             arriving_ranges: gauge("drover_replica_arriving_ranges", "Ranges being copied into the group"),
             ended_moves: gauge("drover_replica_ended_moves", "Finished moves that the group still remembers"),
+            compared: gauge("drover_replica_compared_timestamp_seconds", "When all voters last had equal data, or 0"),
+            differed: gauge("drover_replica_differed_timestamp_seconds", "When the voters' data last differed, or 0"),
             locks: gauge("drover_replica_locks", "Locks held by prepared transactions"),
             is_asleep: gauge("drover_replica_is_asleep", "1 if the replica leads an idle group without heartbeats"),
             stray_ranges: gauge(
@@ -222,6 +226,12 @@ impl ReplicaMetrics {
         ] {
             follow_total(&counter.with_label_values(&[group.to_string()]), total);
         }
+    }
+
+    /// Sets the Unix times at which the group's voters last agreed and last differed.
+    pub fn observe_comparison(&self, group: GroupId, compared_ms: u64, differed_ms: u64) {
+        self.compared.with_label_values(&[group.to_string()]).set(gauge_value(compared_ms / 1_000));
+        self.differed.with_label_values(&[group.to_string()]).set(gauge_value(differed_ms / 1_000));
     }
 
     /// Updates the total load that a replica has served.

@@ -18,7 +18,7 @@ use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, visit_lock};
-use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey, catalog_key};
+use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
@@ -466,6 +466,11 @@ impl<'a> Batch<'a> {
     /// Replaces a control row.
     pub fn put_meta(&mut self, key: MetaKey, value: Bytes) {
         self.meta.insert(key.as_bytes().to_vec(), Some(value));
+    }
+
+    /// Replaces the encoded `Comparison`.
+    pub fn put_comparison(&mut self, value: Bytes) {
+        self.meta.insert(COMPARISON_KEY.to_vec(), Some(value));
     }
 
     /// Writes a catalog row, or deletes it if `value` is `None`.

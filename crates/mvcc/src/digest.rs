@@ -3,8 +3,9 @@
 //! The digest is the sum, modulo 2^128, of one XXH3-128 hash per row over
 //! `family (1) | key length (4, BE) | key | value`. A sum is independent of row order and can be updated one row at a
 //! time. It detects accidental divergence between replicas but does not protect against an adversary.
-
-use std::ops::ControlFlow;
+//!
+//! A digest can end after any row, and continue at a later snapshot. Its cursor is `part (1) | key` of that row, where
+//! the parts are data, locks, records, trackers, the catalog and then each control row, counted from zero.
 
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
@@ -16,7 +17,7 @@ use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::meta::{KEPT_KEY, MetaKey};
 use crate::retention::{Rank, Ranker, SafePoints};
-use crate::scan::split;
+use crate::scan::{split, version_key};
 use crate::value::is_absent_at;
 use crate::view::{Caching, View};
 
@@ -67,44 +68,64 @@ const RECORDS: u8 = 3;
 const META: u8 = 4;
 const TRACKER: u8 = 5;
 
+/// Visiting a row costs about as much as reading this many bytes.
+const ROW_COST_BYTES: usize = 256;
+
+/// See [`crate::StoreSnapshot::digest_span`].
 pub(crate) fn compute(
     view: &View<'_>,
     scopes: &[DigestScope],
     kept: &KeptHistory,
     meta: &[MetaKey],
-) -> Result<Digest, StoreError> {
-    let everything = PhysicalRange { lower: Vec::new(), upper: None };
+    (cursor, mut budget): (&[u8], usize),
+    on_pinned: &mut dyn FnMut(),
+) -> Result<(Digest, Vec<u8>), StoreError> {
     let safe_points = SafePoints::new(scopes.iter().map(|s| (s.shard, &s.interval, s.safe_point)), kept);
-    let mut ranker = Ranker::default();
-    let mut builder = DigestBuilder::default();
-    view.each(Family::Data, &everything, Caching::Bypass, |key, value| {
-        let (prefix, commit_ts) = split(key)?;
-        let included = match ranker.rank(prefix, commit_ts, |prefix| safe_points.of(prefix)) {
-            Rank::Live => true,
-            Rank::Base(safe_point) => !is_absent_at(value, safe_point),
-            Rank::Superseded => false,
-        };
-        if included {
-            builder.add(DATA, key, value);
+    let (mut ranker, mut builder) = (Ranker::default(), DigestBuilder::default());
+    let (first, mut after) = cursor.split_first().unwrap_or((&0, &[]));
+    for (part, (family, tag, range)) in parts(meta).enumerate().skip(usize::from(*first)) {
+        let mut rows = view.rows(family, &range, Caching::Bypass);
+        let mut start = after.max(range.lower.as_slice()).to_vec();
+        if family == Family::Data {
+            on_pinned();
+            // The safe point may have passed the cursor. The ranker must then see the version that supersedes the rest.
+            if let Ok((prefix, commit_ts)) = split(after) {
+                start = version_key(prefix, commit_ts.max(safe_points.of(prefix).unwrap_or(commit_ts)));
+            }
         }
-        Ok(ControlFlow::<()>::Continue(()))
-    })?;
-    for (family, tag) in [(Family::Locks, LOCKS), (Family::Records, RECORDS), (Family::Tracker, TRACKER)] {
-        view.each(family, &everything, Caching::Bypass, |key, value| {
-            builder.add(tag, key, value);
-            Ok(ControlFlow::<()>::Continue(()))
-        })?;
-    }
-    view.each(Family::Meta, &PhysicalRange::catalog(), Caching::Bypass, |key, value| {
-        builder.add(META, key, value);
-        Ok(ControlFlow::<()>::Continue(()))
-    })?;
-    for key in meta.iter().map(|key| key.as_bytes()).chain([KEPT_KEY]) {
-        if let Some(value) = view.get(Family::Meta, key)? {
-            builder.add(META, key, &value);
+        rows.seek(&start);
+        while let Some((key, value)) = rows.item() {
+            let is_retained = family != Family::Data || {
+                let (prefix, commit_ts) = split(key)?;
+                match ranker.rank(prefix, commit_ts, |prefix| safe_points.of(prefix)) {
+                    Rank::Live => true,
+                    Rank::Base(safe_point) => !is_absent_at(value, safe_point),
+                    Rank::Superseded => false,
+                }
+            };
+            // Garbage is not charged to the budget, so that all replicas end at the same row.
+            if is_retained && key > after {
+                builder.add(tag, key, value);
+                budget = budget.saturating_sub(ROW_COST_BYTES + key.len() + value.len());
+                if budget == 0 {
+                    return Ok((builder.digest, [&[part as u8][..], key].concat()));
+                }
+            }
+            rows.next();
         }
+        rows.status()?;
+        after = &[];
     }
-    Ok(builder.digest)
+    Ok((builder.digest, Vec::new()))
+}
+
+/// The ranges that hold replicated rows, each with its tag.
+fn parts(meta: &[MetaKey]) -> impl Iterator<Item = (Family, u8, PhysicalRange)> {
+    let whole = [(Family::Data, DATA), (Family::Locks, LOCKS), (Family::Records, RECORDS), (Family::Tracker, TRACKER)];
+    let only = |key: &[u8]| PhysicalRange { lower: key.to_vec(), upper: Some([key, &[0]].concat()) };
+    let control = meta.iter().map(|key| key.as_bytes()).chain([KEPT_KEY]).map(only);
+    let in_meta = [PhysicalRange::catalog()].into_iter().chain(control).map(|range| (Family::Meta, META, range));
+    whole.into_iter().map(|(family, tag)| (family, tag, PhysicalRange::ALL)).chain(in_meta)
 }
 
 #[cfg(test)]

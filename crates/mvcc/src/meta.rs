@@ -5,6 +5,7 @@
 //! 0x04 | name                     one row of the catalog, in the default group
 //! 0x06 kept history, if there is any
 //! 0x07 header of the spans        0x08 | lower bound      one span (see `spans::stored`)
+//! 0x09 progress of the comparison of replicas
 //! ```
 //!
 //! Retired tags are never reused.
@@ -18,6 +19,8 @@ pub(crate) const KEPT_KEY: &[u8] = &[0x06];
 /// The header of the spans, and the key prefix of their rows.
 pub(crate) const SPANS_KEY: &[u8] = &[0x07];
 pub(crate) const SPAN_TAG: u8 = 0x08;
+/// The encoded `drover.storage.v1.Comparison`.
+pub(crate) const COMPARISON_KEY: &[u8] = &[0x09];
 
 /// Key prefix of the catalog rows.
 pub(crate) const CATALOG_TAG: u8 = 0x04;
@@ -49,7 +52,7 @@ mod tests {
     #[test]
     fn meta_tags_match_golden_bytes() {
         assert_eq!(catalog_key(b"n"), [4, b'n']);
-        assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG]].concat(), [6, 7, 8]);
+        assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG], COMPARISON_KEY].concat(), [6, 7, 8, 9]);
         assert_eq!((FORMAT_KEY, APPLIED_KEY, MetaKey::GroupState.as_bytes()), (&[1u8][..], &[2u8][..], &[3u8][..]));
     }
 }

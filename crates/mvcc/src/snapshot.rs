@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, KeyFamily, LogicalKey, ShardId, key_prefix};
+use drover_seams::blocking;
 use self_cell::self_cell;
 
 use crate::bounds::PhysicalRange;
@@ -392,6 +393,20 @@ impl StoreSnapshot {
     /// # Panics
     /// If intervals of `scopes` overlap.
     pub fn digest(&self, scopes: &[DigestScope], meta: &[MetaKey]) -> Result<Digest, StoreError> {
-        self.view(|view| digest::compute(view, scopes, &self.kept, meta))
+        Ok(self.digest_span(scopes, meta, (&[], usize::MAX), &mut || ())?.0)
+    }
+
+    /// Like [`StoreSnapshot::digest`], for a `span`: a cursor, and the approximate bytes to hash after it. Also returns
+    /// the next cursor. The first and the last cursor are empty.
+    ///
+    /// If the span has versions, calls `on_pinned` once no later compaction can affect them.
+    pub fn digest_span(
+        &self,
+        scopes: &[DigestScope],
+        meta: &[MetaKey],
+        span: (&[u8], usize),
+        on_pinned: &mut dyn FnMut(),
+    ) -> Result<(Digest, Vec<u8>), StoreError> {
+        blocking::anywhere(|| self.view(|view| digest::compute(view, scopes, &self.kept, meta, span, on_pinned)))
     }
 }

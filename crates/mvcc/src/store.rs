@@ -26,7 +26,7 @@ use crate::gc::{GcRules, GcState};
 use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
 use crate::memtables::{self, Registration};
-use crate::meta::{APPLIED_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
+use crate::meta::{APPLIED_KEY, COMPARISON_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
 use crate::spans::Spans;
 use crate::stats::{IntervalSize, StoreStats};
@@ -152,6 +152,11 @@ impl GroupStore {
     /// If the read from disk fails.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.meta_row(key.as_bytes())
+    }
+
+    /// Returns the encoded `Comparison`, or a disk error.
+    pub fn comparison(&self) -> Result<Option<Bytes>, StoreError> {
+        self.meta_row(COMPARISON_KEY)
     }
 
     /// Returns the history that the committed state keeps below the safe points.

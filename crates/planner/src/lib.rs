@@ -23,6 +23,8 @@ mod action;
 mod budget;
 mod checks;
 mod cluster;
+#[doc(hidden)]
+pub mod comparison;
 mod cpu;
 mod explain;
 mod figures;

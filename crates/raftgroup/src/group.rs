@@ -397,7 +397,7 @@ impl Group {
     /// [`Reason::Timeout`] if the index is not applied in time; otherwise as for writes.
     pub async fn digest(&self, index: u64, deadline: Instant) -> Result<(u64, u128, u64), Error> {
         let index = match index {
-            0 => self.take_digest(deadline).await?,
+            0 => self.take_digest(&Command::TakeDigest { request_id: 0 }, deadline).await?,
             index => index,
         };
         let digest = self.closed.run_until_cancelled(self.fsm.digest(index));
@@ -415,9 +415,10 @@ impl Group {
         Ok((index, digest.hash, digest.rows))
     }
 
-    async fn take_digest(&self, deadline: Instant) -> Result<u64, Error> {
+    /// Proposes a command that takes a digest, and returns its log index once it is applied. Fails as a write does.
+    pub async fn take_digest(&self, command: &Command, deadline: Instant) -> Result<u64, Error> {
         let leadership = self.leadership()?;
-        let command = Command::TakeDigest { request_id: 0 }.encode(leadership.term)?;
+        let command = command.encode(leadership.term)?;
         let (index, _) = proposal::propose_control(self, &leadership, command, deadline, || ()).await?;
         Ok(index)
     }

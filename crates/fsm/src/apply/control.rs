@@ -7,6 +7,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{Interval, ShardId};
 use drover_mvcc::{Batch, RecordKind};
 use drover_rafttypes::ControlReply;
+use prost::Message;
 
 use super::Prepared;
 use crate::ApplyError;
@@ -42,7 +43,11 @@ impl Prepared<'_> {
             Command::AdvanceRecordHorizon(to) => Ok(raise(&mut state.record_horizon, *to)),
             Command::RemoveRecords(names) => self.remove_records(names),
             // This entry ends its batch. The driver takes the digest right after it commits the batch.
-            Command::TakeDigest { .. } => Ok(ControlReply::Done),
+            Command::TakeDigest { .. } | Command::DigestSpan(_) => Ok(ControlReply::Done),
+            Command::RecordComparison(comparison) => {
+                self.batch.put_comparison(comparison.encode_to_vec().into());
+                Ok(ControlReply::Done)
+            }
         }
     }
 

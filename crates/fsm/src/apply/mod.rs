@@ -93,8 +93,13 @@ impl DecodedEntry {
 
     /// Whether the driver must take a digest right after this entry.
     pub fn takes_digest(&self) -> bool {
-        matches!(&self.body, Body::Command { admitted_term, command: Command::TakeDigest { .. } }
-            if *admitted_term == *self.log_id.leader_id)
+        matches!(self.admitted(), Some(Command::TakeDigest { .. } | Command::DigestSpan(_)))
+    }
+
+    /// The command, if it was logged in the term that admitted it.
+    pub(crate) fn admitted(&self) -> Option<&Command> {
+        let Body::Command { admitted_term, command } = &self.body else { return None };
+        (*admitted_term == *self.log_id.leader_id).then_some(command)
     }
 }
 

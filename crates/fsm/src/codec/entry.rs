@@ -105,6 +105,10 @@ pub enum Command {
     JoinIntervals(Interval),
     /// A keyspace step, and the version of the map that routed it. Since cluster version 0.3.
     Keyspace(KeyspaceStep, CatalogVersion),
+    /// Makes every replica compute a digest of the span after this cursor. Since cluster version 0.6.
+    DigestSpan(bytes::Bytes),
+    /// Stores the result of comparing such digests. Since cluster version 0.6.
+    RecordComparison(pb::Comparison),
 }
 
 impl Command {
@@ -137,6 +141,8 @@ impl Command {
                     .collect(),
             }),
             Command::TakeDigest { request_id } => Body::TakeDigest(pb::TakeDigest { request_id: *request_id }),
+            Command::DigestSpan(cursor) => Body::DigestSpan(cursor.clone()),
+            Command::RecordComparison(comparison) => Body::RecordComparison(comparison.clone()),
             Command::AdvanceTxnHorizon(ts) => Body::AdvanceTxnHorizon(pb::AdvanceTxnHorizon { horizon: ts.raw() }),
             Command::RemoveTxnRecords(names) => Body::RemoveTxnRecords(pb::RemoveTxnRecords {
                 records: names
@@ -197,6 +203,8 @@ impl Command {
                     .collect(),
             ),
             Body::TakeDigest(pb::TakeDigest { request_id }) => Command::TakeDigest { request_id },
+            Body::DigestSpan(cursor) => Command::DigestSpan(cursor),
+            Body::RecordComparison(comparison) => Command::RecordComparison(comparison),
             Body::AdvanceTxnHorizon(advance) => Command::AdvanceTxnHorizon(Timestamp::from_raw(advance.horizon)),
             Body::RemoveTxnRecords(remove) => {
                 let name = |name: pb::TxnRecordName| {

@@ -6,6 +6,7 @@ mod apply;
 mod atomic;
 mod catalog;
 mod changes;
+mod comparison;
 mod determinism;
 mod driver;
 mod due;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod balance;
+mod comparison;
 mod growth;
 mod hazards;
 mod memory;

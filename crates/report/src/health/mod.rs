@@ -112,6 +112,8 @@ pub enum ProblemKind {
     PortFailing,
     /// Many of a port's commands are slow.
     PortSlow,
+    /// A group's voters hold different data, and no majority agrees.
+    ReplicasDiffer,
 }
 
 impl ProblemKind {

@@ -27,6 +27,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
     problems.extend(clock.and_then(|clock| time_ahead(cluster, clock)));
     for group in &cluster.groups {
         problems.extend(outage(cluster, group));
+        problems.extend(dispute(group));
         problems.extend(cluster.up.values().filter_map(|node| replica(cluster, group, node)));
     }
     problems.extend(cluster.observed.failed_jobs.iter().flatten().map(failed_move));
@@ -144,6 +145,17 @@ fn replica(cluster: &Cluster, group: &Group, node: &NodeStatus) -> Option<Proble
         (state, "wait for it to catch up, and check the node's disk and network")
     };
     Some(Problem { kind: Kind::ReplicaLagging, message: message(&state), fix: fixes::or_replace(fix, cluster, id) })
+}
+
+fn dispute(Group { id, leader, .. }: &Group) -> Option<Problem> {
+    leader.filter(|(_, status)| status.is_disputed).map(|_| Problem {
+        kind: Kind::ReplicasDiffer,
+        message: format!("the replicas of group {id} hold different data, and no majority shows which is right"),
+        fix: format!(
+            "start any voter that is down; otherwise run `drover group digests {id}`, copy the data directories, and \
+             remove the replicas that you distrust with `drover group remove-replica {id} NODE`"
+        ),
+    })
 }
 
 fn failed_move(job: &SplitJob) -> Problem {

@@ -13,6 +13,7 @@
 
 mod build;
 mod catalog;
+mod comparison;
 mod drain;
 mod endpoint;
 mod environment;
@@ -293,6 +294,9 @@ pub(crate) async fn run_node(
     let cluster_version = tokio::sync::watch::Sender::default();
     let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers), cluster_version.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(sleeping));
+    let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
+    let comparing = comparison::run(interval, coordinator, Arc::clone(&wall), cluster_version.subscribe());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(comparing));
     let version_floor = VersionFloor::new(version);
     let parts = ReplicaParts {
         version_floor: version_floor.clone(),

@@ -180,6 +180,8 @@ pub fn export(
             if let Replica::Running(group) = replica {
                 running.insert(id);
                 metrics.replicas.observe(id, &sample(&group));
+                let comparison = group.fsm().comparison();
+                metrics.replicas.observe_comparison(id, comparison.compared_ms, comparison.differed_ms);
                 if group.options().load_window.is_some() {
                     metrics.replicas.observe_load(id, group.stats().load());
                 }

@@ -256,6 +256,8 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         purged_index: sample.purged_index,
         voters: metrics.membership_config.membership().voter_ids().collect(),
         learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
+        compared_unix_ms: group.fsm().comparison().compared_ms,
+        is_disputed: group.fsm().comparison().disputed_in.is_some(),
         state_bytes: sample.state_bytes,
         apply_ms: group.fsm().apply_time().as_millis() as u64,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),

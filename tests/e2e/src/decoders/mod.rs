@@ -449,6 +449,8 @@ fn command_seeds() -> Vec<Vec<u8>> {
         Body::AdvanceRecordHorizon(stored::AdvanceRecordHorizon { horizon: 1 << 40 }),
         Body::RemoveRecords(stored::RemoveRecords { records: vec![name] }),
         Body::TakeDigest(stored::TakeDigest { request_id: 9 }),
+        Body::DigestSpan("cursor".into()),
+        Body::RecordComparison(stored::Comparison { disputed_in: Some(1), ..Default::default() }),
         Body::AdvanceTxnHorizon(stored::AdvanceTxnHorizon { horizon: 1 << 40 }),
         Body::RemoveTxnRecords(stored::RemoveTxnRecords {
             records: vec![stored::TxnRecordName { route_key: "k".into(), txn_id: txn_id(), marker: true }],

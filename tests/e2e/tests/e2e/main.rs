@@ -18,6 +18,7 @@ mod change_cost;
 mod cli;
 mod clock_jumps;
 mod cold_reads;
+mod comparison;
 mod compat;
 mod connect;
 mod coordination;

@@ -89,6 +89,7 @@ fn statistics() -> Vec<Case> {
         case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
         case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
         case("ReplicaStatus/statistics", leader),
+        case("ReplicaStatus/compared", ReplicaStatus { compared_unix_ms: 7, is_disputed: true, ..Default::default() }),
         case("ReplicaStatus/apply", ReplicaStatus { apply_ms: 7, ..ReplicaStatus::default() }),
         case(
             "RouteStatistics/quantiles",
