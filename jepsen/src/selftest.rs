@@ -644,6 +644,8 @@ mod tests {
     const WITHOUT_MUTANT: &[Guard] = &[
         // No probe restarts a voter with shorter timers while an isolated leader holds its lease.
         Guard::SilentAfterRestart,
+        // No probe restores an image while a replica joins.
+        Guard::RejoinFencesNumbers,
         // No mutant uses an old release, a revert, or more of a port than S3's conditions.
         Guard::PeerVersionChecked,
         Guard::BodyVerified,

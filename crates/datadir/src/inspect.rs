@@ -1,15 +1,13 @@
 //! Reads a directory as a start would, without creating, locking or changing it. Its node may be running.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use drover_keys::{ClusterId, NodeId};
-use drover_raftlog::{LogDir, NodeLog};
 use rustix::fs::{Access, access};
 
 use super::{
-    DataDirError, IDENTITY, Identity, NODES, PEERS, RAFTLOG, REPLICAS, ReplicaRecords, offline, parse_nodes, pending,
-    read_identity, read_promise, refuse_foreign,
+    DataDirError, Identity, NODES, PEERS, offline, parse_nodes, pending, read_identity, read_promise, refuse_foreign,
 };
 
 /// What a directory that belongs to a node says about it.
@@ -47,15 +45,6 @@ impl Inspected {
         };
         if let Some((cluster, node)) = owner {
             identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
-        }
-        if root.join(IDENTITY).exists() {
-            let path = root.join(RAFTLOG);
-            match NodeLog::inspect(&path) {
-                Ok(LogDir::Nothing) => return Err(DataDirError::LogLost { path }),
-                Ok(LogDir::Unused | LogDir::Used) => {}
-                Err(error) => return Err(DataDirError::Io { doing: "use", path, source: io::Error::other(error) }),
-            }
-            ReplicaRecords::open(root.join(REPLICAS), [], true)?;
         }
         read_promise(root)?;
         let known_nodes = parse_nodes(&fs::read(root.join(NODES)).unwrap_or_default()).len();

@@ -15,7 +15,8 @@
 //! ports           the optional ports of the last start, one name per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
-//! REVERTED        present if the directory has lost acknowledged entries (see the server's `node/reversion.rs`)
+//! REVERTED        why the log cannot be trusted, until it has been replaced (see `log_reset.rs`)
+//! log-id          identifies the log that replaced it
 //! RECOVERING      present during `drover recover apply`, which then renames it to RECOVERED (see `offline.rs`)
 //! ```
 //!
@@ -38,6 +39,7 @@ mod inspect;
 pub mod keyspaces;
 mod links;
 mod lock;
+pub mod log_reset;
 pub mod offline;
 mod pending;
 mod ports;
@@ -71,6 +73,8 @@ const REPLICAS: &str = "replicas";
 const NODES: &str = "nodes";
 const PORTS: &str = "ports";
 const PROMISE: &str = "promise";
+/// Stands in for a damaged `promise`. It is twice the lease of the slowest timer preset.
+const ASSUMED_PROMISE_MS: u64 = 3_000;
 
 /// An empty, locked directory for a node that has no id yet.
 #[derive(Debug)]
@@ -356,8 +360,11 @@ impl DataDir {
 
 fn read_promise(root: &Path) -> Result<u64, DataDirError> {
     let path = root.join(PROMISE);
-    let promise = match fs::read_to_string(&path) {
-        Ok(text) => text.trim().parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+    let promise = match fs::read(&path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_else(|_| {
+            tracing::warn!(assumed_ms = ASSUMED_PROMISE_MS, "the promise file is damaged");
+            ASSUMED_PROMISE_MS
+        })),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         Err(error) => Err(error),
     };
@@ -495,7 +502,7 @@ mod tests {
         open(temp.path()).unwrap().save_promise(600).unwrap();
         assert_eq!(promised(500), 600);
         fs::write(temp.path().join(PROMISE), "soon").unwrap();
-        assert!(matches!(open(temp.path()).unwrap().promised_ms(600), Err(DataDirError::Io { .. })));
+        assert_eq!(promised(600), ASSUMED_PROMISE_MS);
     }
 
     proptest! {

@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -14,6 +15,7 @@ use drover_keys::ClusterId;
 use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
 use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
+use futures::FutureExt;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::cli::{UsageError, format_error, notice, signals};
@@ -229,7 +231,15 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     let ended = runtime.block_on(async {
         let shutdown =
             Shutdown::on_signals(startup.config().server.drain_timeout).context("cannot listen for signals")?;
-        anyhow::Ok(start::launch(startup, options, shutdown).await?)
+        let stop_requested = shutdown.requested();
+        match start::launch(startup, options, shutdown).await {
+            Err(StartError::Node(error)) if error.wants_restart() && stop_requested.now_or_never().is_none() => {
+                tracing::error!("{error}");
+                finish_log(None);
+                Err(restart()).context("cannot restart; start the node again")
+            }
+            ended => anyhow::Ok(ended?),
+        }
     });
     // Any remaining task either missed the drain deadline or is safe to drop.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -237,6 +247,15 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         Stopped::Drained => Ok(ExitCode::SUCCESS),
         Stopped::CutOff => Ok(ExitCode::from(DRAIN_TIMED_OUT)),
     }
+}
+
+/// Runs the same command again in this process, so that the node needs no supervisor. Returns only if that fails.
+fn restart() -> std::io::Error {
+    // The path gives the process its name, but an upgrade may have replaced that file.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut args = std::env::args_os();
+    let name = args.next().unwrap_or_default();
+    Command::new(program.unwrap_or_else(|| "/proc/self/exe".into())).arg0(name).args(args).exec()
 }
 
 fn check(startup: Startup, options: StartOptions) -> anyhow::Result<ExitCode> {

@@ -256,6 +256,9 @@ guards! {
     /// H43: a replica that lost its votes would vote a second time in a term.
     VotesNotLost:
         "drover-raftgroup::integration" "reads_and_writes::a_replica_that_lost_its_log_and_votes_does_not_open";
+    /// H103: a restored node would open, empty, a replica that it got after the image and that may have voted.
+    RejoinFencesNumbers:
+        "drover-e2e::e2e" "untrusted_log::a_replica_that_the_disk_does_not_know_is_never_opened";
     /// H43: a node that rejoins with an empty disk under its old id would vote a second time in a term.
     WipedPeerRefused:
         "drover-transport::integration" "handshake::a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_when_it_is_called";

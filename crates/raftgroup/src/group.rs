@@ -124,9 +124,9 @@ impl Group {
     async fn open_now(mut parts: GroupParts, sharing: Arc<Sharing>) -> Result<Arc<Self>, OpenError> {
         use openraft::storage::RaftLogStorage;
         let config = Arc::new(raft_config(parts.group, &parts.options)?);
-        let has_history = has_history(&mut parts.log).await.map_err(OpenError::Log)?;
+        let (has_history, has_lost_vote) = inspect_log(&mut parts.log).await.map_err(OpenError::Log)?;
         let applied = parts.fsm.applied_log_id().borrow().map_or(0, |log_id| log_id.index);
-        if !has_history && applied > 0 && guards::on(Guard::VotesNotLost) {
+        if (has_lost_vote || (!has_history && applied > 0)) && guards::on(Guard::VotesNotLost) {
             return Err(OpenError::LogMissing { applied });
         }
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
@@ -463,12 +463,14 @@ pub enum OpenError {
     Raft(String),
 }
 
-/// Whether the log has a vote or an entry.
-async fn has_history(log: &mut GroupLog) -> std::io::Result<bool> {
+/// Whether the log has a vote or an entry, and whether it has lost its vote. A replica saves a term's vote before its
+/// entries, so the vote can be all that was still needed of a deleted file.
+async fn inspect_log(log: &mut GroupLog) -> std::io::Result<(bool, bool)> {
     use openraft::storage::{RaftLogReader, RaftLogStorage};
     let state = log.get_log_state().await?;
     let vote = log.get_log_reader().await.read_vote().await?;
-    Ok(vote.is_some() || state.last_log_id.is_some())
+    let has_lost_vote = vote.map_or(0, |vote| vote.leader_id.term) < state.last_log_id.map_or(0, |id| *id.leader_id);
+    Ok((vote.is_some() || state.last_log_id.is_some(), has_lost_vote))
 }
 
 /// Maximum number of commit notifications waiting for apply.

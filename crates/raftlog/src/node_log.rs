@@ -179,6 +179,11 @@ impl NodeLog {
         self.shared.check()
     }
 
+    /// Closes the files without writing the queued requests, which fail like all later ones.
+    pub fn close_files(&self) {
+        drop(self.shared.engine.write().take());
+    }
+
     fn finish(&mut self) {
         self.shared.capacity.close();
         self.shared.queue.close();

@@ -101,6 +101,10 @@ impl GroupLogReader {
                         if self.cell.state.lock().generation != generation {
                             continue 'again;
                         }
+                        // All groups share the damaged file.
+                        if let Err(error @ LogError::Corrupt { .. }) = read {
+                            return Err(self.shared.stop(error));
+                        }
                         for entry in read? {
                             bytes += crate::record::weight(&entry);
                             entries.push(entry);

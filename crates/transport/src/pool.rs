@@ -127,6 +127,11 @@ impl PeerPool {
         fallbacks.truncate(MAX_FALLBACKS);
     }
 
+    /// The fallback addresses of all nodes, including those that have called but are not in the address book.
+    pub fn fallback_addresses(&self) -> Vec<String> {
+        self.fallbacks.lock().values().flat_map(|addresses| addresses.lock().clone()).collect()
+    }
+
     /// Removes a peer and closes its connection. Later calls to it fail, and its replication streams end.
     pub fn remove(&self, node: NodeId) {
         if let Some(peer) = self.peers.write().remove(&node) {

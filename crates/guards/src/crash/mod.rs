@@ -221,6 +221,12 @@ named! {
         StartDecided: "start.decided";
         /// A new node has written its identity but has not opened its log.
         StartClaimed: "start.claimed";
+        /// A node that replaces its Raft log has marked one of its replicas as untrusted.
+        RejoinMarked: "rejoin.marked";
+        /// It has recorded all of them as gone, but the old log is still in place.
+        RejoinFenced: "rejoin.fenced";
+        /// It has created the new log, but `REVERTED` still exists.
+        RejoinOpened: "rejoin.opened";
         /// `drover recover apply` has made one more change to the data directory.
         RecoveryStep: "recovery.step";
         /// The marker's owners refuse older maps, but the catalog has not recorded the reservation.

@@ -348,6 +348,21 @@ async fn a_replica_that_lost_its_log_and_votes_does_not_open() {
     assert!(error.to_string().contains("Raft log of this replica is missing"), "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_vote_is_older_than_its_entries_does_not_open() {
+    use openraft::storage::RaftLogStorage;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
+    let group = fixture.group.id();
+    fixture.put("a", "1").await.unwrap();
+    fixture.close().await;
+    let log = drover_raftlog::NodeLog::open(&dir.path().join("log"), Default::default()).unwrap();
+    log.group(group).save_vote(&drover_rafttypes::decode_vote(&Default::default())).await.unwrap();
+    drop(log);
+    let error = Fixture::try_open(dir.path()).await.err().expect("its vote is gone");
+    assert!(error.to_string().contains("Raft log of this replica is missing"), "{error}");
+}
+
 /// Holders of the replica must not keep sending requests to a Raft task that has stopped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_replica_is_not_a_leader() {

@@ -1,11 +1,10 @@
 //! The errors that keep a node from starting, or end it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use drover_datadir::DataDirError;
+use drover_datadir::{DataDir, DataDirError};
 use drover_raftlog::{LogError, NodeLog};
-use drover_transport::IdentityError;
+use drover_transport::{IdentityError, PeerPool};
 
 use super::reversion::Reversion;
 use crate::listen::ListenError;
@@ -50,13 +49,29 @@ pub enum NodeError {
     Failed(String),
 }
 
+/// Stands in for a variant, which the released enum cannot get.
+const RESTART: &str = "this node cannot trust its Raft log, and must restart to rejoin";
+
+impl NodeError {
+    pub(super) fn restart(evidence: String) -> Self {
+        Self::Io { what: RESTART, source: std::io::Error::other(evidence) }
+    }
+
+    /// Whether the node stopped in order to heal, which it does at its next start.
+    pub fn wants_restart(&self) -> bool {
+        matches!(self, Self::Io { what: RESTART, .. })
+    }
+}
+
 /// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node.
 pub(super) async fn fail(
     server: tokio::task::JoinHandle<()>,
-    log: Arc<NodeLog>,
+    log: &NodeLog,
     announced: tokio::task::JoinHandle<Option<drover_kv::Error>>,
     mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::Error>>,
     reversion: Reversion,
+    data: &DataDir,
+    peers: &PeerPool,
 ) -> NodeError {
     let refused = async {
         match announced.await {
@@ -75,7 +90,10 @@ pub(super) async fn fail(
     let log_failed = async {
         loop {
             if let Some(error) = log.failure() {
-                return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
+                match super::rejoin::damage_in(&error) {
+                    Some(evidence) => reversion.distrust(evidence),
+                    None => return NodeError::Failed(format!("the Raft log of this node failed: {error}")),
+                }
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -88,6 +106,6 @@ pub(super) async fn fail(
         error = log_failed => error,
         error = refused => error,
         error = replaced => error,
-        error = reversion.failure() => error,
+        error = reversion.failure(data, peers) => error,
     }
 }

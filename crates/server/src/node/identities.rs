@@ -6,6 +6,7 @@
 //! The catalog never changes a node's store id, so the result cannot become stale.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use drover_catalog::{CatalogRow, Topology};
 use drover_coordinator::Coordinator;
 use drover_keys::{NodeId, StoreId};
 use drover_seams::blocking;
-use drover_transport::PeerPool;
+use drover_transport::{IdentityError, PeerIdentities, PeerPool};
 use drover_wire::CatalogPart;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +25,18 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 type LearnError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Opens the `peers` file, or discards a damaged one: the catalog has the same store ids.
+pub fn open(path: &Path) -> Result<PeerIdentities, IdentityError> {
+    match PeerIdentities::open(path) {
+        Err(IdentityError::Damaged { path, what }) => {
+            tracing::warn!(what, "the peers file is damaged; learning the peers again");
+            std::fs::remove_file(&path).map_err(|source| IdentityError::Io { path: path.clone(), source })?;
+            PeerIdentities::open(path)
+        }
+        opened => opened,
+    }
+}
 
 /// Records the store ids of unknown peers as they appear in `newest`, until `stop`.
 pub async fn learn(

@@ -33,6 +33,7 @@ mod peers;
 mod ports;
 mod presence;
 mod quotas;
+pub(crate) mod rejoin;
 mod replicas;
 mod reversion;
 mod saved_keyspaces;
@@ -54,9 +55,9 @@ use drover_datadir::{DataDir, Role, StartRecord};
 use drover_front::{Front, FrontParts, WatchLimits};
 use drover_oracle::OracleClient;
 use drover_raftgroup::SharedTimestamps;
-use drover_raftlog::{LogDir, LogOptions, NodeLog};
-use drover_seams::{blocking, is_simulated};
-use drover_transport::{PeerIdentities, PeerPool};
+use drover_raftlog::{LogOptions, NodeLog};
+use drover_seams::blocking;
+use drover_transport::PeerPool;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -107,13 +108,6 @@ pub(crate) fn is_founder(config: &Config) -> bool {
     replicas::founding(config).next().is_some()
 }
 
-/// Reads the files that the node checks before it opens its log, besides those that `datadir` knows.
-pub(crate) fn check_files(root: &std::path::Path, peers: std::path::PathBuf) -> Result<(), NodeError> {
-    Reversion::check(root)?;
-    PeerIdentities::open(peers)?;
-    Ok(())
-}
-
 /// Timeout for stopping the node's components after the drain.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -139,23 +133,24 @@ pub(crate) async fn run_node(
     config: Config,
     data: DataDir,
     record: Option<StartRecord>,
-    ports: Ports,
+    mut ports: Ports,
     shutdown: Shutdown,
     environment: Environment,
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
+    // Open the log first, so that replica records always imply that a log exists.
+    let Some((log, found)) = rejoin::open_log(&config, &data, open_log, &mut ports, &shutdown).await? else {
+        ports.stop.cancel();
+        return Ok(Stopped::Drained);
+    };
     let Ports { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
-    let reversion = Reversion::check(data.root())?;
+    let reversion = Reversion::default();
     let data = Arc::new(data);
-    // A simulated log has no directory.
-    let found = if is_simulated() { LogDir::Unused } else { NodeLog::inspect(&data.raftlog())? };
-    data.expect_log(found)?;
-    // Open the log first, so that replica records always imply that a log exists.
-    let log = Arc::new(open_raftlog(&config, &data, open_log).await?);
+    let log = Arc::new(log);
     let records = Arc::new(data.replicas(replicas::founding(&config), found)?);
     let directory = Arc::new(GroupDirectory::default());
     for group in &config.bootstrap.groups {
@@ -166,11 +161,8 @@ pub(crate) async fn run_node(
         directory.set(group, Replica::Starting);
     }
     let dialer = tls.dialer().clone();
-    let peers = PeerPool::with_dialer(
-        peer_options(&config, &data, version),
-        PeerIdentities::open(data.peers())?,
-        dialer.clone(),
-    );
+    let peers =
+        PeerPool::with_dialer(peer_options(&config, &data, version), identities::open(&data.peers())?, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
@@ -339,6 +331,7 @@ pub(crate) async fn run_node(
     ));
     ports::report::save(&config, &data);
     replicas.start(&stop).await;
+    tokio::spawn(stop.clone().run_until_cancelled_owned(rejoin::delete_old_logs(Arc::clone(&data), untrusted)));
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
@@ -346,7 +339,7 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
-    let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);
+    let failure = fail(server, &log, tokio::spawn(announced), replaced, reversion, &data, &node.peers);
     let ended = shutdown.run(&node, failure).await;
 
     stop.cancel();
@@ -360,6 +353,11 @@ pub(crate) async fn run_node(
     };
     let closed = tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_ok();
     match ended {
+        Ended::Failed(error) if error.wants_restart() => {
+            // The next program would inherit the descriptors, and keep the space of the old log in use.
+            blocking::here(|| log.close_files());
+            Err(error)
+        }
         Ended::Failed(error) => Err(error),
         Ended::Drained if closed => Ok(Stopped::Drained),
         Ended::Drained | Ended::TimedOut | Ended::Forced => Ok(Stopped::CutOff),

@@ -1,65 +1,58 @@
-//! Stops a node whose data directory has gone back in time, as after restoring a disk image.
+//! Stops a running node whose Raft log is damaged or has gone back in time, so that it can [rejoin](super::rejoin).
 //!
-//! A heartbeat names the last entry that the follower acknowledged, so a conflict proves that entries were lost. All
-//! groups share one log, so any replica may also have lost votes, and the whole node stops. A marker file keeps it
-//! stopped, because a later leader does not know what the node once acknowledged.
+//! All groups share one log, so any replica may have lost votes, and the whole node stops. The evidence is saved,
+//! because the next start may not find it: a later leader does not know what the node once acknowledged.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 
-use drover_datadir::durable;
+use drover_datadir::{DataDir, log_reset};
 use drover_keys::GroupId;
-use drover_keys::advice::REPLACE_NODE;
 use drover_seams::blocking;
+use drover_transport::PeerPool;
 use tokio::sync::watch;
 
 use super::NodeError;
 
-/// Holds the evidence, as text.
-const MARKER: &str = drover_datadir::offline::REVERTED;
-
-/// Carries the evidence from the replica that found it to the node.
-#[derive(Clone)]
+/// Carries the evidence from the component that found it to the node.
+#[derive(Clone, Default)]
 pub struct Reversion {
-    marker: PathBuf,
     evidence: watch::Sender<Option<String>>,
 }
 
 impl Reversion {
-    /// Fails if an earlier run found the data directory `root` reverted.
-    pub fn check(root: &Path) -> Result<Self, NodeError> {
-        let this = Self { marker: root.join(MARKER), evidence: watch::Sender::new(None) };
-        match std::fs::read_to_string(&this.marker) {
-            Ok(evidence) => Err(this.error(evidence.trim())),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(this),
-            Err(source) => Err(NodeError::Io { what: "cannot read the REVERTED file", source }),
-        }
+    /// Reports that the log cannot be trusted. From now on, every replica refuses every Raft RPC.
+    pub fn distrust(&self, evidence: String) {
+        self.evidence.send_replace(Some(evidence));
     }
 
     /// Reports that the log of `group` lacks the acknowledged entry at `index`.
     pub fn report(&self, group: GroupId, index: u64) {
-        let evidence = format!("this node acknowledged entry {index} of group {group} but no longer has it");
-        self.evidence.send_replace(Some(evidence));
+        self.distrust(format!(
+            "this node acknowledged entry {index} of group {group} but no longer has it: the data directory was \
+             restored from an older copy, or the disk lost synced writes"
+        ));
     }
 
     pub fn is_reported(&self) -> bool {
         self.evidence.borrow().is_some()
     }
 
-    /// Waits for a report, writes the marker and returns the error that stops the node.
-    pub async fn failure(self) -> NodeError {
+    /// Waits for a report, saves it and returns the error that stops the node.
+    pub async fn failure(&self, data: &DataDir, peers: &PeerPool) -> NodeError {
         let reported = self.evidence.subscribe().wait_for(Option::is_some).await.ok().and_then(|seen| seen.clone());
         let evidence = reported.expect("`self` keeps the channel open");
-        if let Err(error) = blocking::here(|| durable::write(&self.marker, format!("{evidence}\n").as_bytes())) {
-            tracing::error!(%error, "cannot mark the data directory as reverted; do not start this node again");
-        }
-        self.error(&evidence)
-    }
-
-    fn error(&self, evidence: &str) -> NodeError {
-        NodeError::Failed(format!(
-            "{evidence}: the data directory was restored from an older copy, or the disk lost synced writes (recorded \
-             in {}); the other nodes are unchanged. {REPLACE_NODE}",
-            self.marker.display()
-        ))
+        blocking::here(|| {
+            // An image may predate every node that is now in the cluster, so remember those that have called.
+            let addresses: BTreeSet<_> = data.known_nodes().into_iter().chain(peers.fallback_addresses()).collect();
+            if let Err(error) = data.save_nodes(&Vec::from_iter(addresses)) {
+                tracing::warn!(%error, "cannot save the node addresses");
+            }
+            match log_reset::begin(data.root(), &evidence) {
+                Ok(()) => NodeError::restart(evidence),
+                Err(error) => NodeError::Failed(format!(
+                    "{evidence}; that cannot be recorded ({error}), so do not start this node again, but replace it"
+                )),
+            }
+        })
     }
 }

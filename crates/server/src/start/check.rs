@@ -7,7 +7,7 @@ use drover_datadir::{DataDirError, Inspected, StartRecord};
 use futures::future::BoxFuture;
 
 use super::{StartError, StartOptions, check_expected, decide, resolve};
-use crate::node::{self, NodeError};
+use crate::node::{self, NodeError, rejoin};
 use crate::tls::NodeTls;
 
 /// What a start would do.
@@ -39,9 +39,15 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
                 (found, resolved)
             }
         };
+        let mut warnings = tls.warnings();
         let action = match found {
-            Some(Inspected { identity, peers, .. }) => {
-                node::check_files(&config.node.data_dir, peers)?;
+            Some(Inspected { identity, known_nodes, .. }) => {
+                if let Some(evidence) = rejoin::find_damage(&config.node.data_dir, identity.cluster)? {
+                    if known_nodes.max(config.bootstrap.nodes.len()) <= 1 && config.cluster.join.0.is_empty() {
+                        return Err(rejoin::alone(&evidence).into());
+                    }
+                    warnings.push(format!("{evidence}; the node would need new replicas"));
+                }
                 format!("resume as node {} of cluster {}", identity.node, identity.cluster)
             }
             None if config.cluster.join.0.is_empty() => "start with an empty data directory".to_owned(),
@@ -49,7 +55,6 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
         };
         let listens = listens(&config);
         check_distinct(&listens)?;
-        let mut warnings = tls.warnings();
         warnings.extend(saved.into_iter().flat_map(|saved| closed_ports(&config, saved)));
         Ok(Checked { action, listens, warnings })
     })

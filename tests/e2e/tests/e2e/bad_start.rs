@@ -101,7 +101,7 @@ async fn a_node_that_has_lost_everything_but_its_identity_does_not_vote_again() 
     for path in files_below(node.data_dir()).into_iter().filter(|path| !path.ends_with("identity")) {
         std::fs::remove_file(path).unwrap();
     }
-    assert_refuses_to_start(node, &["Raft log of this node is missing", "replace the node"]).await;
+    assert_refuses_to_start(node, &["Raft log of this node is missing", "drover recover"]).await;
     assert_eq!(files_below(node.data_dir()).len(), 1, "a refused directory must not change");
 }
 

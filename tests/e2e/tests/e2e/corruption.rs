@@ -157,19 +157,19 @@ fn newest(files: Vec<PathBuf>) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_corrupted_raft_log_stops_the_node_and_reports_the_location() {
+async fn a_corrupted_raft_log_stops_the_replicas_and_reports_the_location() {
     assert_detected(".raftlog", newest, flip_bytes, " at byte ").await;
 }
 
 #[tokio::test]
 #[ignore = "deep tier"]
-async fn a_truncated_old_raft_log_file_stops_the_node_and_reports_the_location() {
+async fn a_truncated_old_raft_log_file_stops_the_replicas_and_reports_the_location() {
     assert_detected(".raftlog", oldest, truncate, " at byte ").await;
 }
 
 /// The file looks like the result of a crash, but the replica has acknowledged the lost entries to the leader.
 #[tokio::test]
-async fn a_truncated_newest_raft_log_file_stops_the_node_and_reports_the_location() {
+async fn a_truncated_newest_raft_log_file_stops_the_replicas_and_reports_the_location() {
     assert_detected(".raftlog", newest, truncate, " at byte ").await;
 }
 
@@ -186,7 +186,7 @@ async fn a_truncated_table_file_stops_the_replica_and_reports_the_location() {
 
 /// Before the first flush, only the Raft log holds the writes that a node has acknowledged.
 #[tokio::test]
-async fn a_node_refuses_to_start_until_its_missing_raft_log_is_restored() {
+async fn without_repairs_a_node_waits_until_its_missing_raft_log_is_restored() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = cluster.client().await.unwrap();
     for n in 0..20 {
@@ -196,18 +196,11 @@ async fn a_node_refuses_to_start_until_its_missing_raft_log_is_restored() {
     let (log, away) = (node.data_dir().join("raftlog"), cluster.dir().join("away"));
     node.kill().unwrap();
     std::fs::rename(&log, &away).unwrap();
-    for _ in 0..2 {
-        node.start().unwrap();
-        let status = node.wait_exit(TIMEOUT).await.unwrap();
-        assert!(!status.success(), "{status}");
-    }
-    let refused = node.log().matches("the Raft log of this node is missing").count();
-    assert_eq!(refused, 2, "{}", node.log());
+    node.start().unwrap();
+    node.wait_log("drover balance set mode repair", TIMEOUT).await.unwrap();
     client.put("after", "v").await.unwrap();
 
-    std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&away, &log).unwrap();
-    node.start().unwrap();
     node.wait_ready(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }

@@ -91,5 +91,6 @@ mod txn_crashes;
 mod txn_load;
 mod txn_probes;
 mod unread_log;
+mod untrusted_log;
 mod upgrade;
 mod watch_service;

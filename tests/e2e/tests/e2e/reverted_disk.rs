@@ -1,4 +1,4 @@
-//! A node that is restored from an old disk image stops itself and does not harm the leader.
+//! A node that is restored from an old disk image gives up its replicas and does not harm the leader.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_restored_from_an_old_image_stops_for_good() {
+async fn a_follower_restored_from_an_old_image_gives_up_its_replicas() {
     // Only the leader that received the acknowledgements knows of them, so avoid spurious elections.
     let cluster = Cluster::builder().data_groups(1).set("raft.election_max_ms", 2_000).start().await.unwrap();
     let (leader, follower) = (NodeId(1), cluster.node(NodeId(3)));
@@ -27,18 +27,10 @@ async fn a_follower_restored_from_an_old_image_stops_for_good() {
     std::fs::remove_dir_all(follower.data_dir()).unwrap();
     std::fs::rename(&image, follower.data_dir()).unwrap();
     client.put("missed", "v").await.unwrap();
-    let assert_stops = async || {
-        let logged = follower.log().len();
-        follower.start().unwrap();
-        assert!(!follower.wait_exit(TIMEOUT).await.unwrap().success());
-        assert!(follower.log()[logged..].contains("restored from an older copy"), "{}", follower.log());
-    };
-    assert_stops().await;
+    follower.start().unwrap();
+    follower.wait_log("gave up its replicas", TIMEOUT).await.unwrap();
+    assert!(follower.log().contains("restored from an older copy"), "{}", follower.log());
     client.put("after", "v").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "acknowledged");
     assert!(!cluster.node(leader).log().contains(" ERROR "), "{}", cluster.node(leader).log());
-
-    // It needs no leader to stay stopped.
-    cluster.node(leader).kill().unwrap();
-    assert_stops().await;
 }

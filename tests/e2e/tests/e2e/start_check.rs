@@ -49,8 +49,9 @@ async fn a_check_runs_beside_the_node_and_writes_nothing() {
     assert!(output.status.success() && warnings.matches("warning: ignoring").count() == 4, "{warnings}");
     assert!(warnings.contains("did you mean DROVER_S3_DOMAINS?") && !warnings.contains("secret"), "{warnings}");
     assert_eq!(listing(cluster.dir()), before);
-    fs::write(node.data_dir().join("REVERTED"), "evidence").unwrap();
+    fs::write(node.data_dir().join("REVERTED"), "restored from an older copy").unwrap();
     expect(&cli, &data, 5, "restored from an older copy").await;
+    fs::remove_file(node.data_dir().join("REVERTED")).unwrap();
     fs::remove_dir_all(node.data_dir().join("raftlog")).unwrap();
     expect(&cli, &data, 5, "Raft log of this node is missing").await;
 }

@@ -231,6 +231,7 @@ fn group_info(coordinator: &Coordinator, group: &GroupDescriptor) -> v1::GroupIn
         group_id: group.id.0,
         leader: hint.filter(|node| group.replicas.contains_key(node)).map_or(0, |node| node.0),
         replicas: encode_replicas(group),
+        next_replica_id: group.next_replica.0,
         ..Default::default()
     }
 }

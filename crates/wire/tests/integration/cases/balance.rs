@@ -49,6 +49,7 @@ pub fn cases() -> Vec<Case> {
                 timeout_ms: 9,
             },
         ),
+        case("GroupInfo/next_replica", GroupInfo { next_replica_id: 4, ..Default::default() }),
         case("GroupInfo/placement", GroupInfo { creating: true, retiring: true, pinned: true, ..Default::default() }),
         case("RegisteredNode/leaving", RegisteredNode { decommissioning: true, ..Default::default() }),
     ]

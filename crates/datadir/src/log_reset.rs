@@ -1,0 +1,63 @@
+//! Gives a node an empty Raft log in place of one that it cannot trust.
+//!
+//! `REVERTED` exists from before the first change until after the last, so no release opens a replica in between.
+//!
+//! `raftlog/` may be a mount point, so the old files move to `raftlog/untrusted/<random>/`. If its volume was only
+//! unmounted, the old log can reappear. So `log-id` and `raftlog/log-id` get the same line: the cluster id, a space and
+//! that random number. A recovery replaces the log too, and voids the line by changing the cluster id.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
+
+use drover_guards::{Place, crash_point};
+use drover_keys::{ClusterId, GroupId, ReplicaId};
+
+use crate::offline::REVERTED;
+use crate::{RAFTLOG, REPLICAS, RecordState, ReplicaRecord, durable, replicas};
+
+const OLD_LOGS: &str = "untrusted";
+const LOG_ID: &str = "log-id";
+
+/// Durably records why no replica in `root` may open.
+pub fn begin(root: &Path, evidence: &str) -> io::Result<()> {
+    durable::write(&root.join(REVERTED), format!("{evidence}\n").as_bytes())
+}
+
+/// Records that no replica up to these numbers may ever open, and empties the closed log's directory.
+pub fn set_aside(root: &Path, cluster: ClusterId, fences: &BTreeMap<GroupId, ReplicaId>) -> io::Result<()> {
+    let records = fences.iter().map(|(&group, &id)| (group, ReplicaRecord { id, state: RecordState::Gone })).collect();
+    durable::write(&root.join(REPLICAS), &replicas::encode(&records))?;
+    crash_point(Place::RejoinFenced);
+    let (log, id) = (root.join(RAFTLOG), rand::random::<u64>());
+    let aside = log.join(OLD_LOGS).join(id.to_string());
+    durable::create_dir_all(&aside)?;
+    for entry in fs::read_dir(&log)?.collect::<io::Result<Vec<_>>>()? {
+        if !entry.file_type()?.is_dir() {
+            fs::rename(entry.path(), aside.join(entry.file_name()))?;
+        }
+    }
+    durable::sync_dir(&aside)?;
+    let line = format!("{cluster} {id}\n");
+    durable::write(&log.join(LOG_ID), line.as_bytes())?;
+    durable::write(&root.join(LOG_ID), line.as_bytes())
+}
+
+/// Allows new replicas. The new log must exist.
+pub fn finish(root: &Path) -> io::Result<()> {
+    crash_point(Place::RejoinOpened);
+    fs::remove_file(root.join(REVERTED))?;
+    durable::sync_dir(root)
+}
+
+/// Whether the log in `root` is one that the node has already replaced.
+pub fn is_superseded(root: &Path, cluster: ClusterId) -> bool {
+    let expected = fs::read(root.join(LOG_ID)).ok().filter(|line| line.starts_with(cluster.to_string().as_bytes()));
+    expected.is_some() && expected != fs::read(root.join(RAFTLOG).join(LOG_ID)).ok()
+}
+
+/// Deletes the logs that were set aside, if there are any.
+pub fn delete_old(root: &Path) -> io::Result<()> {
+    let old = root.join(RAFTLOG).join(OLD_LOGS);
+    if old.try_exists()? { fs::remove_dir_all(old) } else { Ok(()) }
+}

@@ -1,0 +1,189 @@
+//! Opens the Raft log at a start, and replaces it if it is damaged, missing or [reverted](super::reversion).
+//!
+//! Such a node has forgotten votes and acknowledgements, so it gives up all of its replicas. It then starts as usual and
+//! reports them as stopped, and the planner replaces them.
+//!
+//! # Invariants
+//!
+//! - Nothing changes until each of the node's groups has a majority without it. Until then, the operator can still put
+//!   the log back or recover the cluster.
+//! - The numbers that the node gives up come from the catalog, because its disk may not know them all.
+
+mod survey;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_config::node::Config;
+use drover_datadir::untrusted::{Cause, Untrusted};
+use drover_datadir::{DataDir, log_reset, offline};
+use drover_guards::{self as guards, Guard, Place, crash_point};
+use drover_keys::{ClusterId, GroupId, ReplicaId};
+use drover_raftlog::{LogDir, LogError, NodeLog};
+use drover_seams::{blocking, is_simulated};
+use futures::StreamExt;
+
+use super::{NodeError, OpenLog, Ports, open_raftlog, seeds};
+use crate::lifecycle::Shutdown;
+use crate::listen::Incoming;
+use crate::status::{Check, Readiness};
+use survey::Survey;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The one kind of damage that an unmounted volume looks like.
+const MISSING: &str = "the Raft log of this node is missing";
+const ADVICE: &str = "nothing was changed. If files were only moved or unmounted, put them back. If a majority is lost \
+    for good, stop all nodes and use `drover recover` as docs/operating/recovery.md describes";
+
+/// Returns the log and its state before it was opened, or `None` if shutdown was requested while the node waited.
+pub(super) async fn open_log(
+    config: &Config,
+    data: &DataDir,
+    open: OpenLog,
+    ports: &mut Ports,
+    shutdown: &Shutdown,
+) -> Result<Option<(NodeLog, LogDir)>, NodeError> {
+    let mut first = Some(open);
+    let mut opener = move || -> OpenLog { first.take().unwrap_or_else(|| Box::new(NodeLog::open)) };
+    let (seeds, mut last_message, mut has_failed) = (seeds(config, data), String::new(), false);
+    loop {
+        let began = Instant::now();
+        let evidence = match blocking::here(|| find_damage(data.root(), config.cluster.id))? {
+            Some(evidence) => evidence,
+            None => {
+                let found = inspect(data.root())?;
+                match open_raftlog(config, data, opener()).await {
+                    Err(NodeError::Log(error)) => damage_in(&error).ok_or(error)?,
+                    opened => return Ok(Some((opened?, found))),
+                }
+            }
+        };
+        // One failed read can look like damage.
+        if !std::mem::replace(&mut has_failed, true) {
+            continue;
+        }
+        if seeds.is_empty() {
+            return Err(alone(&evidence));
+        }
+        // An attempt may read the whole log.
+        let pause = POLL_INTERVAL.max(began.elapsed() * 10);
+        let surveying = async {
+            let taken = survey::take(ports.tls.dialer(), &seeds, data.identity(), evidence == MISSING).await;
+            if let Err(obstacle) = &taken {
+                let message = format!("{evidence}; waiting to rejoin ({obstacle}); {ADVICE}");
+                if message != last_message {
+                    tracing::warn!("{message}");
+                    ports.readiness.set(Waiting(message.clone()));
+                    last_message = message;
+                }
+                tokio::time::sleep(pause).await;
+            }
+            taken
+        };
+        let taken = tokio::select! {
+            biased;
+            () = shutdown.requested() => return Ok(None),
+            taken = surveying => taken,
+            never = refuse_connections(&mut ports.grpc) => match never {},
+        };
+        if let Ok(survey) = taken {
+            let failed = |source| NodeError::Io { what: "cannot replace the Raft log", source };
+            blocking::here(|| give_up(data, survey, &evidence)).map_err(failed)?;
+            let log = open_raftlog(config, data, opener()).await?;
+            blocking::here(|| log_reset::finish(data.root())).map_err(failed)?;
+            tracing::warn!(%evidence, "this node gave up its replicas, and rejoins with an empty Raft log");
+            return Ok(Some((log, LogDir::Unused)));
+        }
+    }
+}
+
+/// Says why the log in `root` cannot be trusted, as far as that shows without opening it.
+pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<String>, NodeError> {
+    match std::fs::read(root.join(offline::REVERTED)) {
+        Ok(evidence) => return Ok(Some(String::from_utf8_lossy(&evidence).trim().to_owned())),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(source) => return Err(NodeError::Io { what: "cannot read the REVERTED file", source }),
+    }
+    // A first start writes these two after it has created the log.
+    if !root.join(offline::IDENTITY).exists() && !root.join(offline::REPLICAS).exists() {
+        return Ok(None);
+    }
+    Ok(match inspect(root) {
+        Err(error) => Some(damage_in(&error).ok_or(error)?),
+        Ok(LogDir::Nothing) => Some(MISSING.to_owned()),
+        Ok(_) if log_reset::is_superseded(root, cluster) => Some("a replaced Raft log has reappeared".to_owned()),
+        Ok(_) => offline::replicas(root).err().filter(is_damage).map(|error| error.to_string()),
+    })
+}
+
+/// Describes `error` without its advice if the log's files are at fault, unlike with a full disk or a missing permission.
+pub(super) fn damage_in(error: &LogError) -> Option<String> {
+    error.to_string().split("; ").next().filter(|_| is_damage(&error.clone().into())).map(str::to_owned)
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+}
+
+/// The error of a node that has no cluster to rejoin.
+pub(crate) fn alone(evidence: &str) -> NodeError {
+    NodeError::Failed(format!("{evidence}; it knows no other node to rejoin (--join names some); {ADVICE}"))
+}
+
+fn inspect(root: &Path) -> Result<LogDir, LogError> {
+    // A simulated log has no directory.
+    if is_simulated() { Ok(LogDir::Unused) } else { NodeLog::inspect(&root.join(offline::RAFTLOG)) }
+}
+
+/// Durably takes every old replica out of service. After a crash, the next start repeats this with a new survey.
+fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str) -> io::Result<()> {
+    let entries = std::fs::read_dir(data.stores())?.collect::<io::Result<Vec<_>>>()?;
+    let stores: BTreeSet<GroupId> = entries.iter().filter_map(|one| one.file_name().to_str()?.parse().ok()).collect();
+    // A link to an unmounted volume can take no new log, so fail before any change.
+    data.raftlog().metadata()?;
+    log_reset::begin(data.root(), evidence)?;
+    let untrusted = Untrusted::open(data.root())?;
+    let is_fenced = guards::on(Guard::RejoinFencesNumbers);
+    fences.retain(|group, _| is_fenced || stores.contains(group));
+    for group in listed.into_iter().filter(|_| is_fenced).chain(stores) {
+        // Only a removed group has no fence, and its tombstone drops every number.
+        untrusted.mark(group, *fences.entry(group).or_insert(ReplicaId(1)), Cause::LogLost, evidence)?;
+        crash_point(Place::RejoinMarked);
+    }
+    log_reset::set_aside(data.root(), data.identity().cluster, &fences)
+}
+
+/// Deletes the logs that were set aside, once their replicas have been replaced. The replicas' start must
+/// have set their stores aside.
+pub(super) async fn delete_old_logs(data: Arc<DataDir>, untrusted: Arc<Untrusted>) {
+    while !untrusted.kept().is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if let Err(error) = blocking::here(|| log_reset::delete_old(data.root())) {
+        tracing::warn!(%error, "cannot delete the old Raft log");
+    }
+}
+
+/// Closes each new connection, so that clients and peers turn to another node at once.
+async fn refuse_connections(port: &mut Incoming) -> Infallible {
+    match port {
+        Incoming::Tcp(listener) => loop {
+            drop(drover_socket::accept(listener).await);
+        },
+        Incoming::Simulated(incoming) => while incoming.next().await.is_some() {},
+    }
+    std::future::pending().await
+}
+
+/// Tells `/readyz` why the node waits.
+struct Waiting(String);
+
+impl Readiness for Waiting {
+    fn checks(&self) -> Vec<Check> {
+        vec![Check::new("start", false, &self.0)]
+    }
+}
