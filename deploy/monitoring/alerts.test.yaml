@@ -209,6 +209,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_replica_is_damaged{job="drover", instance="a", group="2"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverReplicaDamaged, eval_time: 14m, exp_alerts: []}
+      - alertname: DroverReplicaDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, instance: a, group: "2"}
+            exp_annotations: {summary: "Group 2 on a is damaged and not replaced yet. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="a", group="2"}', values: '1001x30'}
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="b", group="2"}', values: '1000x30'}
     alert_rule_test:

@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: "Replicas of group {{ $labels.group }} held different data in the last hour. Run `drover health`, and check the nodes' memory."
 
+      - alert: DroverReplicaDamaged
+        expr: drover_replica_is_damaged == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} on {{ $labels.instance }} is damaged and not replaced yet. Run `drover health`."
+
       - alert: DroverReplicaLagging
         expr: drover_replica_apply_lag_entries > 1000
         for: 5m

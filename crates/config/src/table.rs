@@ -455,6 +455,9 @@ group = 3
         /// How long one write or sync may take before the disk counts as stalled. The node then gives up leadership and
         /// reports itself not ready until the disk responds.
         "stall_timeout_ms" => stall_timeout: Duration, default "5s", range 100..=DAY;
+        /// How often in a week one group's replica may be rebuilt on this node. After one more fault, the disk counts as
+        /// failing and gets no new replicas.
+        "max_rebuilds" => max_rebuilds: u64, default "3", range 0..=1_000_000;
     }
 
     /// Connections and shutdown.

@@ -8,6 +8,7 @@
 //! start.toml      the role and addresses of a node without configured ids (format in `record.rs`)
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
+//! untrusted/      the marks and files of replicas that failed (see `untrusted.rs`)
 //! snapshots/      snapshots in transit
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
@@ -46,6 +47,7 @@ mod ports;
 mod record;
 mod released;
 mod replicas;
+pub mod untrusted;
 
 use std::fs;
 use std::io;

@@ -44,6 +44,8 @@ pub(crate) struct Shared {
     pub(crate) flushed: watch::Sender<Option<LogId>>,
     /// The first reported failure, after which the store can no longer be trusted.
     pub(crate) failure: watch::Sender<Option<String>>,
+    /// The evidence that the store's rows differ from those of a majority.
+    pub(crate) divergence: watch::Sender<Option<String>>,
 }
 
 /// A handle for reading from a state machine and watching its progress. Clones are cheap.
@@ -129,10 +131,15 @@ impl FsmHandle {
         Ok((expected, strays))
     }
 
-    /// Watches for a store or apply failure. If a read or a digest detects the failure, the caller must stop the
-    /// replica. An apply failure stops Raft by itself, but Raft may not report the cause.
+    /// Watches for a store or apply failure. If a read or a digest detects the failure, the caller must have the
+    /// replica replaced. An apply failure stops Raft by itself, but Raft may not report the cause.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.shared.failure.subscribe()
+    }
+
+    /// Watches for evidence that the store's rows are wrong. The caller must then stop the replica for good.
+    pub fn divergence(&self) -> watch::Receiver<Option<String>> {
+        self.shared.divergence.subscribe()
     }
 
     /// Reports that the store can no longer be trusted. Only the first reason is kept.
@@ -239,6 +246,10 @@ impl Shared {
     /// Reports the error in `done`, if any, before it stops Raft.
     pub(crate) fn report_if_failed<T>(&self, done: io::Result<T>) -> io::Result<T> {
         done.inspect_err(|error| self.report_failure(&error.to_string()))
+    }
+
+    pub(crate) fn report_divergence(&self, why: &str) {
+        self.divergence.send_replace(Some(why.to_owned()));
     }
 
     pub(crate) fn report_failure(&self, why: &str) {

@@ -916,6 +916,18 @@ guards! {
     MarkerOutlastsWriter:
         "drover-s3" "store::tests::a_chunk_that_arrives_after_its_writer_gave_up_is_swept";
 
+    // Healing.
+
+    /// H102: a replica with wrong rows would serve again after a restart.
+    UntrustedStaysOut:
+        "drover-e2e::e2e" "healing::a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild";
+    /// H102: a recovery during a rebuild would lack this node's copy.
+    FilesOutlastRebuild:
+        "drover-e2e::e2e" "healing::a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild";
+    /// H102: a leader's unnoticed damage would stop each replica that it fills.
+    SnapshotVerifiedAtSource:
+        "drover-e2e::e2e" "healing::a_leader_finds_its_damage_before_it_sends_a_snapshot";
+
     // Reads that reuse a proof of leadership.
 
     /// H87: a deposed leader would serve a snapshot without its successor's writes.

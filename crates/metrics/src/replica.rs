@@ -90,6 +90,7 @@ pub struct ReplicaMetrics {
     differed: IntGaugeVec,
     locks: IntGaugeVec,
     is_asleep: IntGaugeVec,
+    is_damaged: IntGaugeVec,
     stray_ranges: IntGaugeVec,
     gauges: Vec<IntGaugeVec>,
     counters: Vec<IntCounterVec>,
@@ -168,6 +169,7 @@ impl ReplicaMetrics {
             differed: gauge("drover_replica_differed_timestamp_seconds", "When the voters' data last differed, or 0"),
             locks: gauge("drover_replica_locks", "Locks held by prepared transactions"),
             is_asleep: gauge("drover_replica_is_asleep", "1 if the replica leads an idle group without heartbeats"),
+            is_damaged: gauge("drover_replica_is_damaged", "1 if the replica votes but cannot read all of its store"),
             stray_ranges: gauge(
                 "drover_replica_stray_ranges",
                 "Key ranges that hold rows although the group neither owns nor imports them",
@@ -232,6 +234,11 @@ impl ReplicaMetrics {
     pub fn observe_comparison(&self, group: GroupId, compared_ms: u64, differed_ms: u64) {
         self.compared.with_label_values(&[group.to_string()]).set(gauge_value(compared_ms / 1_000));
         self.differed.with_label_values(&[group.to_string()]).set(gauge_value(differed_ms / 1_000));
+    }
+
+    /// Sets whether a running replica is damaged.
+    pub fn observe_damage(&self, group: GroupId, is_damaged: bool) {
+        self.is_damaged.with_label_values(&[group.to_string()]).set(is_damaged.into());
     }
 
     /// Updates the total load that a replica has served.

@@ -105,7 +105,7 @@ pub(crate) fn open(dir: &Path, env: &EnvResources, gc: &Arc<GcState>) -> Result<
     let mut options = database_options(env)?;
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    let families = Family::ALL.map(|family| descriptor(family, env, Some(gc)));
+    let families = Family::ALL.map(|family| descriptor(family, dir, env, Some(gc)));
     Ok(Db::open_cf_descriptors(&options, dir, families)?)
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, check_files: bool) 
     if check_files {
         options.set_max_open_files(-1);
     }
-    let families = Family::ALL.map(|family| descriptor(family, env, None));
+    let families = Family::ALL.map(|family| descriptor(family, dir, env, None));
     Ok(Db::open_cf_descriptors_read_only(&options, dir, families, false)?)
 }
 
@@ -205,9 +205,9 @@ fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
     Ok(options)
 }
 
-fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> ColumnFamilyDescriptor {
+fn descriptor(family: Family, dir: &Path, env: &EnvResources, gc: Option<&Arc<GcState>>) -> ColumnFamilyDescriptor {
     let mut options = family_options(family, Some(&env.block_cache));
-    options.set_disable_auto_compactions(env.options.in_step);
+    options.set_disable_auto_compactions(env.options.in_step || env.is_paused(dir));
     if let Some(gc) = gc.filter(|_| family == Family::Data) {
         options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
     }

@@ -56,6 +56,8 @@ pub(crate) struct EnvResources {
     pub derived: Pools,
     /// See [`StoreEnv::persist_spans`].
     pub persists_spans: AtomicBool,
+    /// See [`StoreEnv::pause_compactions`].
+    paused: Mutex<HashSet<PathBuf>>,
     pub env: Env,
     /// Every store's options start as a copy of these, so all stores share one background write rate limiter.
     pub common: Options,
@@ -79,6 +81,11 @@ fn block_cache(bytes: usize) -> Cache {
 }
 
 impl EnvResources {
+    /// Whether the store in `dir` must not compact.
+    pub fn is_paused(&self, dir: &Path) -> bool {
+        dir.parent().is_some_and(|parent| self.paused.lock().contains(parent))
+    }
+
     pub fn new(options: StoreEnvOptions) -> Result<Self, StoreError> {
         let block_cache = block_cache(options.block_cache_bytes);
         let mut common = Options::default();
@@ -93,6 +100,7 @@ impl EnvResources {
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
             persists_spans: AtomicBool::new(false),
+            paused: Mutex::default(),
             env: Env::new()?,
             common,
             options,
@@ -150,6 +158,14 @@ impl StoreEnv {
     /// store that is opened is read whole by its first sweep, and until then by every read of changes.
     pub fn persist_spans(&self) {
         self.resources.persists_spans.store(true, Ordering::Relaxed);
+    }
+
+    /// Pauses or resumes the compactions and sweeps of the stores in `parent`. A compaction that meets a damaged block
+    /// makes its store refuse all writes. An open store also needs [`GroupStore::update_compactions`].
+    pub fn pause_compactions(&self, parent: &Path, paused: bool) {
+        let mut all = self.resources.paused.lock();
+        all.remove(&absolute(parent));
+        all.extend(paused.then(|| absolute(parent)));
     }
 
     /// Opens or creates the store in `dir`, whose parent must exist. First recovers from any interrupted

@@ -311,9 +311,22 @@ impl GroupStore {
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
     pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
+        if self.resources.is_paused(self.dir()) {
+            return Ok(SweepProgress::default());
+        }
         self.open_tables();
         self.derived().trim(&self.gc.effective());
         self.sweeper.advance(self, &self.gc, bytes)
+    }
+
+    /// Applies [`crate::StoreEnv::pause_compactions`] to this open store.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn update_compactions(&self) -> Result<(), StoreError> {
+        let is_off = (self.resources.options.in_step || self.resources.is_paused(self.dir())).to_string();
+        let set = |family| self.db.set_options_cf(handle(&self.db, family), &[("disable_auto_compactions", &*is_off)]);
+        Ok(Family::ALL.into_iter().try_for_each(set)?)
     }
 
     /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new

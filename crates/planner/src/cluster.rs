@@ -120,6 +120,7 @@ impl<'a> Cluster<'a> {
             Some(status) if status.draining => Some("is shutting down"),
             Some(status) if status.disk_full => Some("has a full disk"),
             Some(status) if status.disk_stalled => Some("has a stalled disk"),
+            Some(status) if status.disk_failing => Some("has a failing disk"),
             Some(_) if presence.is_none() => Some("has sent no recent heartbeat"),
             Some(_) => None,
         };
@@ -292,9 +293,12 @@ impl Group<'_> {
         self.id != GroupId::DEFAULT && self.routes.is_empty() && self.jobs.is_empty()
     }
 
-    /// Whether the group has a leader, no change in progress and only live replicas.
+    /// Whether the group has a leader, no change in progress and only live, undamaged replicas.
     pub fn is_healthy(&self) -> bool {
-        self.leader.is_some() && !self.is_changing() && self.live.len() == self.members.len()
+        self.leader.is_some()
+            && !self.is_changing()
+            && self.live.len() == self.members.len()
+            && self.record.damaged.is_empty()
     }
 
     /// Whether so many voters have failed that no majority is left.
@@ -309,6 +313,15 @@ impl Group<'_> {
             return Err(format!("group {} has no live majority ({live} of {voters} voters)", self.id));
         }
         self.leader.map(drop).ok_or_else(|| format!("group {} has no leader", self.id))
+    }
+
+    /// Refuses unless the group can commit, and its leader can fill a new replica.
+    pub fn check_source(&self) -> Result<(), String> {
+        self.check_quorum()?;
+        match self.leader.filter(|leader| self.record.damaged.contains(leader)) {
+            Some(leader) => Err(format!("the leader's replica, on node {leader}, is damaged and cannot be copied")),
+            None => Ok(()),
+        }
     }
 
     /// Raft may or may not have removed the leaving voters yet, so a majority with or without them counts.

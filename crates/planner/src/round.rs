@@ -119,15 +119,19 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Proposes to remove a voter, if a live majority remains.
+    /// Proposes to remove a voter, if a live majority remains. An undamaged replica outlasts the damaged ones.
     pub fn removal(&self, group: &Group, node: NodeId) -> Proposal {
-        group.check_quorum()?;
+        group.check_source()?;
         if group.descriptor.in_change().is_some() {
             return Err("waiting for the group's current replica change".to_owned());
         }
         let is_live = group.live.contains(&node);
         if is_live && let Some(other) = group.voters().find(|voter| !group.live.contains(voter)) {
             return Err(format!("the replica on node {node} stays while the one on node {other} is not live"));
+        }
+        let damaged = &group.record.damaged;
+        if is_live && !damaged.contains(&node) && !damaged.is_empty() {
+            return Err(format!("the replica on node {node} stays while another one is damaged"));
         }
         Ok(Step::RemoveReplica { group: group.id, node })
     }

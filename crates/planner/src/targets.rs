@@ -99,7 +99,7 @@ impl<'a> Round<'a> {
 
     /// Proposes a new replica on the best node.
     pub fn addition(&self, group: &Group, replaces: Option<NodeId>, rule: Rule) -> Proposal {
-        group.check_quorum()?;
+        group.check_source()?;
         let copies = group.placement.state != GroupState::Creating;
         if copies {
             self.budget.check_change(group, rule)?;

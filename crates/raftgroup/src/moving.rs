@@ -180,7 +180,11 @@ impl Group {
         stream::unfold(first, |state| async {
             let (group, request) = state?;
             let current = request.clone();
-            let exported = group.with_move_view(move |view| view.exported(&current)).await;
+            let damage = group.fsm.failure().borrow().clone();
+            let exported = match damage {
+                Some(why) => Err(Error::definite(Reason::ReplicaStopped, format!("the replica is damaged: {why}"))),
+                None => group.with_move_view(move |view| view.exported(&current)).await,
+            };
             let rest = exported
                 .as_ref()
                 .ok()

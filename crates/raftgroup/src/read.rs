@@ -245,8 +245,8 @@ impl Group {
         })
     }
 
-    /// Converts a state machine read error into the caller's error. Also reports an unreadable store, which stops the
-    /// replica.
+    /// Converts a state machine read error into the caller's error. Also reports an unreadable store, so that the
+    /// replica is replaced.
     pub(crate) fn read_error(&self, error: ReadError) -> Error {
         match error {
             ReadError::Refused(refusal) => drover_wire::node::refusal_to_error(&refusal),

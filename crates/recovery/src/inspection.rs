@@ -1,7 +1,7 @@
 //! The inspect file: what one node holds after replaying its logs. It contains keys, but no values or credentials.
 //!
 //! ```text
-//! magic "DROVERIN" (8) | format = 3 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
+//! magic "DROVERIN" (8) | format = 4 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
 //! ```
 //!
 //! The encoding is positional and the file short-lived, so any change to these types takes a new format number.
@@ -22,7 +22,7 @@ use crate::plan::NextIds;
 use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
-const FORMAT: u8 = 3;
+const FORMAT: u8 = 4;
 
 /// The summary of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +77,8 @@ pub struct Replica {
     pub(crate) id: ReplicaId,
     /// Whether it has every entry that it acknowledged. Only then does it count towards a majority.
     pub complete: bool,
+    /// Whether its rows differed from those of a majority.
+    pub(crate) diverged: bool,
     /// The last entry.
     pub position: Position,
     /// One set, or two during a change.

@@ -1,3 +1,4 @@
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +24,16 @@ use crate::service::Snapshot;
 use crate::version::VersionFloor;
 use crate::{CallError, snapshot};
 
+/// Verifies the snapshot in a directory.
+pub(crate) type SnapshotCheck = Arc<dyn Fn(PathBuf) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Creates the clients through which a group's Raft reaches the other replicas.
 #[derive(Clone)]
 pub struct GroupNetworkFactory {
     pool: Arc<PeerPool>,
     group: GroupId,
     floor: VersionFloor,
+    check: Option<SnapshotCheck>,
 }
 
 /// The client for one replica of one group.
@@ -40,6 +45,7 @@ pub struct GroupNetwork {
     replica: ReplicaId,
     what: Purpose,
     floor: VersionFloor,
+    check: Option<SnapshotCheck>,
 }
 
 /// The kind of traffic that a client carries.
@@ -54,13 +60,22 @@ enum Purpose {
 
 impl GroupNetworkFactory {
     pub(crate) fn new(pool: Arc<PeerPool>, group: GroupId) -> Self {
-        Self { pool, group, floor: VersionFloor::default() }
+        Self { pool, group, floor: VersionFloor::default(), check: None }
     }
 
     /// Sends no entry or snapshot to a peer whose handshake states a release below `floor()`.
     #[must_use]
     pub fn with_version_floor(self, floor: impl Fn() -> Version + Send + Sync + 'static) -> Self {
         Self { floor: VersionFloor(Arc::new(floor)), ..self }
+    }
+
+    /// Sends a snapshot only if `check` accepts its directory.
+    #[must_use]
+    pub fn with_snapshot_check(
+        self,
+        check: impl Fn(PathBuf) -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { check: Some(Arc::new(check)), ..self }
     }
 
     fn client(&self, target: u64, node: &Node, what: Purpose) -> GroupNetwork {
@@ -73,6 +88,7 @@ impl GroupNetworkFactory {
             replica: node.replica,
             what,
             floor: self.floor.clone(),
+            check: self.check.clone(),
         }
     }
 }
@@ -236,10 +252,11 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let (to, check) = ((self.group, self.replica), self.check.as_ref());
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.pool, self.node, (self.group, self.replica), &self.floor, vote, snapshot) => {
+            sent = snapshot::send(&self.pool, self.node, to, &self.floor, check, vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

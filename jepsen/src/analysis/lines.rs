@@ -73,9 +73,11 @@ const EXPECTED: [(&str, &[Fault]); 17] = [
 
 /// Like [`EXPECTED`], but only on a node with a disk fault, and only until it is healed. On any other node these lines
 /// indicate a real problem.
-const DISK_ERRORS: [(&str, &[Fault]); 10] = [
+const DISK_ERRORS: [(&str, &[Fault]); 12] = [
     FAILED,
     ("the replica has stopped", STOPS),
+    ("the replica is damaged", STOPS),
+    ("cannot record that the replica is untrusted", STOPS),
     ("write failed", STOPS),
     ("the log store has stopped after a failed write", STOPS),
     ("the replica's store failed", STOPS),

@@ -26,8 +26,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between changes of a strobing clock.
 const STROBE: Duration = Duration::from_millis(60);
 /// Log fragments that show a node or replica stopping. A failed Raft log sync panics, which aborts the node.
-const STOP_MESSAGES: [&str; 4] =
-    ["the replica has stopped", "the replica cannot be opened", "the Raft log of this node failed", "lifecycle::panic"];
+const STOP_MESSAGES: [&str; 5] = [
+    "the replica has stopped",
+    "the replica is damaged",
+    "the replica cannot be opened",
+    "the Raft log of this node failed",
+    "lifecycle::panic",
+];
 /// Log fragments that give an I/O error as the cause.
 const IO_ERRORS: [&str; 2] = ["os error 5", "Input/output error"];
 

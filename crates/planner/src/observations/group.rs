@@ -30,6 +30,8 @@ pub(crate) struct GroupRecord {
     pub state_bytes: Option<u64>,
     /// The replicas that run and are in contact with the leader.
     pub running: Vec<ReplicaId>,
+    /// The nodes whose replicas run, but cannot read all of their stores.
+    pub damaged: Vec<NodeId>,
     /// The replicas that do not work although their nodes answer.
     pub faults: BTreeMap<ReplicaId, Fault>,
     change: Option<Change>,
@@ -81,6 +83,7 @@ impl GroupRecord {
         self.observe_leader(leader.map(|&(node, report)| (node, report.clone())), elapsed);
         self.state_bytes = None;
         self.running.clear();
+        self.damaged.clear();
         let faults = mem::take(&mut self.faults);
         for (node, replica) in &descriptor.replicas {
             // A node that shuts down stops its replicas.
@@ -94,6 +97,7 @@ impl GroupRecord {
                 self.faults.insert(replica.id, Fault { is_permanent, age });
             } else if let Some(report) = report.filter(|report| report.role() != Role::Unspecified) {
                 self.state_bytes = self.state_bytes.max(Some(report.state_bytes));
+                self.damaged.extend((!report.damage.is_empty()).then_some(*node));
                 let silence =
                     leader.filter(|(id, _)| id != node).and_then(|(_, leader)| leader.follower_silence_ms.get(&node.0));
                 if report.role() != Role::Candidate && silence.is_none_or(|ms| *ms < MAX_FOLLOWER_SILENCE_MS) {

@@ -63,8 +63,10 @@ fn finish_replacement(round: &mut Round, group: &Group, new: NodeId, old: NodeId
     let is_gone = |node: &NodeId| {
         group.failed.contains(node) || (round.cluster.node(*node).is_decommissioning && !group.live.contains(node))
     };
-    let (node, need) = match group.voters().find(is_gone) {
-        Some(gone) if !is_gone(&old) => {
+    let candidates = || [old].into_iter().chain(group.voters());
+    let damaged = candidates().find(|node| group.record.damaged.contains(node));
+    let (node, need) = match candidates().find(is_gone).or(damaged) {
+        Some(gone) if gone != old => {
             (gone, format!("the replica on node {gone} has failed, so the one on node {old} stays"))
         }
         _ => (old, format!("the replica on node {new} has replaced the one on node {old}")),

@@ -110,6 +110,7 @@ fn transfers<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterato
         let offset_ms = from.status?.clock_unix_ms.abs_diff(to.status?.clock_unix_ms);
         let can_lead = to.unfit.is_none()
             && group.live.contains(node)
+            && !group.record.damaged.contains(node)
             && (group.id != GroupId::DEFAULT || offset_ms <= MAX_CLOCK_OFFSET_MS);
         (from.id != to.id && can_lead).then_some(Transfer { group, from, to })
     })

@@ -8,15 +8,20 @@ use crate::{Rule, Step, Subject};
 
 pub(super) fn replace_failed(round: &mut Round) {
     let cluster = round.cluster;
+    let needs_repair = |group: &Group| !group.failed.is_empty() || !group.record.damaged.is_empty();
     let mut groups: Vec<&Group> =
-        cluster.groups.values().filter(|group| !group.failed.is_empty() && can_start(round, group)).collect();
+        cluster.groups.values().filter(|group| needs_repair(group) && can_start(round, group)).collect();
     groups.sort_by_key(|group| (group.live_voters(), group.id));
     for group in groups {
         // A stopped replica comes first, because it can be rebuilt without a spare node.
         let failed = group.voters().filter(|node| group.failed.contains(node)).map(|node| cluster.node(node));
-        let Some(node) = failed.min_by_key(|node| node.unfit.is_some()) else { continue };
+        // A damaged replica comes last, because it still votes.
+        let damaged = group.voters().filter(|node| group.record.damaged.contains(node)).map(|node| cluster.node(node));
+        let damaged = damaged.min_by_key(|node| node.unfit.is_some());
+        let Some(node) = failed.min_by_key(|node| node.unfit.is_some()).or(damaged) else { continue };
         let cause = match node.is_dead {
             true => format!("node {} is dead", node.id),
+            false if !group.failed.contains(&node.id) => format!("the replica on node {} is damaged", node.id),
             false => format!("the replica on node {} is stopped, lost or stalled", node.id),
         };
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());

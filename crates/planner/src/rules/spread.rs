@@ -102,7 +102,8 @@ fn best_to_remove<'a>(round: &Round<'a>, group: &Group, may_go: fn(&&Node) -> bo
     group.members.iter().map(|node| cluster.node(*node)).filter(may_go).max_by_key(|node| {
         let follows = group.leader != Some(node.id);
         let keeps_term = follows || group.id != GroupId::DEFAULT;
-        let must_go = (group.failed.contains(&node.id), node.is_decommissioning);
+        let must_go =
+            (group.failed.contains(&node.id), group.record.damaged.contains(&node.id), node.is_decommissioning);
         (
             must_go,
             zones.sharing(node.zone).max(1),

@@ -22,6 +22,15 @@ fn check(mode: u64, table: &[Case]) {
     }
 }
 
+/// Damages the node's replica of group 2, which node 1 leads, on a disk that takes no new one.
+fn damage(world: &mut World, node: u64) {
+    world.elect(GroupId(2), NodeId(1));
+    world.machine(node).edit = Some(|status| {
+        status.disk_failing = true;
+        status.replicas.iter_mut().skip(1).for_each(|replica| replica.damage = "a bad block".to_owned());
+    });
+}
+
 #[test]
 #[rustfmt::skip]
 fn failed_replicas_are_replaced() {
@@ -40,6 +49,10 @@ fn failed_replicas_are_replaced() {
         ("stopped", 4, |w| w.stop_replica(2, 3), "123 124", ""),
         ("lost", 4, |w| w.machine(3).edit = Some(|status| status.replicas.truncate(1)), "123 124", ""),
         ("stalled disk", 4, |w| w.machine(3).edit = Some(|status| status.disk_stalled = true), "124 124", ""),
+        ("damaged", 4, |w| damage(w, 3), "123 124", ""),
+        ("two damaged", 5, |w| { damage(w, 2); damage(w, 3) }, "123 145", ""),
+        ("damaged leader", 4, |w| damage(w, 1), "123 123", "damaged and cannot be copied"),
+        ("damaged, and needed", 3, |w| { w.kill(2); damage(w, 3) }, "123 123", "too few nodes"),
         ("no majority", 4, |w| { w.stop_replica(2, 2); w.stop_replica(2, 3) }, "123 123", "no live majority"),
     ]);
 }

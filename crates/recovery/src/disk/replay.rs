@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
+use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_fsm::node::{DecodedEntry, apply_batch};
 use drover_fsm::{Applied, ApplyError, FsmStateMachine, GroupState, TABLES};
 use drover_keys::{GroupId, ReplicaId};
@@ -33,6 +34,7 @@ pub struct Replayed {
     pub applied: Applied,
     /// See [`crate::Replica::complete`].
     pub complete: bool,
+    pub diverged: bool,
 }
 
 impl Replayed {
@@ -57,6 +59,7 @@ pub struct Replayer {
     root: PathBuf,
     env: StoreEnv,
     log: Option<NodeLog>,
+    untrusted: Untrusted,
     pub runtime: Runtime,
     pub replicas: BTreeMap<GroupId, ReplicaId>,
     pub faults: Vec<Fault>,
@@ -69,8 +72,8 @@ impl Replayer {
         std::fs::create_dir_all(root.join(SCRATCH).join(GROUPS))?;
         let env = StoreEnv::new(StoreEnvOptions::default()).map_err(io::Error::other)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-        let mut this =
-            Self { root: root.to_owned(), env, log: None, runtime, replicas: BTreeMap::new(), faults: Vec::new() };
+        let (untrusted, replicas) = (Untrusted::open(root)?, BTreeMap::new());
+        let mut this = Self { root: root.to_owned(), env, log: None, untrusted, runtime, replicas, faults: Vec::new() };
         this.log = this.tolerate(None, "its Raft log is unusable, so only flushed rows survive", open_log(root))?;
         let uncounted = "its replicas count towards no majority";
         this.replicas = match this.tolerate(None, uncounted, offline::replicas(root))? {
@@ -80,6 +83,9 @@ impl Replayer {
                 names.iter().filter_map(|name| Some((name.to_str()?.parse().ok()?, ReplicaId::default()))).collect()
             }
         };
+        for (group, id) in this.untrusted.kept().into_iter().rev() {
+            this.replicas.entry(group).or_insert(id);
+        }
         if root.join(REVERTED).try_exists()? {
             this.faults
                 .push(Fault { group: None, message: format!("{uncounted}: it was restored from an older copy") });
@@ -91,9 +97,31 @@ impl Replayer {
         self.root.join(SCRATCH).join(GROUPS).join(group.to_string())
     }
 
-    /// Returns `None` if nothing usable is left of the replica.
+    /// Replays the node's replica, or else the newest one that it has set aside. Returns `None` if none is usable.
     pub fn replay(&mut self, group: GroupId) -> io::Result<Option<Replayed>> {
-        let copied = files::checkpoint(&self.root.join(GROUPS).join(group.to_string()), &self.copy_of(group));
+        let kept = self.untrusted.kept();
+        let held = self.replicas.get(&group).copied().filter(|id| !kept.contains(&(group, *id)));
+        let older = kept.iter().rev().filter(|(other, _)| *other == group).map(|(_, id)| *id);
+        for id in held.into_iter().chain(older) {
+            let dir = match Some(id) == held {
+                true => self.root.join(GROUPS).join(group.to_string()),
+                false => self.untrusted.files(group, id),
+            };
+            let Some(mut replica) = self.replay_from(&dir, group)? else { continue };
+            let mark = self.untrusted.get(group, id);
+            if let Some(mark) = mark.filter(|mark| mark.cause != Cause::Damaged || Some(id) != held) {
+                (replica.complete, replica.diverged) = (false, mark.cause == Cause::Diverged);
+                let message = format!("its copy of group {group} was taken out of service: {}", mark.why);
+                self.faults.push(Fault { group: Some(group), message });
+            }
+            return Ok(Some(replica));
+        }
+        Ok(None)
+    }
+
+    fn replay_from(&mut self, dir: &Path, group: GroupId) -> io::Result<Option<Replayed>> {
+        files::remove(&self.copy_of(group))?;
+        let copied = files::checkpoint(dir, &self.copy_of(group));
         let stored = copied.and_then(|()| self.open_copy(group));
         let mut replica =
             match self.tolerate(Some(group), &format!("the store of group {group} is unusable"), stored)? {
@@ -132,7 +160,15 @@ impl Replayer {
         // A digest reads every block, so a corrupt store never becomes the source of all other replicas.
         store.snapshot().digest(&[], &[]).map_err(io::Error::other)?;
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
-        Ok(Replayed { store, tables: Arc::clone(fsm.tables()), state, catalog, applied, complete: false })
+        Ok(Replayed {
+            store,
+            tables: Arc::clone(fsm.tables()),
+            state,
+            catalog,
+            applied,
+            complete: false,
+            diverged: false,
+        })
     }
 
     /// Records damage as a fault, and passes on other errors.

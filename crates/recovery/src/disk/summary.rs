@@ -43,6 +43,7 @@ pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> 
         group: replayed.applied.group,
         id,
         complete: replayed.complete,
+        diverged: replayed.diverged,
         position: replayed.position().unwrap_or_default(),
         voters: membership.get_joint_config().iter().map(|set| set.iter().copied().map(NodeId).collect()).collect(),
         members: members.collect(),

@@ -6,6 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use drover_datadir::DataDir;
+use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_fsm::moving::{MoveStep, Stream, TableChunk};
 use drover_fsm::{Command, Grant, MoveCommand, TABLES, TimedWrite};
 use drover_keys::{
@@ -260,4 +261,15 @@ fn damage_on_a_survivor_is_reported_and_costs_only_what_it_must() {
     }
     fs::write(dir.path().join(store).join("FORMAT"), "drover-store 99\n").unwrap();
     assert!(inspect(dir.path(), PhysicalMs::default()).is_err(), "a newer format is not damage");
+}
+
+#[test]
+fn files_that_were_set_aside_are_used_but_count_towards_no_majority() {
+    let (dir, first) = recovered_node();
+    let (untrusted, id) = (Untrusted::open(dir.path()).unwrap(), first.groups[1].replica);
+    untrusted.mark(GROUP, id, Cause::Diverged, "outvoted").and_then(|()| untrusted.set_aside(GROUP, id)).unwrap();
+    let plan = plan_for(dir.path());
+    assert_eq!((plan.ranges[0].condition, plan.ranges[0].last_commit), (Condition::Damaged, Some(at(90_000))));
+    assert!(plan.warnings.concat().contains("outvoted"), "{plan:?}");
+    assert!(apply(&plan, dir.path()).unwrap().old_files.join(format!("untrusted/2-{id}")).is_dir());
 }

@@ -11,7 +11,7 @@ use crate::plan::{NextIds, Range};
 
 pub struct Evidence<'a> {
     pub nodes: BTreeMap<NodeId, &'a Inspection>,
-    /// The replica with the highest log position, for each group that was not removed.
+    /// The replica with the highest log position, for each group that was not removed. A diverged one comes last.
     pub best: BTreeMap<GroupId, (NodeId, &'a Replica)>,
     /// The catalog of the default group's best replica.
     pub catalog: Option<&'a CatalogSummary>,
@@ -34,7 +34,7 @@ impl<'a> Evidence<'a> {
         for (node, replica) in nodes.values().flat_map(|one| one.replicas.iter().map(|replica| (one.node, replica))) {
             check_stores(&nodes, node, replica)?;
             let best = best.entry(replica.group).or_insert((node, replica));
-            if replica.position > best.1.position {
+            if (!replica.diverged, replica.position) > (!best.1.diverged, best.1.position) {
                 *best = (node, replica);
             }
         }

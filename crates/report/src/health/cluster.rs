@@ -78,7 +78,10 @@ impl<'a> Cluster<'a> {
 
     /// A node that could take a new replica of `group`.
     pub fn spare(&self, group: &Group) -> Option<u64> {
-        let fit = self.up.values().filter(|node| !(node.disk_full || node.disk_stalled || node.draining));
+        let fit = self
+            .up
+            .values()
+            .filter(|node| !(node.disk_full || node.disk_stalled || node.disk_failing || node.draining));
         fit.map(|node| node.node_id).find(|node| !group.members.contains(node))
     }
 }

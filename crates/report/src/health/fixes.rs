@@ -77,10 +77,22 @@ fn replace_node(cluster: &Cluster, node: u64) -> Option<String> {
     Some(format!("add a node with `drover server --data DIR --listen ADDR --join {seed}` and {run}"))
 }
 
+pub fn damaged_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
+    if group.running.iter().any(|other| group.replicas[other].damage.is_empty()) {
+        return stopped_replica(cluster, group, node);
+    }
+    "no undamaged replica runs, so nothing is replaced, and only readable keys are served; repair the disk and restart \
+     the node, restore a backup, or use `drover recover` if a stopped node has a copy"
+        .to_owned()
+}
+
 pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
     let id = group.id;
     if !cluster.can_change(group) {
-        return format!("repair the disk of node {node} and restart it; keep its files, because a majority is missing");
+        return format!(
+            "repair the disk of node {node} and restart it; keep its files, because a majority is missing. If none \
+             returns, stop all nodes and use `drover recover`"
+        );
     }
     let replace = match planner(cluster).filter(|policy| policy.mode != "off") {
         Some(policy) if policy.paused => "run `drover balance resume`, and the planner replaces it".to_owned(),

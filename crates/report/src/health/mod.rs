@@ -114,6 +114,10 @@ pub enum ProblemKind {
     PortSlow,
     /// A group's voters hold different data, and no majority agrees.
     ReplicasDiffer,
+    /// A replica votes, but cannot read all of its store.
+    ReplicaDamaged,
+    /// Replicas keep failing on a node's disk.
+    DiskFailing,
 }
 
 impl ProblemKind {

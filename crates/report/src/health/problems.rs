@@ -59,6 +59,11 @@ fn disk(cluster: &Cluster, node: &NodeStatus) -> Option<Problem> {
             "free space (`drover keyspace list` has the sizes), or restart with a lower `drover server \
              --disk-reserve-bytes SIZE`",
         ),
+        _ if node.disk_failing => (
+            Kind::DiskFailing,
+            "failing: replicas keep being damaged there, so it gets no new ones",
+            "repair the device (see `dmesg`), and restart with a higher `drover server --disk-max-rebuilds 10`",
+        ),
         _ => return None,
     };
     let message = format!("the disk of node {} is {state}", node.node_id);
@@ -131,6 +136,11 @@ fn replica(cluster: &Cluster, group: &Group, node: &NodeStatus) -> Option<Proble
         let cause = stopped.error.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
         let message = message(&format!("has stopped: {cause}"));
         return Some(Problem { kind: Kind::ReplicaStopped, message, fix: fixes::stopped_replica(cluster, group, id) });
+    }
+    if let Some(damaged) = group.replicas.get(&id).filter(|replica| !replica.damage.is_empty()) {
+        let cause = damaged.damage.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
+        let message = message(&format!("is damaged: {cause}"));
+        return Some(Problem { kind: Kind::ReplicaDamaged, message, fix: fixes::damaged_replica(cluster, group, id) });
     }
     let (leader, status) =
         group.leader.filter(|_| group.is_led() && group.voters.contains(&id) && !node.disk_stalled)?;

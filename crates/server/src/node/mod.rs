@@ -51,6 +51,7 @@ use std::time::{Duration, Instant};
 use drover_config::node::Config;
 use drover_coordinator::{Coordinator, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_datadir::disk::DiskWatch;
+use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, Role, StartRecord};
 use drover_front::{Front, FrontParts, WatchLimits};
 use drover_oracle::OracleClient;
@@ -262,6 +263,9 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
+    let untrusted = Untrusted::open(data.root()).map(Arc::new);
+    let untrusted = untrusted.map_err(|source| NodeError::Io { what: "cannot list the untrusted replicas", source })?;
+    nodes.repairs.follow_marks(&untrusted, config.disk.max_rebuilds);
     nodes.repairs.follow(&peers);
     let replica_limit = crate::status::resources::sizing::replica_limit(&config);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
@@ -294,6 +298,8 @@ pub(crate) async fn run_node(
         version_floor: version_floor.clone(),
         data: Arc::clone(&data),
         records,
+        untrusted,
+        nodes: Arc::clone(&nodes),
         log: Arc::clone(&log),
         service: Arc::clone(&service),
         directory,

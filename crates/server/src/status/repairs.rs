@@ -1,8 +1,9 @@
-//! What a node adds to its status about repairs: its planner's forecast, and the snapshots that it sends.
+//! What a node adds to its status about repairs: a failing disk, its planner's forecast, and the snapshots that it sends.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
+use drover_datadir::untrusted::Untrusted;
 use drover_transport::PeerPool;
 use drover_wire::proto::v1;
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub(crate) struct RepairReporter {
     peers: OnceLock<Weak<PeerPool>>,
+    marks: OnceLock<(Arc<Untrusted>, u64)>,
     forecast: Mutex<Option<(Instant, v1::RepairForecast)>>,
 }
 
@@ -18,12 +20,19 @@ impl RepairReporter {
         self.peers.get_or_init(|| Arc::downgrade(peers));
     }
 
+    pub fn follow_marks(&self, untrusted: &Arc<Untrusted>, max_rebuilds: u64) {
+        self.marks.get_or_init(|| (Arc::clone(untrusted), max_rebuilds));
+    }
+
     /// Sets the result of the planner's round, or `None` if the planner does not run here.
     pub fn publish(&self, forecast: Option<v1::RepairForecast>) {
         *self.forecast.lock() = forecast.map(|forecast| (Instant::now(), forecast));
     }
 
     pub fn add_to(&self, mut status: v1::NodeStatus) -> v1::NodeStatus {
+        if let Some((untrusted, max_rebuilds)) = self.marks.get() {
+            status.disk_failing = untrusted.recent_faults() as u64 > *max_rebuilds;
+        }
         if let Some(peers) = self.peers.get().and_then(Weak::upgrade) {
             status.snapshots = peers.outgoing_snapshots();
         }

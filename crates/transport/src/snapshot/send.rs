@@ -79,6 +79,7 @@ pub(crate) async fn send(
     node: NodeId,
     (group, replica): (GroupId, ReplicaId),
     floor: &crate::version::VersionFloor,
+    check: Option<&crate::network::SnapshotCheck>,
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
@@ -102,6 +103,9 @@ pub(crate) async fn send(
             true => Some(pool.transfers.listing.acquire().await),
             false => None,
         };
+        if let Some(check) = check {
+            check(dir.clone()).await.map_err(|why| CallError::not_sent(node, Reason::ReplicaStopped, why))?;
+        }
         let listed = blocking::aside(move || manifest::read(&dir)).await;
         let unreadable = |error: io::Error| {
             CallError::not_sent(node, Reason::Internal, format!("the snapshot cannot be read: {error}"))

@@ -1,4 +1,4 @@
-//! A replica with corrupted files stops and reports the location. The other replicas keep serving.
+//! A replica with corrupted files reports the location. The other replicas keep serving.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 /// Lists the files in a directory, recursively.
-fn files(directory: &Path) -> Vec<PathBuf> {
+pub fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -64,7 +64,7 @@ fn files_ending(node: &Node, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Asserts that the node exits or one of its replicas stops, and that the error names the file and the offset.
+/// Asserts that the node exits or one of its replicas fails, and that the error names the file and the offset.
 async fn assert_stops_and_names(cluster: &Cluster, node: &Node, file: &Path, location: &str) {
     let file = file.file_name().unwrap().to_str().unwrap();
     let names_location = |text: &str| text.lines().any(|line| line.contains(file) && line.contains(location));
@@ -79,7 +79,7 @@ async fn assert_stops_and_names(cluster: &Cluster, node: &Node, file: &Path, loc
             return Ok(());
         }
         let status = cluster.node_status(node.id()).await.map_err(|e| e.to_string())?;
-        let stopped = status.replicas.iter().any(|r| r.role == Role::Stopped as i32 && names_location(&r.error));
+        let stopped = status.replicas.iter().any(|r| names_location(&r.error) || names_location(&r.damage));
         if stopped { Ok(()) } else { Err(format!("{:?}", status.replicas)) }
     })
     .await
@@ -127,10 +127,10 @@ async fn assert_detected(
 }
 
 /// Like [`assert_detected`], for the data group's store.
-async fn assert_detected_in_store(corrupt: impl Fn(&Path), location: &str) {
+async fn assert_detected_in_store(corrupt: impl Fn(&Path), location: &str) -> Cluster {
     let cluster = assert_detected(".sst", largest, corrupt, location).await;
     assert_default_replica_runs(&cluster, cluster.node(NodeId(3))).await;
-    assert_removal_is_refused(&cluster).await;
+    cluster
 }
 
 /// Node 3 is live but its replica no longer votes, so removing another replica would lose the quorum permanently.
@@ -143,7 +143,7 @@ async fn assert_removal_is_refused(cluster: &Cluster) {
 }
 
 /// Picks the largest file, which holds the data group's values.
-fn largest(files: Vec<PathBuf>) -> PathBuf {
+pub fn largest(files: Vec<PathBuf>) -> PathBuf {
     files.into_iter().max_by_key(|path| std::fs::metadata(path).unwrap().len()).unwrap()
 }
 
@@ -174,14 +174,20 @@ async fn a_truncated_newest_raft_log_file_stops_the_replicas_and_reports_the_loc
 }
 
 #[tokio::test]
-async fn a_corrupted_table_file_stops_the_replica_and_reports_the_location() {
+async fn a_corrupted_table_file_is_reported_with_the_location() {
     assert_detected_in_store(flip_bytes, " offset ").await;
 }
 
 #[tokio::test]
 #[ignore = "deep tier"]
-async fn a_truncated_table_file_stops_the_replica_and_reports_the_location() {
+async fn a_truncated_table_file_is_reported_with_the_location() {
     assert_detected_in_store(truncate, " was truncated at offset ").await;
+}
+
+#[tokio::test]
+async fn a_replica_that_cannot_open_counts_towards_no_majority() {
+    let cluster = assert_detected("2/ACTIVE", newest, truncate, " is damaged ").await;
+    assert_removal_is_refused(&cluster).await;
 }
 
 /// Before the first flush, only the Raft log holds the writes that a node has acknowledged.

@@ -34,6 +34,7 @@ mod elastic;
 mod etcd;
 mod examples;
 mod handover;
+mod healing;
 mod health;
 mod holds;
 mod http;

@@ -64,6 +64,13 @@ fn a_group_is_intact_only_with_a_majority_of_each_voter_set() {
 }
 
 #[test]
+fn a_diverged_replica_is_the_last_choice() {
+    let ahead = Replica { diverged: true, position: crate::Position { term: 9, index: 9 }, ..replica(1, DAMAGED) };
+    let nodes = [node(1, [ahead]), node(2, [replica(1, DAMAGED)])];
+    assert_eq!([2, 1].map(|count| plan(&nodes[..count], OPTIONS).unwrap().groups[0].voter.0), [2, 1]);
+}
+
+#[test]
 fn the_highest_term_beats_a_longer_log_even_on_a_learner() {
     let at = |term, index| [Replica { position: crate::Position { term, index }, ..replica(1, DAMAGED) }];
     let plan = plan(&[node(1, at(1, 90)), node(4, at(2, 8)), node(5, at(2, 7))], OPTIONS).unwrap();

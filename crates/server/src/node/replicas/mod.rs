@@ -5,9 +5,10 @@
 //!
 //! This module holds the shared state, and starts and stops all replicas with the node. [`run`] opens and runs one
 //! replica, [`bootstrap`] founds new groups, [`reconcile`] adds and removes replicas, and [`transfer`] moves leadership
-//! to other nodes.
+//! to other nodes. [`heal`] handles those that the node cannot trust.
 
 mod bootstrap;
+mod heal;
 mod reconcile;
 mod run;
 mod transfer;
@@ -20,11 +21,12 @@ use drover_config::ReadMode;
 use drover_config::node::Config;
 use drover_coordinator::{Coordinator, GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
+use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, RecordState, ReplicaRecords};
 use drover_fsm::ValidationLimits;
 use drover_fsm::node::DueRecords;
 use drover_hlc::WallClock;
-use drover_keys::{GroupId, NodeId};
+use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_migrator::MigratorOptions;
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use drover_oracle::{OracleClient, OracleOptions, VoterClocks};
@@ -43,6 +45,7 @@ use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::{NodeError, VersionFloor, catalog, millis};
 use crate::planner::PlannerDriver;
+use crate::status::Nodes;
 
 pub use bootstrap::founding;
 pub use transfer::Successors;
@@ -55,6 +58,10 @@ pub struct ReplicaParts {
     pub data: Arc<DataDir>,
     /// The durable records of the local replicas.
     pub records: Arc<ReplicaRecords>,
+    /// The marks of the replicas that have failed.
+    pub untrusted: Arc<Untrusted>,
+    /// Fetches the status of the other nodes.
+    pub nodes: Arc<Nodes>,
     /// The Raft log that all replicas share.
     pub log: Arc<NodeLog>,
     /// Serves the peers of this node.
@@ -121,6 +128,8 @@ pub struct Replicas {
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
+    /// The replicas that a failed compaction or flush has stopped, and whether their one reopening is still due.
+    reopenings: tokio::sync::watch::Sender<BTreeMap<(GroupId, ReplicaId), bool>>,
     pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
 }
 
@@ -160,6 +169,7 @@ impl Replicas {
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
             opened: Mutex::default(),
+            reopenings: tokio::sync::watch::Sender::default(),
             short_of_space: Arc::default(),
         })
     }
@@ -187,10 +197,16 @@ impl Replicas {
                 }
                 // `open` logs a failure and reports it in the node's status.
                 RecordState::Founding | RecordState::Held => drop(self.open(group, record, stop).await),
-                RecordState::Gone => {}
+                // A node that gives up its log leaves the stores in place.
+                RecordState::Gone => {
+                    if let Err(error) = self.parts.untrusted.set_aside(group, record.id) {
+                        tracing::error!(%group, %error, "cannot set the files of an untrusted replica aside");
+                    }
+                }
             }
         });
         futures::future::join_all(opened).await;
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).delete_replaced()));
         let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
         if options.promised_ms > options.election_max_ms {
             tokio::spawn(async move {

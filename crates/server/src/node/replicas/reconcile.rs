@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
+use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
 use drover_guards::{Place, crash_point};
 use drover_keys::advice::REPLACE_REPLICA;
@@ -28,12 +29,14 @@ impl Replicas {
     /// Adds and removes local replicas as the catalog changes, until `stop`.
     pub async fn reconcile_loop(self: Arc<Self>, stop: CancellationToken) {
         let mut topology = self.parts.caches.topology.subscribe();
+        let mut reopenings = self.reopenings.subscribe();
         loop {
             let seen = Arc::clone(&topology.borrow_and_update());
-            let done = self.reconcile(&seen, &stop).await;
+            let done = self.reconcile(&seen, &stop).await & self.reopen(&stop).await;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = topology.changed() => if changed.is_err() { return },
+                _ = reopenings.changed() => {}
                 () = tokio::time::sleep(RETRY_DELAY), if !done => {}
             }
         }
@@ -49,8 +52,26 @@ impl Replicas {
         // Each step affects a different group, so they can run concurrently.
         let steps = hosting_steps(self.node, &have, topology);
         let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
-        self.forget_stopped(topology);
+        self.report_stopped(topology);
         results.into_iter().all(|done| done)
+    }
+
+    /// Opens the replicas again whose reopening is due. Returns false if a store has not closed yet.
+    async fn reopen(self: &Arc<Self>, stop: &CancellationToken) -> bool {
+        let mut due = self.reopenings.borrow().clone();
+        due.retain(|_, is_due| *is_due);
+        for (group, id) in due.into_keys() {
+            let record = self.parts.records.here().remove(&group);
+            if let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) {
+                if self.close(group).await.is_err() || self.wait_closed(group).await.is_err() {
+                    return false;
+                }
+                // `open` logs a failure and reports it in the node's status.
+                drop(self.open(group, record, stop).await);
+            }
+            self.reopenings.send_modify(|all| _ = all.insert((group, id), false));
+        }
+        true
     }
 
     /// Runs one step. Returns false if the group needs another pass.
@@ -86,9 +107,15 @@ impl Replicas {
         }
     }
 
-    /// Stops reporting a replica that has no data or record once the catalog no longer assigns it to this node.
-    fn forget_stopped(&self, topology: &Topology) {
+    /// Reports a replica that is gone as stopped for as long as the catalog assigns it to this node.
+    fn report_stopped(&self, topology: &Topology) {
         let records = self.parts.records.here();
+        for group in topology.groups.values().filter(|group| !records.contains_key(&group.id)) {
+            let listed = group.replicas.get(&self.node);
+            if let Some(mark) = listed.and_then(|listed| self.parts.untrusted.get(group.id, listed.id)) {
+                self.parts.directory.set(group.id, Replica::Stopped(mark.why));
+            }
+        }
         for (id, replica) in self.parts.directory.replicas() {
             let listed = topology.groups.get(&id).is_some_and(|group| group.replicas.contains_key(&self.node));
             if matches!(replica, Replica::Stopped(_)) && !records.contains_key(&id) && !listed {
@@ -119,9 +146,24 @@ impl Replicas {
 
     /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
     pub(super) async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
+        if let Some(Replica::Stopped(why)) = self.parts.directory.replica(group)
+            && self.parts.untrusted.get(group, id).is_none()
+        {
+            self.mark(group, id, Cause::Damaged, &why);
+        }
         let record = ReplicaRecord { id, state: RecordState::Removing };
         blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaRemoveRecorded);
+        self.close(group).await?;
+        self.parts.directory.remove(group);
+        self.clear(group).await?;
+        crash_point(Place::ReplicaRemoveCleared);
+        let record = ReplicaRecord { id, state: RecordState::Gone };
+        blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())
+    }
+
+    /// Stops a replica if it is running, and waits for its tasks.
+    async fn close(&self, group: GroupId) -> Result<(), String> {
         self.parts.service.withdraw(group);
         if group == GroupId::DEFAULT {
             self.parts.service.set_oracle(None);
@@ -132,7 +174,8 @@ impl Replicas {
             opened.stop.cancel();
             opened.rpcs.drain().await;
         }
-        if let Some(Replica::Running(running)) = self.parts.directory.remove(group) {
+        if let Some(running) = self.parts.directory.running(group) {
+            self.parts.directory.remove(group);
             running.shutdown().await;
         }
         if let Some(opened) = opened
@@ -140,23 +183,27 @@ impl Replicas {
         {
             return Err("its background tasks failed".to_owned());
         }
-        self.clear(group).await?;
-        crash_point(Place::ReplicaRemoveCleared);
-        let record = ReplicaRecord { id, state: RecordState::Gone };
-        blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())
+        Ok(())
     }
 
-    /// Waits for a group's store to close, then deletes the store and the log.
-    async fn clear(&self, group: GroupId) -> Result<(), String> {
-        let data = Arc::clone(&self.parts.data);
+    async fn wait_closed(&self, group: GroupId) -> Result<(), String> {
         let closed = async {
             // Poll instead of blocking: the remaining readers may run on this thread.
-            while !self.env.wait_closed(&data.group(group), Duration::ZERO) {
+            while !self.env.wait_closed(&self.parts.data.group(group), Duration::ZERO) {
                 tokio::time::sleep(CLOSE_POLL).await;
             }
         };
         let closed = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
-        closed.map_err(|_| "its store still has readers".to_owned())?;
+        closed.map_err(|_| "its store still has readers".to_owned())
+    }
+
+    /// Waits for a group's store to close, then deletes the store and the log. An untrusted store is set aside instead.
+    async fn clear(&self, group: GroupId) -> Result<(), String> {
+        self.wait_closed(group).await?;
+        if let Some(record) = self.parts.records.all().get(&group) {
+            blocking::here(|| self.parts.untrusted.set_aside(group, record.id)).map_err(|error| error.to_string())?;
+        }
+        let data = Arc::clone(&self.parts.data);
         let cleared = blocking::aside(move || data.remove_group(group).map_err(|error| error.to_string()));
         cleared.await.map_err(|error| error.to_string())??;
         crash_point(Place::ReplicaClearStore);

@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use drover_coordinator::Replica;
+use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
 use drover_fsm::FsmStateMachine;
-use drover_keys::GroupId;
+use drover_guards::{self as guards, Guard};
+use drover_keys::{GroupId, ReplicaId};
 use drover_migrator::{Cluster, ClusterParts, Migrator};
 use drover_oracle::Oracle;
 use drover_raftgroup::{AnyNetwork, Group, GroupParts, ReplicaPlan};
@@ -18,7 +20,7 @@ use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
-use super::{Opened, Replicas};
+use super::{Opened, Replicas, heal};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::membership::CatalogPlan;
 use crate::node::{catalog, gc_floor, kept_history};
@@ -32,7 +34,7 @@ impl Replicas {
     ) -> Result<(), String> {
         self.parts.directory.set(group, Replica::Starting);
         let stop = stop.child_token();
-        match self.try_open(group).await {
+        match self.try_open(group, record.id).await {
             Ok(running) => {
                 let rpcs = RpcTracker::new(stop.clone());
                 let tasks = tokio::spawn(Arc::clone(self).run_replica(running, record, stop.clone(), rpcs.clone()));
@@ -47,13 +49,19 @@ impl Replicas {
         }
     }
 
-    async fn try_open(&self, id: GroupId) -> Result<Arc<Group>, String> {
+    async fn try_open(&self, id: GroupId, replica: ReplicaId) -> Result<Arc<Group>, String> {
         let (env, dir) = (self.env.clone(), self.parts.data.group(id));
+        match self.parts.untrusted.get(id, replica) {
+            Some(mark) if mark.cause != Cause::Damaged && guards::on(Guard::UntrustedStaysOut) => return Err(mark.why),
+            mark => env.pause_compactions(&dir, mark.is_some()),
+        }
         let (state_machine, fsm) = blocking::aside(move || FsmStateMachine::open(env, &dir, id))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
+        let source = fsm.clone();
+        let network = network.with_snapshot_check(move |dir| heal::verify_snapshot(source.clone(), dir).boxed());
         let parts = GroupParts {
             group: id,
             node: self.node,
@@ -131,16 +139,18 @@ impl Replicas {
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         tasks.spawn(Arc::clone(&group).drive_membership(plan, stop.clone()));
-        self.watch(&group, &stop).await;
+        let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
+        self.watch(&group, record.id, &stop).await;
         drop(group);
         while tasks.join_next().await.is_some() {}
     }
 
-    /// Stops this replica, and no other, if Raft exits after a log or apply failure or a read finds corruption.
-    async fn watch(&self, group: &Arc<Group>, stop: &CancellationToken) {
+    /// Stops this replica, and no other, if Raft exits after a log or apply failure, or if it has diverged.
+    async fn watch(&self, group: &Arc<Group>, replica: ReplicaId, stop: &CancellationToken) {
         // The metrics change with every entry. The vote rarely does, and its watch closes when Raft exits.
         let (metrics, mut vote) = (group.raft().metrics(), group.raft().watch_vote_progress());
-        let mut store = group.fsm().failure();
+        let (store, mut divergence) = (group.fsm().failure(), group.fsm().divergence());
         loop {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
@@ -151,7 +161,7 @@ impl Replicas {
                         Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
                         Err(_) => "its Raft task exited".to_owned(),
                     },
-                    failed = store.wait_for(Option::is_some) => match failed.as_deref() {
+                    diverged = divergence.wait_for(Option::is_some) => match diverged.as_deref() {
                         Ok(Some(why)) => why.clone(),
                         Ok(None) | Err(_) => "its state machine exited".to_owned(),
                     },
@@ -162,10 +172,17 @@ impl Replicas {
             if !stop.is_cancelled() {
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
                 self.parts.service.withdraw(group.id());
-                self.parts.directory.set(group.id(), Replica::Stopped(why));
+                self.parts.directory.set(group.id(), Replica::Stopped(why.clone()));
                 group.shutdown().await;
                 // Stop the replica's background tasks.
                 stop.cancel();
+                if divergence.borrow().is_some() {
+                    self.mark(group.id(), replica, Cause::Diverged, &why);
+                } else if group.fsm().store().stats().background_errors > 0 {
+                    // Its group may need its vote, and the store may work without compactions.
+                    self.mark(group.id(), replica, Cause::Damaged, &why);
+                    self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));
+                }
             }
             return;
         }

@@ -56,7 +56,7 @@ impl Replicas {
         futures::future::join_all(self.led().map(|group| self.transfer_group(group, wanted, deadline))).await;
     }
 
-    async fn transfer_group(&self, group: Arc<Group>, wanted: Successors<'_>, deadline: Instant) {
+    pub(super) async fn transfer_group(&self, group: Arc<Group>, wanted: Successors<'_>, deadline: Instant) {
         let id = group.id();
         let mut tried = BTreeSet::new();
         while group.is_leader() {

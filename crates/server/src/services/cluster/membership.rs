@@ -180,6 +180,11 @@ impl ClusterService {
         };
         let reports = self.nodes.statuses(&left).await;
         let working = reports.iter().filter(|node| node.replicas.iter().any(works)).count();
+        if working > 0 && !reports.iter().flat_map(|node| &node.replicas).any(|one| works(one) && one.damage.is_empty())
+        {
+            let message = format!("group {group} would have only damaged replicas left; nothing was changed");
+            return Err(Error::definite(Reason::FailedPrecondition, message));
+        }
         if working > left.len() / 2 {
             return Ok(());
         }

@@ -1,0 +1,150 @@
+//! The replicas that this node no longer trusts, and the files that they leave behind.
+//!
+//! ```text
+//! untrusted/<group>-<replica>.<cause>   a mark: the evidence as text, dated by the file's time
+//! untrusted/<group>-<replica>/          what was `groups/<group>`, from the replica's removal until it is replaced
+//! ```
+//!
+//! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
+//! so marks stay as the disk's history. Release 0.5 ignores this directory.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use drover_keys::{GroupId, ReplicaId};
+use parking_lot::Mutex;
+
+use crate::{GROUPS, durable};
+
+/// The directory's name.
+pub const DIR: &str = "untrusted";
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Why a replica is not trusted, in ascending order of severity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Cause {
+    /// Part of its store is unreadable. Its votes are valid, and so is whatever it can read.
+    Damaged,
+    /// It may have forgotten votes or entries. Its store is valid.
+    LogLost,
+    /// Its rows differ from those of a majority.
+    Diverged,
+}
+
+impl Cause {
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Damaged => "damaged",
+            Self::LogLost => "log-lost",
+            Self::Diverged => "diverged",
+        }
+    }
+}
+
+/// The most severe finding about one replica.
+#[derive(Debug, Clone)]
+pub struct Mark {
+    /// The kind of finding.
+    pub cause: Cause,
+    /// The evidence.
+    pub why: String,
+    at: SystemTime,
+}
+
+impl Mark {
+    /// Whether the mark is less than a week old.
+    pub fn is_recent(&self) -> bool {
+        self.at.elapsed().unwrap_or_default() < WEEK
+    }
+}
+
+/// The marks in one data directory. The methods that return an [`io::Result`] block on the disk.
+#[derive(Debug)]
+pub struct Untrusted {
+    root: PathBuf,
+    marks: Mutex<BTreeMap<(GroupId, ReplicaId), Mark>>,
+}
+
+impl Untrusted {
+    /// Reads the marks in the data directory `root`.
+    pub fn open(root: &Path) -> io::Result<Self> {
+        let this = Self { root: root.to_owned(), marks: Mutex::default() };
+        if root.join(DIR).try_exists()? {
+            for entry in fs::read_dir(root.join(DIR))? {
+                let entry = entry?;
+                let Some((group, replica, cause)) = entry.file_name().to_str().and_then(parse) else { continue };
+                let why = fs::read_to_string(entry.path()).unwrap_or_else(|_| cause.extension().to_owned());
+                this.insert(group, replica, Mark { cause, why, at: entry.metadata()?.modified()? });
+            }
+        }
+        Ok(this)
+    }
+
+    /// Durably marks a replica. If that fails, the mark still holds for this process.
+    pub fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) -> io::Result<()> {
+        self.insert(group, replica, Mark { cause, why: why.to_owned(), at: SystemTime::now() });
+        durable::create_dir_all(&self.root.join(DIR))?;
+        durable::write(&self.files(group, replica).with_extension(cause.extension()), why.as_bytes())
+    }
+
+    fn insert(&self, group: GroupId, replica: ReplicaId, mark: Mark) {
+        let mut marks = self.marks.lock();
+        if marks.get(&(group, replica)).is_none_or(|known| known.cause < mark.cause) {
+            marks.insert((group, replica), mark);
+        }
+    }
+
+    /// Removes the mark [`Cause::Damaged`] from a replica whose store has proven readable.
+    pub fn clear_damage(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
+        self.marks.lock().retain(|key, mark| *key != (group, replica) || mark.cause != Cause::Damaged);
+        fs::remove_file(self.files(group, replica).with_extension(Cause::Damaged.extension()))
+    }
+
+    /// The mark of a replica.
+    pub fn get(&self, group: GroupId, replica: ReplicaId) -> Option<Mark> {
+        self.marks.lock().get(&(group, replica)).cloned()
+    }
+
+    /// The most replicas of one group that were marked within a week. A fault that hits many groups counts once.
+    pub fn recent_faults(&self) -> usize {
+        let groups: Vec<GroupId> =
+            self.marks.lock().iter().filter(|(_, mark)| mark.is_recent()).map(|((group, _), _)| *group).collect();
+        groups.chunk_by(|one, next| one == next).map(<[GroupId]>::len).max().unwrap_or(0)
+    }
+
+    /// Where the files of a replica are set aside.
+    pub fn files(&self, group: GroupId, replica: ReplicaId) -> PathBuf {
+        self.root.join(DIR).join(format!("{group}-{replica}"))
+    }
+
+    /// The replicas whose files are set aside, in ascending order.
+    pub fn kept(&self) -> Vec<(GroupId, ReplicaId)> {
+        let mut marked: Vec<_> = self.marks.lock().keys().copied().collect();
+        marked.retain(|(group, replica)| self.files(*group, *replica).exists());
+        marked
+    }
+
+    /// Moves the closed store of a replica out of `groups/`, if the replica is marked.
+    pub fn set_aside(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
+        let (from, to) = (self.root.join(GROUPS).join(group.to_string()), self.files(group, replica));
+        let Some(mark) = self.get(group, replica).filter(|_| from.exists() && !to.exists()) else { return Ok(()) };
+        // Only a durable mark leads to the files, and the first attempt to write it may have failed.
+        self.mark(group, replica, mark.cause, &mark.why)?;
+        match fs::rename(from, to) {
+            // `groups/` is a volume of its own. The majority that removed the replica has its data.
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => Ok(()),
+            renamed => renamed.and_then(|()| durable::sync_dir(&self.root.join(DIR))),
+        }
+    }
+}
+
+fn parse(name: &str) -> Option<(GroupId, ReplicaId, Cause)> {
+    let (stem, extension) = name.split_once('.')?;
+    let (group, replica) = stem.split_once('-')?;
+    let cause =
+        [Cause::Damaged, Cause::LogLost, Cause::Diverged].into_iter().find(|one| one.extension() == extension)?;
+    Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?), cause))
+}

@@ -1,0 +1,139 @@
+//! What a node does about a replica that it cannot trust, while the planner replaces it.
+//!
+//! A replica that has diverged or lost its log could give a wrong answer or vote twice, so it never runs again. A
+//! *damaged* one can do neither, because every read verifies its checksums. It keeps voting, since its group may need it
+//! to commit the repair, but it leaves the leadership to others and is the source of no copy.
+//! `docs/internals/design/0046-healing.md` has the reasons.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_catalog::CatalogRow;
+use drover_datadir::untrusted::Cause;
+use drover_fsm::FsmHandle;
+use drover_guards::{self as guards, Guard};
+use drover_keys::{GroupId, NodeId, ReplicaId};
+use drover_mvcc::inspect_checkpoint;
+use drover_raftgroup::Group;
+use drover_seams::blocking;
+use drover_wire::CatalogPart;
+use drover_wire::proto::v1;
+
+use super::{Replicas, Successors};
+
+/// The pause between two attempts to transfer leadership, or to delete files.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for one such attempt.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Replicas {
+    pub(super) fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
+        if let Err(error) = blocking::here(|| self.parts.untrusted.mark(group, replica, cause, why)) {
+            tracing::warn!(%group, %error, "cannot record that the replica is untrusted");
+        }
+    }
+
+    /// Waits until the replica's store is found damaged, and then keeps it from leading. Runs until it is dropped.
+    pub(super) async fn contain_damage(self: Arc<Self>, group: Arc<Group>, replica: ReplicaId) {
+        if let Some(mark) = self.parts.untrusted.get(group.id(), replica)
+            && self.verify_again(&group, replica).await.is_none()
+        {
+            group.fsm().report_failure(&mark.why);
+        }
+        let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
+        let Some(why) = found else { return };
+        tracing::error!(group = %group.id(), %why, "the replica is damaged");
+        self.mark(group.id(), replica, Cause::Damaged, &why);
+        self.pause_compactions(&group, true);
+        loop {
+            group.led().await;
+            let statuses = self.parts.nodes.statuses(&self.parts.directory.members(group.id())).await;
+            let sound: BTreeSet<NodeId> =
+                statuses.iter().filter(|node| can_lead(node, group.id())).map(|node| NodeId(node.node_id)).collect();
+            if !sound.is_empty() {
+                self.transfer_group(Arc::clone(&group), Successors::Staying(&sound), Instant::now() + TIMEOUT).await;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Reads a store that was marked before it opened, and clears the mark if the fault is gone.
+    async fn verify_again(&self, group: &Group, replica: ReplicaId) -> Option<()> {
+        if let Some(snapshot) = group.raft().get_snapshot().await.ok()? {
+            verify_snapshot(group.fsm().clone(), snapshot.snapshot.path().to_owned()).await.ok()?;
+        }
+        let cleared = blocking::here(|| self.parts.untrusted.clear_damage(group.id(), replica));
+        tracing::info!(group = %group.id(), ?cleared, "the replica's store is readable again");
+        self.pause_compactions(group, false);
+        Some(())
+    }
+
+    fn pause_compactions(&self, group: &Group, paused: bool) {
+        self.env.pause_compactions(&self.parts.data.group(group.id()), paused);
+        if let Err(error) = blocking::here(|| group.fsm().store().update_compactions()) {
+            tracing::info!(group = %group.id(), paused, %error, "cannot change the compactions of the open store");
+        }
+    }
+
+    /// Deletes the files that were set aside, once their replicas are replaced. Runs until it is dropped.
+    pub(super) async fn delete_replaced(self: Arc<Self>) {
+        let untrusted = &self.parts.untrusted;
+        loop {
+            tokio::time::sleep(RETRY_DELAY).await;
+            let kept = untrusted.kept();
+            if kept.is_empty() {
+                continue;
+            }
+            let read = self.parts.coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, Instant::now() + TIMEOUT);
+            let Ok(rows) = read.await else { continue };
+            for (group, replica) in kept {
+                let may_wait = untrusted.get(group, replica).is_some_and(|mark| mark.is_recent());
+                let is_needed = rows.iter().any(|row| needs_files(row, group, (self.node, replica), may_wait));
+                if !is_needed || !guards::on(Guard::FilesOutlastRebuild) {
+                    let files = untrusted.files(group, replica);
+                    match blocking::here(|| std::fs::remove_dir_all(files)) {
+                        Ok(()) => tracing::info!(%group, %replica, "deleted the files of a replaced replica"),
+                        Err(error) => tracing::warn!(%group, %error, "cannot delete the files of a replaced replica"),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Reads every row of a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not
+/// found yet, and be blamed for it.
+pub(super) async fn verify_snapshot(fsm: FsmHandle, dir: PathBuf) -> Result<(), String> {
+    if !guards::on(Guard::SnapshotVerifiedAtSource) {
+        return Ok(());
+    }
+    let known = fsm.failure().borrow().clone();
+    known.map_or(Ok(()), Err)?;
+    // Report only after the wait. A caller that gives up deletes the directory, which must not count as damage.
+    let inspected = blocking::aside(move || inspect_checkpoint(&dir)).await.map_err(|error| error.to_string())?;
+    let Err(error) = inspected else { return Ok(()) };
+    if error.is_corruption() {
+        fsm.report_failure(&error.to_string());
+    }
+    Err(error.to_string())
+}
+
+fn can_lead(node: &v1::NodeStatus, group: GroupId) -> bool {
+    let is_sound = |one: &v1::ReplicaStatus| one.role() == v1::replica_status::Role::Follower && one.damage.is_empty();
+    !node.disk_full && !node.disk_stalled && node.replicas.iter().any(|one| one.group_id == group.0 && is_sound(one))
+}
+
+/// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it has
+/// verified its snapshot. The catalog does not know whether an operator will add one, so a small group `may_wait`.
+fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId), may_wait: bool) -> bool {
+    match row {
+        CatalogRow::Placement(id, placement) => *id == group && placement.replacement.is_some(),
+        CatalogRow::Group(found) if found.id == group => {
+            let is_short = may_wait && found.replicas.len() < 3;
+            found.in_change().is_some() || found.replicas.get(&node).map_or(is_short, |here| here.id == old)
+        }
+        _ => false,
+    }
+}

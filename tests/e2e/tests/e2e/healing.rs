@@ -1,0 +1,206 @@
+//! Replicas that cannot be trusted are replaced without an operator, on three nodes, and never at the cost of their group.
+
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use drover_client::{Client, GroupId, NodeId};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
+use drover_testkit::wait::wait_until;
+
+use crate::cli::Cli;
+use crate::corruption::{files, largest};
+use crate::elastic::{converged, planner_actions};
+use crate::health::shows;
+
+const DATA: GroupId = GroupId(2);
+const ROWS: usize = 40;
+
+async fn fill(client: &Client) {
+    for n in 0..ROWS {
+        let mut value = vec![0u8; 32 << 10];
+        rand::fill(&mut value[..]);
+        client.put(format!("key {n:02}"), value).await.unwrap();
+    }
+}
+
+/// Starts a cluster in mode `off`. Its rows are in a table file, and in no cache.
+async fn start(builder: ClusterBuilder) -> (Cluster, Client, Cli) {
+    let cluster = builder.data_groups(1).set("storage.flush_interval_ms", 600_000).start().await.unwrap();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    client.set_balance_policy("interval", "200ms", "test").await.unwrap();
+    fill(&client).await;
+    cluster.wait_caught_up(DATA, TIMEOUT).await.unwrap();
+    restart(&cluster).await;
+    let cli = Cli::of(&cluster);
+    (cluster, client, cli)
+}
+
+async fn restart(cluster: &Cluster) {
+    futures::future::try_join_all(cluster.nodes().iter().map(|node| node.terminate(TIMEOUT))).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
+}
+
+fn table(node: &Node, group: GroupId) -> PathBuf {
+    let mut tables = files(&node.data_dir().join(format!("groups/{group}")));
+    tables.retain(|path| path.extension().is_some_and(|extension| extension == "sst"));
+    largest(tables)
+}
+
+fn flip(path: &Path, percent: u64) {
+    let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let (at, mut byte) = (file.metadata().unwrap().len() * percent / 100, [0]);
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+}
+
+/// Waits until the node reports damage. A digest makes each replica read all of its rows.
+async fn find_damage(cluster: &Cluster, node: u64) {
+    let found = wait_until("the damage", TIMEOUT, async || {
+        let digests = cluster.compare_digests(NodeId(1), DATA).await;
+        let status = cluster.node_status(NodeId(node)).await.unwrap();
+        status.replicas.iter().any(|one| one.damage.contains("corrupt")).then_some(()).ok_or(format!("{digests:?}"))
+    });
+    found.await.unwrap();
+}
+
+/// Waits until `count` replicas of the group are new, and nothing is left of the old ones.
+async fn healed(cluster: &Cluster, client: &Client, group: GroupId, count: usize) {
+    converged(client, "new replicas", |groups| {
+        let replicas = &groups[group.0 as usize - 1].replicas;
+        replicas.len() == 3 && replicas.iter().filter(|one| one.replica_id > 3).count() == count
+    })
+    .await;
+    let deleted = wait_until("the old files to be deleted", TIMEOUT, async || {
+        let dirs = cluster.nodes().iter().filter_map(|node| node.data_dir().join("untrusted").read_dir().ok());
+        dirs.flatten().flatten().find(|entry| entry.path().is_dir()).map_or(Ok(()), |left| Err(format!("{left:?}")))
+    });
+    deleted.await.unwrap();
+    shows(&Cli::of(cluster), "health", 0, "healthy\n", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_leader_and_follower_keep_their_group_alive_and_are_rebuilt_in_turn() {
+    let (cluster, client, cli) = start(Cluster::builder()).await;
+    cluster.lead(DATA, NodeId(2), TIMEOUT).await.unwrap();
+    for (node, percent) in [(2, 30), (3, 60)] {
+        flip(&table(cluster.node(NodeId(node)), DATA), percent);
+    }
+    assert_eq!(cluster.all_rows(NodeId(2)).await.unwrap().len(), ROWS);
+    find_damage(&cluster, 3).await;
+    shows(&cli, "health", 1, "degraded\n", "group 2 on node 2 is damaged").await;
+    cli.refused("group remove-replica 2 1", "FAILED_PRECONDITION").await;
+
+    cli.text("balance set mode repair").await;
+    healed(&cluster, &client, DATA, 2).await;
+    cluster.node(NodeId(1)).kill().unwrap();
+    assert_eq!(cluster.all_rows(NodeId(2)).await.unwrap().len(), ROWS);
+}
+
+/// Hazard H102.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild() {
+    let (cluster, client, cli) = start(Cluster::builder().set("raft.snapshot_bytes_per_second", 128 << 10)).await;
+    let (node, untrusted) = (cluster.node(NodeId(3)), cluster.node(NodeId(3)).data_dir().join("untrusted"));
+    std::fs::create_dir(&untrusted).unwrap();
+    std::fs::write(untrusted.join("2-3.diverged"), "outvoted").unwrap();
+    node.restart().unwrap();
+    shows(&cli, "health", 1, "degraded\n", "group 2 on node 3 has stopped: outvoted").await;
+
+    cluster.node(NodeId(2)).kill().unwrap();
+    cli.text("balance set mode full").await;
+    shows(&cli, "health", 4, "unavailable\n", "`drover recover`").await;
+    shows(&cli, "balance plan", 0, "", "no live majority").await;
+    assert!(!planner_actions(&client).await.iter().any(|action| action == "remove-replicas"));
+
+    cluster.node(NodeId(2)).start().unwrap();
+    let copying = wait_until("half of the snapshot", 2 * TIMEOUT, async || {
+        let repair = cli.json("status").await["healing"]["under_replicated"][0].take();
+        repair["copied_bytes"].as_u64().filter(|bytes| *bytes > 600 << 10).ok_or(repair)
+    });
+    copying.await.unwrap();
+    assert!(untrusted.join("2-3/ACTIVE").exists());
+    healed(&cluster, &client, DATA, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_leader_finds_its_damage_before_it_sends_a_snapshot() {
+    let (cluster, _, cli) = start(Cluster::builder()).await;
+    cluster.lead(DATA, NodeId(1), TIMEOUT).await.unwrap();
+    cli.text("group remove-replica 2 3").await;
+    flip(&table(cluster.node(NodeId(1)), DATA), 50);
+    cli.text("group add-replica 2 3 --no-wait").await;
+    cluster.node(NodeId(3)).wait_log("snapshot installed", TIMEOUT).await.unwrap();
+    shows(&cli, "health", 1, "degraded\n", "group 2 on node 1 is damaged").await;
+    assert!(!cluster.node(NodeId(3)).log().contains("corrupt"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_leader_of_the_catalog_is_rebuilt() {
+    let (cluster, client, cli) = start(Cluster::builder().set("storage.scrub_interval_ms", 500)).await;
+    cli.text("balance set mode repair").await;
+    let leader = cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
+    flip(&table(cluster.node(leader), GroupId::DEFAULT), 1);
+    healed(&cluster, &client, GroupId::DEFAULT, 1).await;
+    cluster.assert_replicas_equal().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_move_finishes_from_the_one_undamaged_replica() {
+    let (cluster, client, cli) = start(Cluster::builder()).await;
+    cli.text("group create").await;
+    cli.text("balance set mode repair").await;
+    cluster.lead(DATA, NodeId(1), TIMEOUT).await.unwrap();
+    for (node, percent) in [(2, 40), (3, 60)] {
+        flip(&table(cluster.node(NodeId(node)), DATA), percent);
+    }
+    cli.text("route move 1 --to-group 3 --max-pause 5s --wait").await;
+    healed(&cluster, &client, DATA, 2).await;
+    assert_eq!(cluster.all_rows(NodeId(2)).await.unwrap().len(), ROWS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_sole_replica_outlives_a_failed_compaction_and_is_trusted_again_once_it_is_readable() {
+    let (cluster, client, cli) = start(Cluster::builder().nodes(1)).await;
+    let node = cluster.node(NodeId(1));
+    let file = table(node, DATA);
+    cli.text("balance set mode repair").await;
+    node.add_flags(&["--storage-flush-interval-ms", "100"]);
+    restart(&cluster).await;
+    flip(&file, 50);
+    let stopped = wait_until("a compaction to fail", TIMEOUT, async || {
+        let put = client.put("key 01", "new").await;
+        node.log().contains("the replica has stopped").then_some(()).ok_or(format!("{put:?}"))
+    });
+    stopped.await.unwrap();
+    shows(&cli, "health", 1, "degraded\n", "no undamaged replica runs").await;
+    client.put("key 01", "newer").await.unwrap();
+    assert!(client.get("key 39").await.unwrap().is_some());
+
+    flip(&file, 50);
+    restart(&cluster).await;
+    node.wait_log("readable again", TIMEOUT).await.unwrap();
+    assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), ROWS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn damage_that_returns_ends_in_a_message_about_the_disk() {
+    let (mut cluster, client, cli) = start(Cluster::builder().set("disk.max_rebuilds", 1)).await;
+    flip(&table(cluster.node(NodeId(3)), DATA), 50);
+    find_damage(&cluster, 3).await;
+    cli.text("balance set mode repair").await;
+    healed(&cluster, &client, DATA, 1).await;
+    restart(&cluster).await;
+    flip(&table(cluster.node(NodeId(3)), DATA), 50);
+    find_damage(&cluster, 3).await;
+    shows(&cli, "health", 1, "degraded\n", "the disk of node 3 is failing").await;
+    shows(&cli, "balance plan", 0, "", "no node can take a replica of group 2").await;
+    cluster.join().await.unwrap();
+    converged(&client, "the spare", |groups| groups[1].replicas.iter().map(|one| one.node_id).eq([1, 2, 4])).await;
+}
