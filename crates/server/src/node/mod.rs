@@ -298,7 +298,7 @@ pub(crate) async fn run_node(
         version_floor: version_floor.clone(),
         data: Arc::clone(&data),
         records,
-        untrusted,
+        untrusted: Arc::clone(&untrusted),
         nodes: Arc::clone(&nodes),
         log: Arc::clone(&log),
         service: Arc::clone(&service),
