@@ -170,6 +170,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_replica_verify_by_timestamp_seconds{job="drover", instance="a", group="2"}', values: '60x30'}
+      - {series: 'drover_replica_verify_by_timestamp_seconds{job="drover", instance="b", group="2"}', values: '60+60x30'}
+      - {series: 'drover_replica_verify_by_timestamp_seconds{job="drover", instance="c", group="2"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverVerificationOverdue, eval_time: 5m, exp_alerts: []}
+      - alertname: DroverVerificationOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "a is overdue to verify its replicas. Check its log and its disk."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_raftlog_write_seconds_total{job="drover", instance="a"}', values: '0+11x30'}
       - {series: 'drover_raftlog_write_seconds_total{job="drover", instance="b"}', values: '0+9x30'}
       - {series: 'drover_raftlog_fsyncs_total{job="drover", instance="a"}', values: '0+100x30'}

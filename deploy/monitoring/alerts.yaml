@@ -95,6 +95,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} does not respond. Check the device."
 
+      - alert: DroverVerificationOverdue
+        expr: min without (group) (drover_replica_verify_by_timestamp_seconds > 0) < time()
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overdue to verify its replicas. Check its log and its disk."
+
       - alert: DroverDiskSlow
         expr: rate(drover_raftlog_write_seconds_total[5m]) / (rate(drover_raftlog_fsyncs_total[5m]) > 0) > 0.1
         for: 10m

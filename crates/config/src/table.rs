@@ -333,6 +333,8 @@ group = 3
         /// Rate per node for scanning and compacting rows that were overwritten, deleted or expired more than
         /// `storage.gc_retention_ms` ago. Scans run only if there may be garbage.
         "gc_bytes_per_second" => gc_bytes_per_second: ByteSize, default "16MiB", range 64 * KIB..=u64::MAX;
+        /// Interval at which a node verifies its files and a group compares its replicas. 0 turns both off.
+        "scrub_interval_ms" => scrub_interval: Duration, default "1day", range 0..=30 * DAY;
         /// Interval between flushes. A restart replays the log since the last flush.
         "flush_interval_ms" => flush_interval: Duration, default "30s", range 100..=DAY;
     }

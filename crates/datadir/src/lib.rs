@@ -13,6 +13,7 @@
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
 //! keyspaces       the last known keyspaces, for a recovery (format in `keyspaces.rs`)
+//! scrub           the progress of background verification (see the server's `node/scrub.rs`)
 //! ports           the optional ports of the last start, one name per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
@@ -174,6 +175,16 @@ impl DataDir {
     /// The identity of the directory and its owner.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// Writes the identity again, which undoes any damage to its file. The first start must have recorded the replicas.
+    pub fn rewrite_identity(&self) -> Result<(), DataDirError> {
+        let path = self.root.join(IDENTITY);
+        durable::write(&path, &self.identity.encode()).map_err(|source| DataDirError::Io {
+            doing: "write",
+            path,
+            source,
+        })
     }
 
     /// The random id of this directory. A replacement directory gets a different one.

@@ -92,6 +92,11 @@ impl ReplicaRecords {
         self.records.lock().clone()
     }
 
+    /// Writes the records again, which undoes any damage to their file.
+    pub fn rewrite(&self) -> Result<(), DataDirError> {
+        write(&self.path, &self.records.lock())
+    }
+
     /// Durably sets a group's record.
     ///
     /// # Errors

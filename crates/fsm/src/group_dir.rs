@@ -155,7 +155,7 @@ impl GroupDir {
         self.root.join(format!("{STORE_PREFIX}{number}"))
     }
 
-    fn active(&self) -> io::Result<Option<u64>> {
+    pub(crate) fn active(&self) -> io::Result<Option<u64>> {
         let path = self.root.join(ACTIVE);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,

@@ -1,6 +1,7 @@
 //! The handle through which the rest of the node accesses a state machine.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) compared: Mutex<Compared>,
     pub(crate) reply_slots: ReplySlots,
     pub(crate) apply_time: Mutex<Duration>,
+    pub(crate) verification: Mutex<(u64, u64)>,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) applied: watch::Sender<Option<LogId>>,
     pub(crate) flushed: watch::Sender<Option<LogId>>,
@@ -99,6 +101,31 @@ impl FsmHandle {
     /// Returns the live store, for metrics and tests. Installing a snapshot may replace it at any time.
     pub fn store(&self) -> Arc<GroupStore> {
         Arc::clone(self.shared.cell.load().home.store())
+    }
+
+    /// Runs `work` on the live store. If a snapshot replaces that store, its files remain until `work` returns.
+    pub fn with_store<T>(&self, work: impl FnOnce(&GroupStore) -> T) -> T {
+        work(self.shared.cell.load().home.store())
+    }
+
+    /// Checks the file that names the live store. Blocks.
+    pub fn check_active(&self) -> io::Result<()> {
+        self.shared.dir.active()?.map(drop).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "ACTIVE is missing"))
+    }
+
+    /// Returns a fixed path for a temporary checkpoint. Startup removes it.
+    pub fn scratch_path(&self) -> PathBuf {
+        self.shared.dir.snapshot_path().with_file_name("scratch")
+    }
+
+    /// Returns when the files were last verified and when that is overdue, in Unix milliseconds. Zero means never.
+    pub fn verification(&self) -> (u64, u64) {
+        *self.shared.verification.lock()
+    }
+
+    /// Sets [`FsmHandle::verification`].
+    pub fn set_verification(&self, verified_ms: u64, deadline_ms: u64) {
+        *self.shared.verification.lock() = (verified_ms, deadline_ms);
     }
 
     /// Returns the table files that the replica's log entries name.

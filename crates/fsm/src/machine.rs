@@ -70,6 +70,7 @@ impl FsmStateMachine {
             compared: Compared::load(current.home.store())?.into(),
             reply_slots: Default::default(),
             apply_time: Default::default(),
+            verification: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
             applied: watch::Sender::new(current.applied.log_id),
             flushed: watch::Sender::new(current.applied.log_id),

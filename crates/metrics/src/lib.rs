@@ -96,6 +96,8 @@ pub struct Metrics {
     pub disk: DiskMetrics,
     /// 1 while the disk is stalled.
     pub disk_stalled: IntGauge,
+    /// Bytes that background verification has read.
+    pub verified_bytes: IntCounter,
     /// Log lines that standard error did not take.
     pub dropped_log_lines: IntCounter,
     /// Connections to other nodes.
@@ -233,6 +235,7 @@ impl Metrics {
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),
             disk_stalled: families.gauge("drover_disk_stalled", "1 while a write or sync exceeds the stall timeout"),
+            verified_bytes: families.counter("drover_disk_verified_bytes_total", "Bytes of tables and log verified"),
             dropped_log_lines: families
                 .counter("drover_log_dropped_lines_total", "Log lines that standard error did not take"),
             links: LinkMetrics::register(&families),

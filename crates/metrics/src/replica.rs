@@ -82,6 +82,8 @@ pub struct ReplicaMetrics {
     slowed_writes: IntCounterVec,
     slowed_us: IntCounterVec,
     swept_versions: IntCounterVec,
+    verified: IntGaugeVec,
+    verify_by: IntGaugeVec,
     leaving_ranges: IntGaugeVec,
     fenced_ranges: IntGaugeVec,
     arriving_ranges: IntGaugeVec,
@@ -161,6 +163,8 @@ impl ReplicaMetrics {
                 "drover_replica_swept_versions_total",
                 "Versions of deleted or expired keys removed by garbage collection",
             ),
+            verified: gauge("drover_replica_verified_timestamp_seconds", "When the files were last verified, or 0"),
+            verify_by: gauge("drover_replica_verify_by_timestamp_seconds", "When verification is overdue, or 0"),
             leaving_ranges: gauge("drover_replica_leaving_ranges", "Ranges moving out of the group"),
             fenced_ranges: gauge("drover_replica_fenced_ranges", "Outgoing ranges that are fenced"),
             arriving_ranges: gauge("drover_replica_arriving_ranges", "Ranges being copied into the group"),
@@ -244,6 +248,12 @@ impl ReplicaMetrics {
     /// Updates the total load that a replica has served.
     pub fn observe_load(&self, group: GroupId, total: u64) {
         follow_total(&self.load.with_label_values(&[group.to_string()]), total);
+    }
+
+    /// Sets when the replica was last verified and when that is overdue, from Unix milliseconds.
+    pub fn observe_verification(&self, group: GroupId, (verified_ms, deadline_ms): (u64, u64)) {
+        self.verified.with_label_values(&[group.to_string()]).set(gauge_value(verified_ms / 1_000));
+        self.verify_by.with_label_values(&[group.to_string()]).set(gauge_value(deadline_ms / 1_000));
     }
 
     /// Sets whether the replica leads a sleeping group.

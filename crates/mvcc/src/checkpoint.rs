@@ -81,11 +81,15 @@ fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError>
 
 /// Creates a checkpoint in `dir` and returns its applied state.
 pub(crate) fn create(db: &Db, dir: &Path, resources: &EnvResources) -> Result<Option<Bytes>, StoreError> {
-    // No flush is needed: the Raft log still has the unflushed writes.
-    Checkpoint::new(db)?.create_checkpoint_with_log_size(dir, u64::MAX)?;
-    format::write(dir)?;
+    link(db, dir)?;
     // Read the applied state from the checkpoint, because the store may have committed more since.
     open_closed(dir, resources, false).map(|(_, applied)| applied)
+}
+
+pub(crate) fn link(db: &Db, dir: &Path) -> Result<(), StoreError> {
+    // No flush is needed: the Raft log still has the unflushed writes.
+    Checkpoint::new(db)?.create_checkpoint_with_log_size(dir, u64::MAX)?;
+    format::write(dir)
 }
 
 /// Opens a store that has no writer and checks its format. With `check_files`, also checks each of its files.

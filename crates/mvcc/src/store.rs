@@ -1,7 +1,8 @@
 //! The store of one group replica.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -247,6 +248,17 @@ impl GroupStore {
             self.flush()?;
         }
         checkpoint::create(&self.db, dir, &self.resources)
+    }
+
+    /// Like [`GroupStore::checkpoint`], but neither flushes the store nor opens the checkpoint.
+    pub fn link_into(&self, dir: &Path) -> Result<(), StoreError> {
+        checkpoint::link(&self.db, dir)
+    }
+
+    /// Returns the table files in use, and the size that each should have.
+    pub fn table_files(&self) -> Result<BTreeMap<PathBuf, usize>, StoreError> {
+        let files = self.db.live_files()?.into_iter();
+        Ok(files.map(|file| (self.dir().join(file.name.trim_start_matches('/')), file.size)).collect())
     }
 
     /// Whether writes are stalled because flushes or compactions cannot keep up.

@@ -67,7 +67,7 @@ mod writer;
 #[cfg(test)]
 mod writer_tests;
 
-pub use engine::MemoryDisk;
+pub use engine::{LogFile, MemoryDisk};
 pub use error::{LogError, Place};
 pub use group_log::GroupLog;
 pub use node_log::{LogDir, NodeLog};

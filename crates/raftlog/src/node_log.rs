@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::engine::mark::Mark;
-use crate::engine::{self, LogEngine, MemoryDisk, Recovered};
+use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::group_state::{GroupCell, GroupState};
@@ -147,6 +147,11 @@ impl NodeLog {
             cells.remove(&id);
         }
         self.shared.outcome(removed).await
+    }
+
+    /// Returns the files in use, from memory. Only raft-engine, which nodes use, lists any.
+    pub fn files(&self) -> Vec<LogFile> {
+        self.shared.with_engine(|engine| Ok(engine.files())).unwrap_or_default()
     }
 
     /// Returns the store's cumulative statistics.

@@ -49,6 +49,7 @@ type NodeReport = {
     committed_index: number;
     applied_index: number;
     state_bytes: number;
+    verified_unix_ms: number | null;
     error: string | null;
   }[];
 };

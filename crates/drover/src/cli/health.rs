@@ -100,5 +100,6 @@ pub fn print(output: &mut Output, health: &Health) -> std::io::Result<()> {
         output.line(&format!("    fix: {fix}"))?;
     }
     health.healing.lines().iter().try_for_each(|line| output.line(&format!("under-replicated: {line}")))?;
+    health.verified_line().iter().try_for_each(|line| output.line(line))?;
     health.warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))
 }

@@ -11,18 +11,21 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
+
+use super::written::{LogFile, WrittenFiles};
 
 type DefaultHandle = <DefaultFileSystem as FileSystem>::Handle;
 type DefaultReader = <DefaultFileSystem as FileSystem>::Reader;
 type DefaultWriter = <DefaultFileSystem as FileSystem>::Writer;
 
 /// Wraps raft-engine's default file system.
-pub struct CheckedFileSystem;
+#[derive(Default)]
+pub struct CheckedFileSystem(pub WrittenFiles);
 
 /// A file writer that preserves OS errors and syncs each write to a rewrite file.
 pub struct CheckedWriter {
@@ -34,6 +37,8 @@ pub struct CheckedWriter {
 pub struct CheckedFile {
     file: Arc<DefaultHandle>,
     is_rewrite: bool,
+    path: PathBuf,
+    written: WrittenFiles,
     /// Whether any read of this file has failed.
     read_failed: Arc<AtomicBool>,
 }
@@ -61,14 +66,16 @@ impl FileSystem for CheckedFileSystem {
     type Writer = CheckedWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
-        with_os_error(DefaultFileSystem.create(&path)).map(|file| CheckedFile::new(file, path.as_ref()))
+        with_os_error(DefaultFileSystem.create(&path)).and_then(|file| CheckedFile::new(file, path.as_ref(), &self.0))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        with_os_error(DefaultFileSystem.open(&path, permission)).map(|file| CheckedFile::new(file, path.as_ref()))
+        with_os_error(DefaultFileSystem.open(&path, permission))
+            .and_then(|file| CheckedFile::new(file, path.as_ref(), &self.0))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
+        self.0.lock().remove(path.as_ref());
         DefaultFileSystem.delete(&path)?;
         File::open(path.as_ref().with_file_name("."))?.sync_all()
     }
@@ -88,9 +95,18 @@ impl FileSystem for CheckedFileSystem {
 }
 
 impl CheckedFile {
-    fn new(file: DefaultHandle, path: &Path) -> Self {
+    fn new(file: DefaultHandle, path: &Path, written: &WrittenFiles) -> io::Result<Self> {
+        let found = LogFile::of(path)?;
+        written.lock().insert(path.to_owned(), found);
         let is_rewrite = path.extension().is_some_and(|kind| kind == "rewrite");
-        Self { file: Arc::new(file), is_rewrite, read_failed: Arc::default() }
+        let (path, written) = (path.to_owned(), Arc::clone(written));
+        Ok(Self { file: Arc::new(file), is_rewrite, path, written, read_failed: Arc::default() })
+    }
+
+    fn record_end(&self, offset: usize) {
+        if let Some(file) = self.written.lock().get_mut(&self.path) {
+            file.bytes = offset;
+        }
     }
 }
 
@@ -98,7 +114,7 @@ impl Handle for CheckedFile {
     fn truncate(&self, offset: usize) -> io::Result<()> {
         match self.read_failed.load(Ordering::Relaxed) {
             true => Err(io::Error::other("part of the file could not be read; the file was not truncated")),
-            false => with_os_error(self.file.truncate(offset)),
+            false => with_os_error(self.file.truncate(offset)).map(|()| self.record_end(offset)),
         }
     }
 
@@ -129,6 +145,10 @@ impl Write for CheckedWriter {
         if self.handle.is_rewrite {
             self.handle.sync()?;
         }
+        // The engine writes a batch in one call.
+        if written == buf.len() {
+            self.handle.record_end(self.writer.stream_position()? as usize);
+        }
         Ok(written)
     }
 
@@ -158,26 +178,26 @@ mod tests {
     use super::*;
 
     fn write(path: &Path, permission: Permission) -> io::Error {
-        let handle = Arc::new(CheckedFileSystem.open(path, permission).unwrap());
-        CheckedFileSystem.new_writer(handle).unwrap().write_all(b"x").unwrap_err()
+        let handle = Arc::new(CheckedFileSystem::default().open(path, permission).unwrap());
+        CheckedFileSystem::default().new_writer(handle).unwrap().write_all(b"x").unwrap_err()
     }
 
     #[test]
     fn failed_call_includes_the_os_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let missing = file.path().with_extension("missing");
-        let handle = CheckedFileSystem.open(Path::new("/dev/null"), Permission::ReadWrite).unwrap();
+        let handle = CheckedFileSystem::default().open(Path::new("/dev/null"), Permission::ReadWrite).unwrap();
         let table = [
             // This error number has no distinct kind.
             (write(file.path(), Permission::ReadOnly), "pwrite: Bad file descriptor (os error 9)"),
             // raft-engine checks the first word to decide whether to try another file.
             (write(Path::new("/dev/full"), Permission::ReadWrite), "nospace: No space left on device (os error 28)"),
             (
-                CheckedFileSystem.open(&missing, Permission::ReadOnly).err().unwrap(),
+                CheckedFileSystem::default().open(&missing, Permission::ReadOnly).err().unwrap(),
                 "open: No such file or directory (os error 2)",
             ),
             (handle.truncate(1).unwrap_err(), "ftruncate: Invalid argument (os error 22)"),
-            (CheckedFileSystem.delete(&missing).unwrap_err(), "No such file or directory (os error 2)"),
+            (CheckedFileSystem::default().delete(&missing).unwrap_err(), "No such file or directory (os error 2)"),
         ];
         for (error, text) in table {
             assert_eq!(error.to_string(), text);
@@ -193,8 +213,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (path, readable) in [(dir.path(), false), (file.path(), true)] {
             let permission = if readable { Permission::ReadWrite } else { Permission::ReadOnly };
-            let handle = Arc::new(CheckedFileSystem.open(path, permission).unwrap());
-            let read = CheckedFileSystem.new_reader(Arc::clone(&handle)).unwrap().read(&mut [0; 8]);
+            let handle = Arc::new(CheckedFileSystem::default().open(path, permission).unwrap());
+            let read = CheckedFileSystem::default().new_reader(Arc::clone(&handle)).unwrap().read(&mut [0; 8]);
             assert_eq!(read.is_ok(), readable);
             let truncated = handle.truncate(0).map_err(|error| error.to_string());
             assert_eq!(truncated.is_ok(), readable, "{truncated:?}");

@@ -53,7 +53,7 @@ struct MarkRecord {
 }
 
 /// The durable end of raft-engine's rewrite files.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RewrittenEnd {
     /// Number of the newest file, or zero if there is none.
     pub file: u64,

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drover_guards::{self as guards, Guard};
 use drover_keys::GroupId;
 use drover_rafttypes::Entry;
+use parking_lot::Mutex;
 
 use super::mark::{Mark, RewrittenEnd};
-use super::{Change, LogEngine, Recovered};
+use super::{Change, LogEngine, LogFile, Recovered};
 use crate::error::{LogError, Place};
 
 /// The reserved group id under which engines store the last batch number. Real group ids start at one.
@@ -52,6 +53,11 @@ pub trait RawEngine: Send + Sync {
     /// As [`LogEngine::set_short_of_space`].
     fn set_short_of_space(&self, _is_short: bool) {}
 
+    /// As [`LogEngine::files`].
+    fn files(&self) -> Vec<LogFile> {
+        Vec::new()
+    }
+
     /// Returns the number of the last stored batch, or zero if there is none.
     ///
     /// # Errors
@@ -81,6 +87,7 @@ pub struct MarkedEngine<E> {
     dir: PathBuf,
     mark: Mark,
     batches: AtomicU64,
+    rewritten: Mutex<RewrittenEnd>,
 }
 
 impl<E: RawEngine> MarkedEngine<E> {
@@ -109,12 +116,13 @@ impl<E: RawEngine> MarkedEngine<E> {
                 return Err(LogError::corrupt(Place::file(dir), detail));
             }
         };
-        Ok(Self { engine, dir: dir.to_owned(), mark, batches: AtomicU64::new(found) })
+        let rewritten = Mutex::new(mark.rewritten());
+        Ok(Self { engine, dir: dir.to_owned(), mark, rewritten, batches: AtomicU64::new(found) })
     }
 }
 
 fn check_rewritten(dir: &Path, recorded: RewrittenEnd, found: RewrittenEnd) -> Result<(), LogError> {
-    if (found.file, found.offset) >= (recorded.file, recorded.offset) {
+    if found >= recorded {
         return Ok(());
     }
     let path = dir.join(format!("{:016}.rewrite", recorded.file));
@@ -147,8 +155,15 @@ impl<E: RawEngine> LogEngine for MarkedEngine<E> {
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         let blocking_groups = self.engine.reclaim()?;
-        self.mark.record_rewritten(E::rewritten_end(&self.dir)?)?;
+        // Damage shortens the intact part of a file. A mark that followed it would hide the loss from the next start.
+        let mut rewritten = self.rewritten.lock();
+        *rewritten = E::rewritten_end(&self.dir)?.max(*rewritten);
+        self.mark.record_rewritten(*rewritten)?;
         Ok(blocking_groups)
+    }
+
+    fn files(&self) -> Vec<LogFile> {
+        self.engine.files()
     }
 
     fn set_short_of_space(&self, is_short: bool) {

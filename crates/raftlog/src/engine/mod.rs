@@ -19,6 +19,7 @@ mod memory;
 mod raft_engine;
 mod rocks;
 pub(crate) mod torn;
+mod written;
 
 #[cfg(test)]
 mod conformance;
@@ -33,6 +34,7 @@ use self::marked::MarkedEngine;
 pub use self::memory::MemoryDisk;
 pub use self::raft_engine::RaftEngineLog;
 pub use self::rocks::RocksLog;
+pub use self::written::LogFile;
 use crate::error::{LogError, Place};
 use crate::options::{EngineKind, LogOptions};
 use crate::record::{Records, Window};
@@ -82,6 +84,11 @@ pub trait LogEngine: Send + Sync {
     /// reclamation. The engine rewrites those entries unless they are purged soon.
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         Ok(Vec::new())
+    }
+
+    /// See [`crate::NodeLog::files`].
+    fn files(&self) -> Vec<LogFile> {
+        Vec::new()
     }
 
     /// Sets whether [`LogEngine::reclaim`] frees what it can even if the log is within its size limit.

@@ -40,6 +40,7 @@ use super::files::{check_consecutive, sync_newest};
 use super::mark::RewrittenEnd;
 use super::marked::{META_GROUP, RawEngine, batch_from_record};
 use super::torn::{check_newest_files, first_damage, newest_end};
+use super::written::{LogFile, WrittenFiles};
 use super::{Change, Recovered, check_read};
 use crate::error::{LogError, Place};
 use crate::options::LogOptions;
@@ -57,6 +58,7 @@ pub struct RaftEngineLog {
     /// `None` only during drop.
     engine: Option<FileEngine>,
     dir: PathBuf,
+    written: WrittenFiles,
     /// The previous batch, now empty. The next write reuses its buffers to avoid growing new ones.
     spare_batch: Mutex<Option<LogBatch>>,
     reclaiming: Mutex<()>,
@@ -86,8 +88,9 @@ impl RaftEngineLog {
             enable_log_recycle: false,
             ..Config::default()
         };
-        let engine =
-            guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, Arc::new(CheckedFileSystem)));
+        let written = WrittenFiles::default();
+        let file_system = Arc::new(CheckedFileSystem(Arc::clone(&written)));
+        let engine = guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, file_system));
         let engine = engine.map_err(|error| match error {
             LogError::Corrupt { place, detail } => {
                 LogError::Corrupt { place: first_damage(dir).unwrap_or(place), detail }
@@ -97,6 +100,7 @@ impl RaftEngineLog {
         let log = Self {
             engine: Some(engine),
             dir: dir.to_owned(),
+            written,
             spare_batch: Mutex::new(None),
             reclaiming: Mutex::new(()),
             broken: AtomicBool::new(false),
@@ -228,6 +232,10 @@ impl RawEngine for RaftEngineLog {
 
     fn set_short_of_space(&self, is_short: bool) {
         self.is_short_of_space.store(is_short, Ordering::Relaxed);
+    }
+
+    fn files(&self) -> Vec<LogFile> {
+        self.written.lock().values().cloned().collect()
     }
 
     fn last_batch(&self) -> Result<u64, LogError> {

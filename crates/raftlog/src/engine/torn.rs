@@ -73,7 +73,7 @@ pub(crate) fn first_invalid_offset(file: &[u8], signature: u32) -> Option<usize>
 }
 
 /// Returns the length of the file's valid prefix: the header and the intact batches that follow it.
-fn intact_len(file: &[u8], signature: u32) -> usize {
+pub(super) fn intact_len(file: &[u8], signature: u32) -> usize {
     if !header_is_intact(file) {
         return 0;
     }

@@ -10,3 +10,4 @@ mod openraft_suite;
 mod support;
 mod syncs;
 mod waits;
+mod written;

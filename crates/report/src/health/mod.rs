@@ -15,9 +15,11 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod verification;
 
 use std::cmp::Reverse;
 use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
 
 use cluster::Cluster;
 pub use cluster::leader_of;
@@ -25,6 +27,7 @@ use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Hold, Keyspace, NodeS
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 use serde::Serialize;
 use utoipa::ToSchema;
+pub use verification::Verification;
 
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
@@ -156,6 +159,8 @@ pub struct Health {
     pub refusals: Vec<String>,
     /// Lost replicas and their repair.
     pub healing: Healing,
+    /// When each replica's files were last verified.
+    pub verification: Vec<Verification>,
 }
 
 impl Health {
@@ -172,6 +177,13 @@ impl Health {
         grouped(&self.problems, |problem| problem.fix.as_str())
     }
 
+    /// Summarizes [`Health::verification`], once any replica has been verified.
+    pub fn verified_line(&self) -> Option<String> {
+        let times: Vec<u64> = self.verification.iter().filter_map(|one| one.verified_unix_ms).collect();
+        let oldest = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*times.iter().min()?));
+        Some(format!("verified: {} of {} replicas since {oldest}", times.len(), self.verification.len()))
+    }
+
     fn new(mut problems: Vec<Problem>, warnings: Vec<String>) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.kind.verdict()));
         Self {
@@ -180,6 +192,7 @@ impl Health {
             warnings,
             refusals: Vec::new(),
             healing: Healing::default(),
+            verification: Vec::new(),
         }
     }
 }
@@ -188,7 +201,8 @@ impl Health {
 pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
     let (healing, refusals) = (Healing::of(&cluster), refusals::find(&cluster));
-    Health { healing, refusals, ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
+    let verification = verification::replicas(&cluster);
+    Health { healing, refusals, verification, ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
 }
 
 /// The groups in which no majority follows one leader. Their replicas may still name their last one.

@@ -216,6 +216,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     warnings.extend(tls.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
     warnings.extend(cluster_key::warning(cluster));
     warnings.extend(tokens::warnings(cluster));
+    warnings.extend(super::verification::warnings(cluster));
     match &observed.policy {
         Some(policy) if policy.available && !policy.paused && policy.mode == "full" => {}
         Some(policy) => warnings.push(balance_summary(policy).to_owned()),

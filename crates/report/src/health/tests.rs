@@ -313,3 +313,12 @@ fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
         ],
     );
 }
+
+#[test]
+fn an_overdue_verification_is_a_warning() {
+    let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
+    let health = assess(&observed.replica(3, |one| one.verify_by_unix_ms = NOW - 1));
+    assert_eq!(health.verified_line().unwrap(), "verified: 1 of 2 replicas since 2027-01-15T07:00:00Z");
+    assert_eq!((health.verdict, health.warnings.len()), (Healthy, 1));
+    assert!(health.warnings[0].starts_with("node 3 is overdue to verify group 2;"), "{health:?}");
+}

@@ -35,6 +35,8 @@ pub struct ReplicaStatus {
     committed_index: u64,
     applied_index: u64,
     state_bytes: u64,
+    /// When the replica's files were last verified.
+    verified_unix_ms: Option<u64>,
     error: Option<String>,
 }
 
@@ -48,6 +50,7 @@ impl From<&v1::ReplicaStatus> for ReplicaStatus {
             committed_index: replica.committed_index,
             applied_index: replica.applied_index,
             state_bytes: replica.state_bytes,
+            verified_unix_ms: present(replica.verified_unix_ms),
             error: present(replica.error.clone()),
         }
     }

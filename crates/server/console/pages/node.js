@@ -2,7 +2,7 @@
 
 import { groups, nodes, status } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { bytes, capitalize, cores, duration, number } from "../app/format.js";
+import { bytes, capitalize, cores, dateTime, duration, number } from "../app/format.js";
 import { explainButton } from "../parts/explain.js";
 import { repairCard, underReplicatedBadge } from "../parts/healing.js";
 import { nodePorts } from "../parts/ports.js";
@@ -82,6 +82,7 @@ function replicas({ node_id, report }) {
     ["Committed", ({ replica }) => number(replica?.committed_index), "figure"],
     ["Applied", ({ replica }) => number(replica?.applied_index), "figure"],
     ["Store size", ({ replica }) => bytes(replica?.state_bytes), "figure"],
+    ["Last verified", ({ replica }) => (replica?.verified_unix_ms ? dateTime(replica.verified_unix_ms) : "–")],
   ]);
 }
 

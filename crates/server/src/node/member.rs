@@ -43,6 +43,11 @@ impl Member {
         self.record.as_ref().map(|record| record.lock().role)
     }
 
+    /// Writes the record again, which undoes any damage to its file. Blocks.
+    pub fn rewrite(&self) -> Result<(), DataDirError> {
+        self.record.as_ref().map_or(Ok(()), |record| record.lock().save(&self.root))
+    }
+
     /// Waits until a second node confirms an unconfirmed founder, or a node of another cluster disputes it.
     pub async fn watch(self: Arc<Self>, peers: Arc<PeerPool>, mut topology: watch::Receiver<Arc<Topology>>) {
         let role = tokio::select! {

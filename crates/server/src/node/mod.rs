@@ -37,6 +37,7 @@ pub(crate) mod rejoin;
 mod replicas;
 mod reversion;
 mod saved_keyspaces;
+mod scrub;
 mod serve;
 mod sleep;
 mod stall;
@@ -341,6 +342,17 @@ pub(crate) async fn run_node(
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
+    let scrubber = scrub::Scrubber {
+        interval_ms: millis(config.storage.scrub_interval),
+        view: nodes.view().clone(),
+        data: Arc::clone(&data),
+        log: Arc::clone(&log),
+        member: Arc::clone(&member),
+        reversion: reversion.clone(),
+        metrics: Arc::clone(&metrics),
+        progress: Default::default(),
+    };
+    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::new(scrubber).run()));
     let relieving = full_disk::run(Arc::clone(&replicas), nodes, Arc::clone(&log), watch.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));

@@ -183,6 +183,7 @@ pub fn export(
                 let comparison = group.fsm().comparison();
                 metrics.replicas.observe_comparison(id, comparison.compared_ms, comparison.differed_ms);
                 metrics.replicas.observe_damage(id, group.fsm().failure().borrow().is_some());
+                metrics.replicas.observe_verification(id, group.fsm().verification());
                 if group.options().load_window.is_some() {
                     metrics.replicas.observe_load(id, group.stats().load());
                 }

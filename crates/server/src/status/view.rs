@@ -240,6 +240,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         ServerState::Learner => v1::replica_status::Role::Learner,
         ServerState::Shutdown => v1::replica_status::Role::Stopped,
     };
+    let (verified_unix_ms, verify_by_unix_ms) = group.fsm().verification();
     let last_log_index = sample.last_log_index;
     // A follower's lag is unknown until it has responded to the new leader.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
@@ -260,6 +261,8 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         compared_unix_ms: group.fsm().comparison().compared_ms,
         is_disputed: group.fsm().comparison().disputed_in.is_some(),
         damage: group.fsm().failure().borrow().clone().unwrap_or_default(),
+        verified_unix_ms,
+        verify_by_unix_ms,
         state_bytes: sample.state_bytes,
         apply_ms: group.fsm().apply_time().as_millis() as u64,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),

@@ -4,6 +4,7 @@ mod catalog;
 mod etcd;
 mod link;
 mod moving;
+mod scrub;
 mod tls;
 
 use std::fmt::Debug;
@@ -88,6 +89,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "raftlog_record", run: raftlog::record, seeds: raftlog::records },
     Decoder { name: "raftlog_mark", run: raftlog::mark, seeds: raftlog::marks },
     Decoder { name: "raftlog_tail", run: raftlog::tail, seeds: raftlog::tails },
+    Decoder { name: "store_file", run: scrub::store_file, seeds: scrub::store_files },
     Decoder { name: "record_key", run: mvcc::record, seeds: mvcc::records },
     Decoder { name: "stored_key", run: mvcc::stored_key, seeds: mvcc::stored_keys },
     Decoder { name: "tracker_row", run: mvcc::tracker_row, seeds: mvcc::tracker_rows },

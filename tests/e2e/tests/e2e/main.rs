@@ -74,6 +74,7 @@ mod replicas;
 mod reverted_disk;
 mod routes;
 mod s3;
+mod scrub;
 mod serializable;
 mod sharing;
 mod shell;

@@ -88,6 +88,10 @@ fn statistics() -> Vec<Case> {
         case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true, traffic: false }),
         case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
         case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
+        case(
+            "ReplicaStatus/verified",
+            ReplicaStatus { verified_unix_ms: 7, verify_by_unix_ms: 8, ..ReplicaStatus::default() },
+        ),
         case("ReplicaStatus/statistics", leader),
         case("ReplicaStatus/compared", ReplicaStatus { compared_unix_ms: 7, is_disputed: true, ..Default::default() }),
         case("ReplicaStatus/apply", ReplicaStatus { apply_ms: 7, ..ReplicaStatus::default() }),

@@ -1,0 +1,77 @@
+//! Tests the checks of an open log's files.
+
+use std::fs;
+use std::time::Duration;
+
+use drover_keys::GroupId;
+use drover_raftlog::{EngineKind, LogFile, NodeLog};
+use openraft::storage::RaftLogStorage;
+
+use crate::support::*;
+
+fn assert_intact(node: &NodeLog) {
+    for file in node.files() {
+        let checked = file.check_present().and_then(|()| file.check_content(&fs::read(&file.path)?[..file.bytes]));
+        assert!(checked.is_ok() || node.files().iter().all(|live| live.path != file.path), "{file:?}: {checked:?}");
+    }
+}
+
+fn newest(node: &NodeLog, kind: &str) -> LogFile {
+    node.files().into_iter().rfind(|file| file.path.extension().unwrap() == kind).unwrap()
+}
+
+#[tokio::test]
+async fn damage_up_to_the_last_written_byte_is_found() {
+    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let options = small(EngineKind::RaftEngine);
+    let node = open(dir.path(), &options).unwrap();
+    append(&mut node.group(GroupId(1)), entries(1, 0..3)).await;
+    copy_dir(dir.path(), crashed.path());
+    for node in [node, open(crashed.path(), &options).unwrap()] {
+        assert_intact(&node);
+        let file = newest(&node, "raftlog");
+        let bytes = fs::read(&file.path).unwrap();
+        assert!(bytes[file.bytes..].iter().all(|byte| *byte == 0));
+        for at in 0..file.bytes {
+            let mut flipped = bytes[..file.bytes].to_vec();
+            flipped[at] ^= 2;
+            assert!(file.check_content(&flipped).is_err(), "{at}");
+        }
+        fs::write(&file.path, &bytes[..file.bytes - 1]).unwrap();
+        assert!(file.check_present().unwrap_err().to_string().contains("truncated"));
+        fs::remove_file(&file.path).unwrap();
+        assert!(file.check_present().is_err());
+        fs::write(&file.path, bytes).unwrap();
+        assert!(file.check_present().unwrap_err().to_string().contains("replaced"));
+    }
+}
+
+#[tokio::test]
+async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
+    let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+    let node = open(dir.path(), &options).unwrap();
+    node.group(GroupId(2)).save_vote(&vote(1, 1)).await.unwrap();
+    let (first, mut log, mut index) = (newest(&node, "raftlog"), node.group(GroupId(1)), 0);
+    while first.path.exists() {
+        append(&mut log, vec![entry(1, index, 1_000)]).await;
+        log.purge(log_id(1, index)).await.unwrap();
+        assert_intact(&node);
+        index += 1;
+    }
+    node.close().unwrap();
+
+    // Only the rewrite file has the vote now.
+    let node = open(dir.path(), &options).unwrap();
+    let file = newest(&node, "rewrite");
+    let mut bytes = fs::read(&file.path).unwrap();
+    bytes[file.bytes - 1] ^= 1;
+    fs::write(&file.path, bytes).unwrap();
+    let mark = || fs::read(dir.path().join("log/DURABLE")).unwrap();
+    let before = mark();
+    node.set_short_of_space(true);
+    while mark() == before && node.failure().is_none() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    drop(node);
+    assert!(open(dir.path(), &options).unwrap_err().to_string().contains(".rewrite"));
+}
