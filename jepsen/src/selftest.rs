@@ -646,6 +646,11 @@ mod tests {
         Guard::SilentAfterRestart,
         // No probe restores an image while a replica joins.
         Guard::RejoinFencesNumbers,
+        // No mutant restores a disk while its leader is down, or runs a node twice.
+        Guard::StampChecked,
+        Guard::StampsDurable,
+        Guard::StampRisesWhenConnected,
+        Guard::CopyRefused,
         // No mutant uses an old release, a revert, or more of a port than S3's conditions.
         Guard::PeerVersionChecked,
         Guard::BodyVerified,

@@ -33,7 +33,8 @@ pub fn set_aside(root: &Path, cluster: ClusterId, fences: &BTreeMap<GroupId, Rep
     let aside = log.join(OLD_LOGS).join(id.to_string());
     durable::create_dir_all(&aside)?;
     for entry in fs::read_dir(&log)?.collect::<io::Result<Vec<_>>>()? {
-        if !entry.file_type()?.is_dir() {
+        // The transport's stamps stay, because they can still expose other nodes.
+        if !entry.file_type()?.is_dir() && entry.file_name() != "STAMPS" {
             fs::rename(entry.path(), aside.join(entry.file_name()))?;
         }
     }

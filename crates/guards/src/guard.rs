@@ -262,6 +262,20 @@ guards! {
     /// H43: a node that rejoins with an empty disk under its old id would vote a second time in a term.
     WipedPeerRefused:
         "drover-transport::integration" "handshake::a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_when_it_is_called";
+    /// H104: a node that was restored from an image would help to elect a leader that lacks an acknowledged write.
+    StampChecked:
+        "drover-transport::integration" "stamps::only_an_older_image_is_exposed_whichever_side_connects",
+        "drover-e2e::e2e" "identity::a_restored_node_cannot_elect_a_leader_that_lacks_a_write";
+    /// H104: a peer that restarts would forget the stamp that exposes a restored node.
+    StampsDurable:
+        "drover-transport::integration" "stamps::a_restored_node_does_not_catch_up_away_from_its_witness";
+    /// H104: a restored node would pass the stamp that a peer remembers by running without that peer.
+    StampRisesWhenConnected:
+        "drover-transport::integration" "stamps::a_restored_node_does_not_catch_up_away_from_its_witness";
+    /// H105: a copy of a data directory would vote beside its original, or replace its replicas.
+    CopyRefused:
+        "drover-transport::integration" "stamps::a_second_process_is_refused_and_neither_is_exposed",
+        "drover-e2e::e2e" "identity::a_copy_starts_only_once_its_original_has_stopped";
 
     // Group membership.
 

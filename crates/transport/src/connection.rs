@@ -33,6 +33,8 @@ pub(crate) struct Connection {
     session: Bytes,
     /// The peer's release.
     pub(crate) version: drover_catalog::Version,
+    /// The id of the peer's process, from release 0.6 on.
+    pub(crate) process: Option<u64>,
     /// Votes, heartbeats, timestamps.
     pub(crate) control: Link,
     /// Group operations.
@@ -86,14 +88,16 @@ impl Connection {
         let mut client = InternalClient::new(channel)
             .max_decoding_message_size(me.tuning.max_message_bytes)
             .max_encoding_message_size(me.tuning.max_message_bytes);
-        let response =
-            client.handshake(handshake::request(me, to, identities.get(to))).await.map_err(|s| status_to_error(&s))?;
-        let response = response.into_inner();
+        let stamps = identities.stamps.as_ref();
+        let witness = stamps.map(|stamps| stamps.witness(to));
+        let request = v1::HandshakeRequest { witness, ..handshake::request(me, to, identities.get(to)) };
+        let response = client.handshake(request).await.map_err(|s| status_to_error(&s))?.into_inner();
         let peer = handshake::validate_response(me, to, &response)?;
         let identities = Arc::clone(identities);
         blocking::aside(move || handshake::validate_store(&identities, peer))
             .await
             .map_err(|error| Error::definite(Reason::Internal, error.to_string()))??;
+        stamps.map_or(Ok(()), |stamps| stamps.check(to, response.witness.as_ref()))?;
 
         let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));
         let (session, version) = (response.session, crate::version::of_handshake(&response.version));
@@ -110,6 +114,7 @@ impl Connection {
             client,
             session,
             version,
+            process: response.witness.map(|witness| witness.process),
             control,
             operations,
             overflow,

@@ -22,6 +22,11 @@ pub fn peers(bytes: &[u8]) -> bool {
     true
 }
 
+/// Whether the bytes are a valid file of stamps.
+pub fn stamps(bytes: &[u8]) -> bool {
+    crate::stamps::file::Record::from_file(bytes).is_some()
+}
+
 /// Seed inputs: peer identity files.
 pub fn peer_files() -> Vec<Vec<u8>> {
     let two = [(NodeId(1), StoreId([1; 16])), (NodeId(7), StoreId([0xfe; 16]))].into();

@@ -29,6 +29,7 @@ pub(crate) fn request(me: &PeerOptions, to: NodeId, recorded: Option<StoreId>) -
         lease_promise_ms: me.lease.promise_ms,
         lease_trust_ms: me.lease.trust_ms,
         to_store_id: recorded.map(|store| Bytes::copy_from_slice(&store.0)).unwrap_or_default(),
+        witness: None,
     }
 }
 
@@ -58,6 +59,7 @@ pub(crate) fn response(me: &PeerOptions, session: Bytes) -> v1::HandshakeRespons
         session,
         lease_promise_ms: me.lease.promise_ms,
         lease_trust_ms: me.lease.trust_ms,
+        witness: None,
     }
 }
 

@@ -13,10 +13,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::{NodeId, StoreId};
 use parking_lot::Mutex;
+
+use crate::Stamps;
 
 const MAGIC: &[u8; 4] = b"DRPI";
 const VERSION: u8 = 1;
@@ -59,6 +62,7 @@ pub(crate) enum Identity {
 pub struct PeerIdentities {
     path: PathBuf,
     known: Mutex<BTreeMap<NodeId, StoreId>>,
+    pub(crate) stamps: Option<Arc<Stamps>>,
 }
 
 impl PeerIdentities {
@@ -73,7 +77,13 @@ impl PeerIdentities {
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => return Err(IdentityError::Io { path, source }),
         };
-        Ok(Self { path, known: Mutex::new(known) })
+        Ok(Self { path, known: Mutex::new(known), stamps: None })
+    }
+
+    /// Makes handshakes expose restored and copied directories too.
+    #[must_use]
+    pub fn with_stamps(self, stamps: Stamps) -> Self {
+        Self { stamps: Some(Arc::new(stamps)), ..self }
     }
 
     /// Returns the recorded store id of a peer.
@@ -135,7 +145,7 @@ impl PeerIdentities {
     }
 }
 
-fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

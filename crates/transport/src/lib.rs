@@ -6,7 +6,7 @@
 //! call on a connection is a *handshake*. Both sides send their cluster id, node id and store id, record the peer's
 //! store id in [`PeerIdentities`], and refuse a peer whose identity does not match. This makes it safe to try fallback
 //! addresses for an unreachable peer. The handshake response carries a *session*, which the server requires on every
-//! further call.
+//! further call. The handshake also exposes a restored or copied data directory ([`Stamps`]).
 //!
 //! Each connection carries four long-lived *links* (`Internal.Link`): *control* for small, urgent messages (votes,
 //! heartbeats, timestamps), *operations* for requests forwarded to groups, *overflow* for those of a sender with a
@@ -69,6 +69,7 @@ mod server;
 mod service;
 mod sessions;
 mod snapshot;
+mod stamps;
 mod stats;
 mod version;
 
@@ -80,4 +81,5 @@ pub use pool::PeerPool;
 pub use rate::RateLimit;
 pub use server::{InternalServer, MAX_PENDING_RESETS, server_builder};
 pub use service::{Held, NodeService, RaftEndpoint, Snapshot};
+pub use stamps::Stamps;
 pub use stats::{PeerStats, PeerStatsSnapshot};

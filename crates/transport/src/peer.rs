@@ -114,6 +114,11 @@ impl Peer {
         matches!(*self.shared.state.borrow(), State::Up(_))
     }
 
+    /// Returns the connection without waiting for one.
+    pub(crate) fn current(&self) -> Option<Arc<Connection>> {
+        if let State::Up(connection) = &*self.shared.state.borrow() { Some(Arc::clone(connection)) } else { None }
+    }
+
     /// Completes when there is no connection.
     pub(crate) async fn down(&self) {
         // If the reconnect task has ended, there is no connection either.
@@ -277,6 +282,9 @@ impl Connector {
         PeerStats::inc(&self.stats.connects);
         tracing::info!(node = %self.node, address = current, "connected to peer");
         self.shared.state.send_replace(State::Up(Arc::clone(&connection)));
+        if let Some(stamps) = &self.identities.stamps {
+            stamps.connected(self.node);
+        }
         let moved = async {
             // The sender lives as long as this task.
             while address.changed().await.is_ok() && self.shared.has_address(current) {}

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_seams::blocking;
@@ -124,15 +125,37 @@ impl Internal for InternalServer {
             self.report_refusal(request.node_id, &error);
             status(error)
         })?;
-        tracing::info!(node = %peer.node, version = request.version, address = request.grpc_address, "peer has connected");
+        let v1::HandshakeRequest { cluster_id, node_id, store_id, .. } = request;
+        let process = request.witness.as_ref().map_or(0, |witness| witness.process);
+        let caller = v1::IdentifyRequest { cluster_id, node_id, store_id, process, stamp: 0 };
+        let witness = self.pool.identify(caller).await.map_err(status)?;
+        if let Some(found) = witness.as_ref().filter(|witness| !witness.duplicate.is_empty()) {
+            self.report_refusal(node_id, &Error::definite(Reason::WrongNode, found.duplicate.clone()));
+            // The response has no session, so the caller can only exit.
+            return Ok(Response::new(v1::HandshakeResponse { witness, ..handshake::response(me, Bytes::new()) }));
+        }
         // Remember the peer's advertised address. The catalog can record a new address only once the default group has
         // a leader, and electing one may require this peer.
         if !request.grpc_address.is_empty() {
             self.pool.add_fallback_address(peer.node, &request.grpc_address);
         }
+        // This comes after the address, through which an exposed node rejoins.
+        if let Some(stamps) = &self.pool.identities().stamps {
+            let checked = stamps.check(peer.node, request.witness.as_ref());
+            checked.inspect_err(|error| self.report_refusal(node_id, error)).map_err(status)?;
+        }
+        tracing::info!(node = %peer.node, version = request.version, address = request.grpc_address, "peer has connected");
         self.pool.reconnect_now(peer.node);
         self.pool.leaving.returned(peer.node);
-        Ok(Response::new(handshake::response(me, self.sessions.open(peer.node))))
+        Ok(Response::new(v1::HandshakeResponse { witness, ..handshake::response(me, self.sessions.open(peer.node)) }))
+    }
+
+    async fn identify(&self, request: Request<v1::IdentifyRequest>) -> Result<Response<v1::Witness>, Status> {
+        let (metadata, _, mut caller) = request.into_parts();
+        if caller.stamp > 0 {
+            caller.node_id = self.peer(&metadata)?.0;
+        }
+        Ok(Response::new(self.pool.identify(caller).await.map_err(status)?.unwrap_or_default()))
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::LeaveResponse>, Status> {

@@ -28,6 +28,7 @@ pub mod expiry;
 pub mod ghost;
 pub mod group;
 pub mod history;
+pub mod identity;
 pub mod liveness;
 pub mod merge;
 pub mod migrator;

@@ -152,4 +152,5 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Internal/WriteTable", NODE),
     ("/drover.v1.Internal/ReadTable", NODE),
     ("/drover.v1.Internal/AskPort", NODE),
+    ("/drover.v1.Internal/Identify", NODE),
 ];

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::{CatalogRow, Topology};
+use drover_catalog::{CatalogRow, Topology, Version};
 use drover_coordinator::Coordinator;
 use drover_keys::{NodeId, StoreId};
 use drover_seams::blocking;
@@ -35,6 +35,15 @@ pub fn open(path: &Path) -> Result<PeerIdentities, IdentityError> {
             PeerIdentities::open(path)
         }
         opened => opened,
+    }
+}
+
+/// Completes once the node may send its first stamp: the catalog has accepted its directory, and no rollback is possible.
+pub async fn may_stamp(mut registered: watch::Receiver<bool>, mut cluster: watch::Receiver<Version>) {
+    let is_registered = registered.wait_for(|is| *is).await.is_ok();
+    let is_active = cluster.wait_for(|version| *version >= Version::new(0, 6)).await.is_ok();
+    if !(is_registered && is_active) {
+        std::future::pending::<()>().await;
     }
 }
 

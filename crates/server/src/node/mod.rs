@@ -15,6 +15,7 @@ mod build;
 mod catalog;
 mod comparison;
 mod drain;
+mod duplicate;
 mod endpoint;
 mod environment;
 mod error;
@@ -59,7 +60,7 @@ use drover_oracle::OracleClient;
 use drover_raftgroup::SharedTimestamps;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_seams::blocking;
-use drover_transport::PeerPool;
+use drover_transport::{PeerPool, Stamps};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -141,6 +142,10 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
+    let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
+    if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
+        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
+    }
     // Open the log first, so that replica records always imply that a log exists.
     let Some((log, found)) = rejoin::open_log(&config, &data, open_log, &mut ports, &shutdown).await? else {
         ports.stop.cancel();
@@ -163,8 +168,10 @@ pub(crate) async fn run_node(
         directory.set(group, Replica::Starting);
     }
     let dialer = tls.dialer().clone();
-    let peers =
-        PeerPool::with_dialer(peer_options(&config, &data, version), identities::open(&data.peers())?, dialer.clone());
+    let stamps = Stamps::open(&data.raftlog(), process.process)
+        .map_err(|source| NodeError::Io { what: "cannot read raftlog/STAMPS", source })?;
+    let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
+    let peers = PeerPool::with_dialer(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
@@ -248,6 +255,7 @@ pub(crate) async fn run_node(
         presence::Announcement {
             node: config.node.id,
             store: data.store_id(),
+            process,
             address: config.advertised_grpc().as_str().to_owned(),
             admin_address: config.advertised_admin().as_str().to_owned(),
             version,
@@ -294,6 +302,10 @@ pub(crate) async fn run_node(
     let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
     let comparing = comparison::run(interval, coordinator, Arc::clone(&wall), cluster_version.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(comparing));
+    let (allowed, exposed) =
+        (identities::may_stamp(registered.clone(), cluster_version.subscribe()), reversion.clone());
+    let stamping =
+        tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, move |why| exposed.distrust(why), stop.clone()));
     let version_floor = VersionFloor::new(version);
     let parts = ReplicaParts {
         version_floor: version_floor.clone(),
@@ -363,6 +375,8 @@ pub(crate) async fn run_node(
     stop.cancel();
     let closing = async {
         replicas.stop().await;
+        // Its last write must end while the directory is locked.
+        let _ = stamping.await;
         if let Some(admin) = admin
             && let Ok(Err(error)) = admin.await
         {

@@ -42,6 +42,8 @@ pub struct Announcement {
     pub node: NodeId,
     /// The id of the data directory.
     pub store: StoreId,
+    /// Distinguishes this process from one that runs on a copy of that directory.
+    pub process: v1::IdentifyRequest,
     /// The gRPC address for clients and peers.
     pub address: String,
     /// The HTTP address for health and metrics.
@@ -79,6 +81,7 @@ impl Announcement {
 
     /// Registers through the client API, trying each seed in turn.
     async fn register_by_seed(&self, id: RequestId, actor: &str) -> Result<(), Error> {
+        super::duplicate::refuse(&self.process, &self.dialer, &self.seeds).await?;
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
         // Another cluster may have reused a seed's address. That is fatal only if it is true of every seed.
         let (mut foreign, mut others) = (None, 0);

@@ -12,4 +12,5 @@ mod node;
 mod proxy;
 mod raft;
 mod snapshots;
+mod stamps;
 mod streams;

@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{ClusterId, GroupId, NodeId, ReplicaId, StoreId};
 use drover_kv::{Error, Reason};
 use drover_transport::{
-    InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint, Tuning,
+    InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint, Stamps, Tuning,
     server_builder,
 };
 use drover_wire::proto::storage::v1 as stored;
@@ -132,10 +132,15 @@ impl TestNode {
     }
 
     pub async fn start_with(options: PeerOptions) -> Self {
+        Self::start_stamped(options, None).await
+    }
+
+    pub async fn start_stamped(options: PeerOptions, stamps: Option<Stamps>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let id = options.node_id;
         let tuning = options.tuning.clone();
-        let pool = PeerPool::new(options, PeerIdentities::open(dir.path().join("peers")).unwrap());
+        let identities = PeerIdentities::open(dir.path().join("peers")).unwrap();
+        let pool = PeerPool::new(options, stamps.into_iter().fold(identities, PeerIdentities::with_stamps));
         let service = Arc::new(Service {
             groups: Mutex::default(),
             staging: dir.path().join("staging"),

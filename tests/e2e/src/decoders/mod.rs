@@ -108,6 +108,7 @@ pub const ALL: &[Decoder] = &[
         run: |bytes| checksummed(bytes, transport::peers),
         seeds: transport::peer_files,
     },
+    Decoder { name: "stamps", run: |bytes| checksummed(bytes, transport::stamps), seeds: stamps_seeds },
     Decoder {
         name: "replica_records",
         run: |bytes| checksummed(bytes, server::replica_records),
@@ -179,6 +180,11 @@ fn checksummed(bytes: &[u8], read: fn(&[u8]) -> bool) -> bool {
         read(&[content, &crc_fast::crc32_iscsi(content).to_be_bytes()].concat());
     }
     read(bytes)
+}
+
+fn stamps_seeds() -> Vec<Vec<u8>> {
+    let body: &[u8] = b"\x0a\x04\x08\x01\x10\x05\x12\x04\x08\x01\x10\x06\x18\x03\x20\x07";
+    vec![[body, &crc_fast::crc32_iscsi(body).to_be_bytes()].concat()]
 }
 
 fn data_key(bytes: &[u8]) -> bool {

@@ -38,6 +38,7 @@ mod healing;
 mod health;
 mod holds;
 mod http;
+mod identity;
 mod idle;
 mod install;
 mod interrupted_snapshot;

@@ -7,6 +7,7 @@ mod callers;
 mod expiry;
 mod guards;
 mod history;
+mod identity;
 mod move_model;
 mod proven;
 mod recovery;

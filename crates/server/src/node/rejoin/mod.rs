@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use drover_config::node::Config;
 use drover_datadir::untrusted::{Cause, Untrusted};
@@ -25,9 +25,10 @@ use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_keys::{ClusterId, GroupId, ReplicaId};
 use drover_raftlog::{LogDir, LogError, NodeLog};
 use drover_seams::{blocking, is_simulated};
+use drover_transport::Stamps;
 use futures::StreamExt;
 
-use super::{NodeError, OpenLog, Ports, open_raftlog, seeds};
+use super::{NodeError, OpenLog, Ports, duplicate, open_raftlog, seeds};
 use crate::lifecycle::Shutdown;
 use crate::listen::Incoming;
 use crate::status::{Check, Readiness};
@@ -91,6 +92,9 @@ pub(super) async fn open_log(
             never = refuse_connections(&mut ports.grpc) => match never {},
         };
         if let Ok(survey) = taken {
+            duplicate::refuse(&duplicate::identify(data), ports.tls.dialer(), &seeds)
+                .await
+                .map_err(NodeError::Refused)?;
             let failed = |source| NodeError::Io { what: "cannot replace the Raft log", source };
             blocking::here(|| give_up(data, survey, &evidence)).map_err(failed)?;
             let log = open_raftlog(config, data, opener()).await?;
@@ -154,7 +158,8 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
         untrusted.mark(group, *fences.entry(group).or_insert(ReplicaId(1)), Cause::LogLost, evidence)?;
         crash_point(Place::RejoinMarked);
     }
-    log_reset::set_aside(data.root(), data.identity().cluster, &fences)
+    log_reset::set_aside(data.root(), data.identity().cluster, &fences)?;
+    Stamps::forgive(&data.raftlog(), UNIX_EPOCH.elapsed().map_or(0, super::millis))
 }
 
 /// Deletes the logs that were set aside, once their replicas have been replaced. The replicas' start must

@@ -64,6 +64,7 @@ fn handshake() -> Vec<Case> {
         to_store_id: vec![0x53; 16].into(),
         ..request.clone()
     };
+    let witness = Some(Witness { process: 1, heard: 2, duplicate: "d".to_owned() });
     let lease_response = HandshakeResponse { lease_promise_ms: 600, lease_trust_ms: 500, ..response.clone() };
     vec![
         case("HandshakeRequest/all", request),
@@ -75,6 +76,12 @@ fn handshake() -> Vec<Case> {
             AskPortRequest { port: "p".into(), question: "q".into(), from_node: 1, to_node: 2, timeout_ms: 3 },
         ),
         case("AskPortResponse/answer", AskPortResponse { answer: Some("a".into()) }),
+        case("HandshakeRequest/witness", HandshakeRequest { witness: witness.clone(), ..Default::default() }),
+        case("HandshakeResponse/witness", HandshakeResponse { witness, ..Default::default() }),
+        case(
+            "IdentifyRequest/stamp",
+            IdentifyRequest { cluster_id: "c".into(), node_id: 1, store_id: "s".into(), process: 2, stamp: 3 },
+        ),
         case("LeaveResponse/leaves", LeaveResponse { leaving: true }),
     ]
 }
