@@ -29,7 +29,7 @@ const SPAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A voter that has been silent for longer counts as down.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
-/// Compares each group once per `interval`, if the cluster `version` allows it.
+/// Compares each group once per `interval`, if that is not zero and the cluster `version` allows it.
 pub async fn run(
     interval: Duration,
     coordinator: Arc<Coordinator>,
@@ -37,7 +37,7 @@ pub async fn run(
     version: watch::Receiver<Version>,
 ) {
     let (dispatcher, started) = (coordinator.dispatcher(), Instant::now());
-    loop {
+    while !interval.is_zero() {
         let mut pause = (interval / 4).min(Duration::from_secs(10));
         for id in Vec::from_iter(dispatcher.directory().replicas().into_iter().map(|(id, _)| id)) {
             let Some(group) = dispatcher.directory().running(id).filter(|group| leads_majority(group)) else {
