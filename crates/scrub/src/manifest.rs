@@ -21,6 +21,7 @@ const UNREADABLE: [&str; 2] = ["No such file or directory", "While reading file 
 pub fn verify(store: &GroupStore, scratch: &Path) -> io::Result<()> {
     let remove = || if scratch.exists() { fs::remove_dir_all(scratch).map_err(io::Error::other) } else { Ok(()) };
     remove()?;
+    scratch.parent().map_or(Ok(()), fs::create_dir_all).map_err(io::Error::other)?;
     compare(store, scratch).and(remove())
 }
 

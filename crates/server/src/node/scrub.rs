@@ -14,7 +14,7 @@ use drover_datadir::{DataDir, durable};
 use drover_fsm::FsmHandle;
 use drover_keys::GroupId;
 use drover_metrics::Metrics;
-use drover_raftlog::{LogDir, NodeLog};
+use drover_raftlog::{LogDir, LogFile, NodeLog};
 use drover_scrub::schedule::{Progress, bytes_per_second};
 use drover_scrub::table::Table;
 use drover_scrub::{disk, manifest};
@@ -184,15 +184,19 @@ impl Scrubber {
 
     async fn verify_log(self: &Arc<Self>) -> Result<(), Failure> {
         for file in self.log.files() {
-            let bytes = file.bytes;
-            let check = move |this: &Self| {
-                let content = disk::read(&file.path, 0..bytes);
-                this.unless_purged(&file.path, content.and_then(|content| file.check_content(&content)))
-            };
-            self.aside(check).await?;
-            self.pace(bytes).await;
+            self.unless_purged(&file.path, self.verify_log_file(file.clone()).await)?;
         }
         self.aside(Self::refresh_node_files).await
+    }
+
+    async fn verify_log_file(self: &Arc<Self>, file: LogFile) -> io::Result<()> {
+        let mut content = Vec::with_capacity(file.bytes);
+        while content.len() < file.bytes {
+            let (path, range) = (file.path.clone(), content.len()..file.bytes.min(content.len() + disk::READ_BYTES));
+            self.pace(range.len()).await;
+            content.extend(self.aside(move |_| disk::read(&path, range)).await?);
+        }
+        self.aside(move |_| file.check_content(&content)).await
     }
 
     /// Covers the small files that a start needs. Those that the node holds in memory are simply written again.
