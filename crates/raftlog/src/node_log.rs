@@ -100,6 +100,7 @@ impl NodeLog {
             cells: Mutex::new(cells),
             counters: Counters::default(),
             cause: OnceLock::new(),
+            damage: OnceLock::new(),
             writes: AtomicU64::new(0),
             reclaim: Reclaim::default(),
         });
@@ -169,9 +170,9 @@ impl NodeLog {
         (self.shared.options.queue_bytes as usize).saturating_sub(self.shared.capacity.available_permits())
     }
 
-    /// Returns the error that stopped the store, if any.
+    /// Returns the error that stopped the store, or else any corruption that a read has met.
     pub fn failure(&self) -> Option<Arc<LogError>> {
-        self.shared.cause.get().cloned()
+        self.shared.cause.get().or(self.shared.damage.get()).cloned()
     }
 
     /// Rejects new requests, writes the queued ones and closes the files, even if group handles still exist. Blocks
@@ -258,6 +259,8 @@ pub struct Shared {
     capacity: Arc<Semaphore>,
     cells: Mutex<HashMap<GroupId, Arc<GroupCell>>>,
     cause: OnceLock<Arc<LogError>>,
+    /// The first corruption that a read met. The other groups keep running, so that the node can flush their stores.
+    pub damage: OnceLock<Arc<LogError>>,
     writes: AtomicU64,
     reclaim: Reclaim,
 }

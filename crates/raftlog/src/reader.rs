@@ -101,9 +101,8 @@ impl GroupLogReader {
                         if self.cell.state.lock().generation != generation {
                             continue 'again;
                         }
-                        // All groups share the damaged file.
-                        if let Err(error @ LogError::Corrupt { .. }) = read {
-                            return Err(self.shared.stop(error));
+                        if let Err(error @ LogError::Corrupt { .. }) = &read {
+                            self.shared.damage.get_or_init(|| Arc::new(error.clone()));
                         }
                         for entry in read? {
                             bytes += crate::record::weight(&entry);

@@ -155,15 +155,17 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
     fences.retain(|group, _| is_fenced || stores.contains(group));
     for group in listed.into_iter().filter(|_| is_fenced).chain(stores) {
         // Only a removed group has no fence, and its tombstone drops every number.
-        untrusted.mark(group, *fences.entry(group).or_insert(ReplicaId(1)), Cause::LogLost, evidence)?;
+        let replica = *fences.entry(group).or_insert(ReplicaId(1));
+        untrusted.mark(group, replica, Cause::LogLost, evidence)?;
+        // A recovery would overlook a store in `groups/` once its record is gone.
+        untrusted.set_aside(group, replica)?;
         crash_point(Place::RejoinMarked);
     }
     log_reset::set_aside(data.root(), data.identity().cluster, &fences)?;
     Stamps::forgive(&data.raftlog(), UNIX_EPOCH.elapsed().map_or(0, super::millis))
 }
 
-/// Deletes the logs that were set aside, once their replicas have been replaced. The replicas' start must
-/// have set their stores aside.
+/// Deletes the logs that were set aside, once their replicas have been replaced.
 pub(super) async fn delete_old_logs(data: Arc<DataDir>, untrusted: Arc<Untrusted>) {
     while !untrusted.kept().is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -80,10 +80,11 @@ fn evaluate(me: NodeId, groups: &[v1::GroupInfo], nodes: &[v1::NodeStatus]) -> R
     if groups.is_empty() { Err("the catalog is not created yet".to_owned()) } else { Ok(survey) }
 }
 
+/// A damaged leader does not count, because this node may then have the last good copy.
 fn has_majority_without(me: NodeId, group: GroupId, nodes: &[v1::NodeStatus]) -> bool {
     let others = || nodes.iter().filter(|node| node.node_id != me.0);
     let Some((_, leader)) = leader_of(others(), group.0) else { return false };
     let replicas = others().filter(|node| leader.voters.contains(&node.node_id)).flat_map(|node| &node.replicas);
     let following = replicas.filter(|replica| replica.group_id == group.0 && replica.term == leader.term);
-    following.count() > leader.voters.len() / 2
+    following.count() > leader.voters.len() / 2 && leader.damage.is_empty()
 }
