@@ -120,6 +120,17 @@ async fn raft_engine_detects_flipped_bytes_at_any_offset() {
 }
 
 #[tokio::test]
+async fn damage_that_a_read_meets_is_a_failure_of_the_whole_log() {
+    let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
+    let (dir, _) = history(&options, 4).await;
+    let node = open(dir.path(), &options).unwrap();
+    let (file, bytes) = log_files(dir.path(), &[".raftlog"]).remove(0);
+    std::fs::write(dir.path().join(file), vec![0x55; bytes as usize]).unwrap();
+    assert!(node.failure().is_none() && contents(&node).await.is_err());
+    assert!(node.failure().unwrap().to_string().contains("damaged"));
+}
+
+#[tokio::test]
 async fn flipped_byte_error_names_file_and_offset() {
     let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
     let (dir, after) = history(&options, 4).await;
