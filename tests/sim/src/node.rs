@@ -1,7 +1,7 @@
 //! A simulated machine that runs a full Drover node and outlives its process.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -70,7 +70,10 @@ pub struct Machine {
     /// The machine's wall clock.
     pub clock: Arc<Clock>,
     /// The Raft log's disk. Other files are in `dir`. A crash loses whatever RocksDB has not flushed.
-    disk: MemoryDisk,
+    disk: Mutex<MemoryDisk>,
+    /// Whether the node has lost its log, and has not given up its replicas yet.
+    is_log_lost: AtomicBool,
+    wants_restart: AtomicBool,
     /// No write to `disk` that starts before this time completes before it.
     stalled_until: Mutex<Duration>,
     scenario: Scenario,
@@ -87,7 +90,9 @@ impl Machine {
         Arc::new(Self {
             node,
             clock: Arc::default(),
-            disk: MemoryDisk::default(),
+            disk: Mutex::default(),
+            is_log_lost: AtomicBool::new(false),
+            wants_restart: AtomicBool::new(false),
             stalled_until: Mutex::default(),
             scenario: scenario.clone(),
             dir,
@@ -100,6 +105,32 @@ impl Machine {
     /// Stalls the Raft log's disk until the given time.
     pub fn stall_disk(&self, until: Duration) {
         *self.stalled_until.lock() = until;
+    }
+
+    /// Empties the log's volume while the node is down. The log still opens, so the node's peers must expose the loss.
+    pub fn lose_log(&self) {
+        *self.disk.lock() = MemoryDisk::default();
+        std::fs::remove_file(self.dir.join("data/raftlog/STAMPS")).expect("nodes exchange stamps before any fault");
+        self.is_log_lost.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the node has yet to notice that it has lost its log.
+    pub fn is_log_lost(&self) -> bool {
+        self.is_log_lost.load(Ordering::Relaxed)
+    }
+
+    /// Takes the node's request to be restarted, for which the real binary executes itself again.
+    pub fn take_restart(&self) -> bool {
+        self.wants_restart.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns the disk to open. A node that rejoins has set the log's files aside, which leaves it empty.
+    fn log_disk(&self) -> MemoryDisk {
+        if self.dir.join("data/REVERTED").exists() {
+            *self.disk.lock() = MemoryDisk::default();
+            self.is_log_lost.store(false, Ordering::Relaxed);
+        }
+        self.disk.lock().clone()
     }
 
     /// Requests a graceful shutdown, like SIGTERM.
@@ -138,7 +169,7 @@ impl Machine {
         let environment = Environment {
             wall: Arc::clone(&self.clock) as Arc<dyn WallClock>,
             clock_lead: Arc::new(|| Duration::ZERO),
-            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(pace))),
+            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.log_disk(), options, Box::new(pace))),
             stores_in_step: true,
             observe: Box::new(move |view| {
                 *shown.replicas.lock() = Arc::downgrade(&view.directory);
@@ -149,9 +180,12 @@ impl Machine {
         };
         let shutdown = Shutdown::new(DRAIN_TIMEOUT);
         *self.stop.lock() = Some(shutdown.trigger());
-        let stopped = run_in(config, data, shutdown, environment).await;
-        let stopped = stopped.with_context(|| format!("node {} failed", self.node))?;
-        *self.ended.lock() = Some(stopped);
+        match run_in(config, data, shutdown, environment).await {
+            Err(error) if error.wants_restart() && self.is_log_lost() => {
+                self.wants_restart.store(true, Ordering::Relaxed)
+            }
+            stopped => *self.ended.lock() = Some(stopped.with_context(|| format!("node {} failed", self.node))?),
+        }
         std::future::pending().await
     }
 
@@ -170,7 +204,7 @@ impl Machine {
         let groups: String = (1..=1 + DATA_GROUPS).map(group).collect();
         let (limits, storage, disk) = match self.scenario {
             // Random stalls are short. Nodes should still withdraw during most of them.
-            Scenario::Random => (String::new(), String::new(), "stall_timeout_ms = 2000\n"),
+            Scenario::Random => (String::new(), "scrub_interval_ms = 10000\n".to_owned(), "stall_timeout_ms = 2000\n"),
             Scenario::Liveness(_) => (
                 format!("batch_bytes = {LOG_QUEUE_BYTES}\nvalue_bytes = {}\n", LOG_QUEUE_BYTES / 2),
                 format!("raftlog_queue_bytes = {LOG_QUEUE_BYTES}\n"),

@@ -36,6 +36,11 @@ impl Scenario {
         }
     }
 
+    /// Whether the first node to crash also loses its Raft log, and the planner repairs that.
+    pub fn loses_log(&self, seed: u64) -> bool {
+        matches!(self, Scenario::Random) && seed.is_multiple_of(7)
+    }
+
     /// Returns the time by which all faults have ended.
     pub fn healed(&self) -> Duration {
         match self {

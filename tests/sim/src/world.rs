@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use drover_coordinator::Replica as Running;
 use drover_keys::{GroupId, NodeId};
 use turmoil::{Builder, Sim};
@@ -79,6 +79,7 @@ pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace
         plan,
         triggers,
         active_faults: Vec::new(),
+        loses_log: scenario.loses_log(seed),
         properties: properties::all(scenario, has_queue),
         seen: BTreeMap::new(),
     };
@@ -96,6 +97,8 @@ struct World<'a> {
     /// Triggers that have not fired, sorted by the time they are armed.
     triggers: Vec<Trigger>,
     active_faults: Vec<Planned>,
+    /// Whether the next crash loses the log.
+    loses_log: bool,
     properties: Vec<Box<dyn Property>>,
     /// The last observed state of each replica.
     seen: BTreeMap<(NodeId, GroupId), Replica>,
@@ -116,6 +119,7 @@ impl World<'_> {
             }
             self.fire_triggers(&taken);
             if finished {
+                ensure!(!self.machines.iter().any(|machine| machine.is_log_lost()), "a lost log went unnoticed");
                 let mut properties = self.properties.iter();
                 return properties.try_for_each(|property| {
                     property.check_final().map_err(|violation| anyhow!("{}: {violation}", property.name()))
@@ -148,9 +152,13 @@ impl World<'_> {
         self.active_faults.push(planned);
     }
 
-    /// Kills the remaining tasks of nodes that have completed a graceful shutdown.
+    /// Kills the remaining tasks of nodes that have completed a graceful shutdown, and restarts those that ask for it.
     fn reap_stopped_nodes(&mut self) {
         for machine in &self.machines {
+            if machine.take_restart() {
+                self.trace.record(format_args!("node {} restarts to rejoin", machine.node));
+                self.sim.bounce(name(machine.node));
+            }
             if let Some(stopped) = machine.take_stopped() {
                 self.trace.record(format_args!("node {} has stopped: {stopped:?}", machine.node));
                 self.sim.crash(name(machine.node));
@@ -181,7 +189,13 @@ impl World<'_> {
 
     fn begin(&mut self, planned: Planned) {
         match planned.fault {
-            Fault::Crash(node) => self.sim.crash(name(node)),
+            Fault::Crash(node) => {
+                self.sim.crash(name(node));
+                if std::mem::take(&mut self.loses_log) {
+                    self.trace.record(format_args!("node {node} loses its log"));
+                    self.machine(node).lose_log();
+                }
+            }
             Fault::Stop(node) => self.machine(node).request_stop(),
             Fault::Isolate(node) => self.others(node).for_each(|other| self.sim.partition(name(node), name(other))),
             Fault::Partition(a, b) => self.sim.partition(name(a), name(b)),

@@ -37,6 +37,13 @@ fn seed_2_passes_deterministically() {
     assert_passes_deterministically(2);
 }
 
+#[test]
+fn a_node_that_loses_its_log_gets_new_replicas() {
+    let output = Command::new(env!("CARGO_BIN_EXE_drover-sim")).args(["--seed", "7"]).output().unwrap();
+    let events = line(&output) + &String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && events.contains("loses its log"), "{events}");
+}
+
 fn assert_live(seed: &str, faults: &[&str]) {
     for fault in faults {
         let mut command = Command::new(env!("CARGO_BIN_EXE_drover-sim"));

@@ -80,6 +80,14 @@ impl Worker {
         Ok(())
     }
 
+    /// Lets the planner replace failed replicas.
+    pub(super) async fn start_repairs(&mut self) -> Result<()> {
+        while self.client.set_balance_policy("mode", "repair", "sim").await.is_err() {
+            self.pause(200).await;
+        }
+        Ok(())
+    }
+
     /// Replaces replicas: adds one on a node that has none for the group, then removes a random one.
     pub(super) async fn replace_replicas(&mut self) -> Result<()> {
         while self.should_continue() {

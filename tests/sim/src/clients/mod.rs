@@ -84,6 +84,9 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
         Scenario::Random => {
             clients.push(worker(shared, "operator".to_owned(), Worker::replace_replicas));
             clients.push(worker(shared, "mover".to_owned(), Worker::move_ranges));
+            if shared.scenario.loses_log(shared.seed) {
+                clients.push(worker(shared, "policy".to_owned(), Worker::start_repairs));
+            }
             if shared.seed % 4 == 3 {
                 clients.push(worker(shared, "stepper".to_owned(), Worker::set_step));
             }

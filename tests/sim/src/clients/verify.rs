@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use drover_client::{GroupId, GroupReplica, JobAction, JobFilter, JobId, PreparedPage, ReplicaState, has_ended};
+use drover_client::{GroupId, GroupReplica, JobAction, JobFilter, JobId, PreparedPage, ReplicaState, Role, has_ended};
 
 use super::numbers::{WRITERS, keys, number};
 use super::{WAIT_TIMEOUT, Worker};
 use crate::history::EventKind;
 use crate::machine::now;
-use crate::node::DATA_GROUPS;
+use crate::node::{DATA_GROUPS, REPLICAS};
 
 impl Worker {
     /// Waits for the cluster to quiesce, reads the workloads' data again, and compares the replicas.
@@ -81,10 +81,13 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns whether all replicas are active voters, with none joining or leaving.
+    /// Returns whether every group has all its replicas, and each is a sound voter that neither joins nor leaves.
     async fn membership_is_stable(&self) -> bool {
         let is_voter = |replica: &GroupReplica| replica.state() == ReplicaState::Active && replica.votes;
-        let groups = self.client.groups().await;
-        groups.is_ok_and(|groups| groups.iter().all(|group| group.replicas.iter().all(is_voter)))
+        let (Ok(status), Ok(groups)) = (self.client.status().await, self.client.groups().await) else { return false };
+        let held: Vec<_> = status.nodes.iter().flat_map(|node| &node.replicas).collect();
+        held.len() == groups.iter().map(|group| group.replicas.len()).sum::<usize>()
+            && held.iter().all(|replica| replica.role() != Role::Stopped && replica.damage.is_empty())
+            && groups.iter().all(|group| group.replicas.len() >= REPLICAS && group.replicas.iter().all(is_voter))
     }
 }
