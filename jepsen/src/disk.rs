@@ -122,6 +122,11 @@ impl Drop for Disks {
     }
 }
 
+/// Whether this process may mount disk images.
+pub(crate) fn can_mount() -> bool {
+    rustix::process::geteuid().is_root() && Path::new("/dev/loop-control").exists()
+}
+
 /// Unmounts everything below a directory.
 pub fn unmount_below(dir: &Path) {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();

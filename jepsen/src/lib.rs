@@ -15,8 +15,8 @@
 //! # Invariants
 //!
 //! - The harness works from outside the cluster: through the public client, readiness and metrics endpoints, processes
-//!   and the operating system. Some probes call the public gRPC API directly to send requests that the client never
-//!   would.
+//!   and the operating system. Some probes and faults call the gRPC API directly to send requests that the client
+//!   never would.
 //! - A run fails if a checker gave up or had nothing to check, or if a requested fault never happened.
 //! - A run cleans up when it ends. If it is killed, a janitor process or the next run cleans up.
 

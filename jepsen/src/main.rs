@@ -12,8 +12,8 @@ use clap::{Args, Parser, Subcommand};
 use drover_guards::CrashPoint;
 use drover_jepsen::analysis::{self, Results};
 use drover_jepsen::check::Valid;
-use drover_jepsen::matrix::{self, Tier};
-use drover_jepsen::nemesis::{Fault, Probe, Target};
+use drover_jepsen::matrix::{self, Options, Part, Tier};
+use drover_jepsen::nemesis::{Activity, Fault, Probe, Target};
 use drover_jepsen::net::Net;
 use drover_jepsen::run::{self, Paths, Test};
 use drover_jepsen::{disk, selftest, serve};
@@ -51,6 +51,12 @@ enum Command {
         /// Run only cells whose name contains this text.
         #[arg(long)]
         only: Option<String>,
+        /// Run only the Kth of N parts, into which the seed divides the tier.
+        #[arg(long, value_name = "K/N")]
+        part: Option<Part>,
+        /// Count the newest complete result of a cell in --store, valid or not, instead of running it again.
+        #[arg(long)]
+        resume: bool,
         /// Override the duration of each run, in seconds.
         #[arg(long)]
         time: Option<u64>,
@@ -126,7 +132,7 @@ struct RunArgs {
     /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
     #[arg(long)]
     etcd: bool,
-    /// Use the Redis port, with the workloads append, wr, register, bank, queue and stream.
+    /// Use the Redis port, with the workloads append, wr, register, bank, queue, stream and large.
     #[arg(long, conflicts_with_all = ["etcd", "watch"])]
     redis: bool,
     /// Use the AWS port, with the workloads append, index and fifo.
@@ -147,6 +153,9 @@ struct RunArgs {
     /// probes.
     #[arg(long, value_delimiter = ',')]
     probe: Vec<String>,
+    /// Comma-separated activities that the `power` nemesis waits for, and must each interrupt.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    power_during: Vec<Activity>,
     /// Duration in seconds.
     #[arg(long, default_value_t = 60)]
     time: u64,
@@ -206,11 +215,15 @@ async fn execute(command: Command) -> Result<bool> {
             println!("{}", serde_json::to_value(results.valid)?.as_str().unwrap_or_default());
             Ok(results.valid == Valid::True)
         }
-        Command::Matrix { paths, tier, only, time, seed } => {
-            let cells = matrix::choose(matrix::cells(tier, seed, time), only.as_deref())?;
+        Command::Matrix { paths, tier, only, part, resume, time, seed } => {
+            let mut cells = matrix::cells(tier, seed, time);
+            if let Some(part) = part {
+                cells = part.of(cells, seed);
+            }
+            let cells = matrix::choose(cells, only.as_deref())?;
             let paths = paths.paths()?;
             let stop = begin(&paths)?;
-            Ok(matrix::run_all(&cells, &paths, &stop).await? == 0)
+            Ok(matrix::run_all(&cells, &paths, Options { resume, is_part: part.is_some() }, &stop).await == 0)
         }
         Command::SelfTest { paths, only, seed } => {
             let exists = |only: &String| selftest::MUTANTS.iter().any(|mutant| mutant.guards.contains(only));
@@ -317,6 +330,7 @@ impl RunArgs {
             targets: self.target.clone(),
             steps: self.step.clone(),
             probes: self.probe.clone(),
+            power_during: self.power_during.clone(),
             net: self.net.clone(),
             settings: self.set.clone(),
             environment: self.env.clone(),

@@ -595,7 +595,8 @@ fn test(mutant: &Mutant, seed: u64, out: &str) -> Test {
         targets: texts(mutant.targets),
         steps: texts(mutant.steps),
         probes: texts(mutant.probes),
-        settings: texts(mutant.settings),
+        // A node that stops a diverged replica would hide it from the checkers under test.
+        settings: [texts(&["storage.scrub_interval_ms=0"]), texts(mutant.settings)].concat(),
         net: mutant.net.map(str::to_owned),
         environment: if out.is_empty() { Vec::new() } else { vec![format!("DROVER_GUARDS_OFF={out}")] },
         ..Test::default()

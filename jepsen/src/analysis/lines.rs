@@ -16,10 +16,12 @@ const TORN: &str = "Truncating log file due to broken batch";
 /// The OS error of a failing disk. It may appear in a panic, because the log cannot continue after a failed sync.
 const FAILED: (&str, &[Fault]) =
     ("Input/output error", &[Fault::Power, Fault::WriteError, Fault::SyncError, Fault::ReadError]);
+/// Part of the messages about a replica or a copy with wrong data.
+const DIVERGED: &str = "differs from";
 /// Faults that stop replicas by failing a system call.
 const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError];
 /// Faults that add and remove replicas.
-const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::Planner];
+const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::BadDisk, Fault::Planner];
 
 /// Startup warnings, which are expected in any run.
 const STARTUP_WARNINGS: [&str; 3] = [
@@ -32,7 +34,7 @@ const STARTUP_WARNINGS: [&str; 3] = [
 
 /// Expected warnings and errors, each with the faults that cause it (empty for any fault). Any other warning or error
 /// fails the run. So do these in a run without faults, or after recovery.
-const EXPECTED: [(&str, &[Fault]); 17] = [
+const EXPECTED: [(&str, &[Fault]); 16] = [
     // A process that reloads late misses a step of the rotation.
     ("cannot connect with TLS", &[Fault::Certificates]),
     ("refused a connection", &[Fault::Certificates]),
@@ -54,10 +56,9 @@ const EXPECTED: [(&str, &[Fault]); 17] = [
             Fault::Probe,
             Fault::Replace,
             Fault::ReadError,
+            Fault::BadDisk,
         ],
     ),
-    // A probe removed the replica's record.
-    ("a replica is lost", &[Fault::Probe]),
     // A batch that rotates the log makes many calls, whose delays add up.
     ("the disk is stalled", &[Fault::StalledDisk, Fault::SlowDisk]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
@@ -73,7 +74,7 @@ const EXPECTED: [(&str, &[Fault]); 17] = [
 
 /// Like [`EXPECTED`], but only on a node with a disk fault, and only until it is healed. On any other node these lines
 /// indicate a real problem.
-const DISK_ERRORS: [(&str, &[Fault]); 12] = [
+const DISK_ERRORS: [(&str, &[Fault]); 15] = [
     FAILED,
     ("the replica has stopped", STOPS),
     ("the replica is damaged", STOPS),
@@ -87,6 +88,9 @@ const DISK_ERRORS: [(&str, &[Fault]); 12] = [
     // Logged by the replica that owns the file and by any reader of it.
     ("store is corrupt", &[Fault::Damage]),
     ("Corruption", &[Fault::Damage]),
+    ("cannot trust its Raft log", &[Fault::Damage]),
+    ("waiting to rejoin", &[Fault::Damage]),
+    ("gave up its replicas", &[Fault::Damage]),
 ];
 
 /// Aftereffects of a disk fault, which may appear after healing: a torn log tail, or one component reporting that
@@ -126,6 +130,8 @@ fn explains(note: &FaultMarker, line: &str, is_over: bool) -> bool {
     !note.file.as_ref().is_some_and(is_of_others)
         && match is_panic(line) {
             true => !is_over && is_in(&[FAILED]),
+            // Any reader of a harmed file may fail. But no harm changes data and leaves its checksums valid.
+            false if note.fault == Fault::BadDisk && !is_over => !line.contains(DIVERGED),
             false => is_in(&AFTEREFFECTS) || (!is_over && is_in(&DISK_ERRORS)),
         }
 }
@@ -216,6 +222,10 @@ mod tests {
             (Some((Fault::Damage, Some("0000000000000007.raftlog"))), "Corruption: no file is named", true),
             (Some((Fault::DiskFull, None)), bad, false),
             (None, bad, false),
+            (Some((Fault::BadDisk, None)), bad, true),
+            (Some((Fault::BadDisk, None)), "a copy differs from its source", false),
+            (Some((Fault::BadDisk, None)), &of_sync[..], false),
+            (Some((Fault::Power, None)), "this node cannot trust its Raft log", false),
             (Some((Fault::WriteError, Some("MANIFEST-000005"))), "the replica has stopped why=channel closed", true),
             (Some((Fault::Power, None)), "failed to receive from RaftCore", true),
             (None, "failed to receive from RaftCore", false),

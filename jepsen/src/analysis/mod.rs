@@ -7,10 +7,12 @@
 
 pub mod adoption;
 mod availability;
+mod bad_disk;
 mod coverage;
 mod fault_free;
 mod lines;
 mod liveness;
+mod power;
 mod replicas;
 mod required;
 
@@ -30,8 +32,10 @@ use crate::workload::Kind;
 use crate::{plot, timeline};
 
 pub use availability::too_few_successes;
+pub(crate) use bad_disk::never_harmed;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
+pub(crate) use power::never_interrupted;
 pub(crate) use required::{never_moved, never_woken};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
@@ -145,6 +149,8 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems.extend(never_happened(test, &nemeses, history));
     problems.extend(never_moved(test, history));
     problems.extend(never_woken(test, history));
+    let uninterrupted = never_interrupted(&test.power_during, history);
+    problems.extend(uninterrupted.iter().map(|activity| format!("power never failed during {activity:?}")));
     problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
     problems.extend(never_served(&test.workloads, &client_ops, !test.redis && !test.aws && !test.s3));
@@ -157,6 +163,8 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
         problems.extend(disruptions(facts, history, &client_ops, &unavailable_ms, &longest_unavailable_ms));
     }
     problems.extend(damage_not_noticed(history).map(|file| format!("{UNNOTICED} {file} was damaged")));
+    problems.extend(bad_disk::not_healed(history));
+    problems.extend(never_harmed(&test.nemeses, history).iter().map(|harm| format!("{harm:?} never happened")));
     problems.extend(failures_not_noticed(history));
     problems.extend(not_replaced(history));
     problems.extend(moves_at_once(history));
@@ -234,7 +242,8 @@ pub fn actions(history: &[Event]) -> BTreeMap<String, Actions> {
 
 /// Returns the corrupted files that no node reported.
 fn damage_not_noticed(history: &[Event]) -> impl Iterator<Item = &str> {
-    let damage = history.iter().filter(|event| event.f == "start-damage").map(|event| &event.value["what"]);
+    let damage = history.iter().filter(|event| matches!(&event.f[..], "start-damage" | "start-bad-disk"));
+    let damage = damage.map(|event| &event.value["what"]);
     let unsuccessful = damage.filter(|what| what["noticed"].is_null() && what["needed"] != false);
     unsuccessful.filter_map(|what| what["file"].as_str())
 }

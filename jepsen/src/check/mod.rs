@@ -76,7 +76,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     let mut report = match kind {
         Kind::Append => isolation::check(Datatype::List, &own, budget),
         Kind::Wr => isolation::check(Datatype::Register, &own, budget),
-        Kind::Register | Kind::Delete | Kind::Stale | Kind::Sparse => register::check(&own, budget),
+        Kind::Register | Kind::Delete | Kind::Stale | Kind::Sparse | Kind::Large => register::check(&own, budget),
         Kind::Bank => bank::check(&own),
         Kind::Set => sets::check(&ops).into(),
         Kind::Counter => counter::check(&ops).into(),

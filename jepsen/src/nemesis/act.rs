@@ -11,7 +11,6 @@ use serde_json::json;
 
 use super::{Attempt, Fault, Nemesis, Outcome, Undo};
 use crate::cluster::{DATA_GROUPS, State};
-use crate::disk::Disks;
 use crate::net::{Noise, NoiseKind};
 
 /// The actor name in the audit log.
@@ -86,23 +85,11 @@ impl Nemesis {
             }
             Fault::Snapshot => self.leave_behind(rng).await,
             Fault::Replace | Fault::Damage => self.lose_a_disk(fault, rng).await,
+            Fault::BadDisk => self.bad_disk(rng).await,
             Fault::SlowDisk => self.slow_disk(rng).await,
             Fault::WriteError | Fault::SyncError | Fault::ReadError => self.failing_disk(fault, rng).await,
             Fault::LeaseClock | Fault::LeaseClockBeyond => self.drift(fault, rng).await,
-            Fault::Power => {
-                let Some(disks) = &self.cluster.disks else { return Ok(Attempt::skipped("nodes have no disk images")) };
-                let Some((target, nodes)) = self.choose(rng).await else { return Ok(Attempt::skipped("no such node")) };
-                // A node that is down has already lost power or has nothing left to write.
-                let runs = |node: &u64| self.cluster.state(*node) != State::Down && self.cluster.reserve(*node);
-                let nodes: Vec<u64> = nodes.into_iter().filter(runs).collect();
-                if nodes.is_empty() {
-                    return Ok(Attempt::skipped("no target node is running"));
-                }
-                let what = json!({"target": target.name(), "nodes": nodes});
-                nodes.iter().try_for_each(|node| self.mark_disk_fault(*node, fault, None))?;
-                self.cut_power(disks, &nodes)?;
-                Ok(Attempt::installed(what, Undo::Replug(nodes)))
-            }
+            Fault::Power => self.power(rng).await,
             Fault::DiskFull => self.fill_disks(rng).await,
             Fault::Move
             | Fault::Abandon
@@ -119,14 +106,6 @@ impl Nemesis {
             | Fault::StaleRoutes => Ok(Attempt::skipped("this fault is dispatched elsewhere")),
             _ => self.partition(fault, owner, rng).await,
         }
-    }
-
-    /// Cuts power to reserved nodes: shuts down their disks, then kills them.
-    pub(super) fn cut_power(&self, disks: &Disks, nodes: &[u64]) -> Result<()> {
-        nodes.iter().try_for_each(|node| disks.cut_power(*node))?;
-        nodes.iter().try_for_each(|node| self.cluster.kill(*node))?;
-        self.excuse_exits(nodes);
-        Ok(())
     }
 
     /// Fills the target nodes' disks. The fault counts once a node reports a full disk.

@@ -1,8 +1,8 @@
-//! Corrupts a node's files. The node must detect the corruption and is then replaced.
+//! Corrupts a node's files amid other faults. The node must detect the corruption, and the harness then replaces it as an
+//! operator would. In `bad_disk`, the cluster heals by itself.
 //!
-//! A node does not read every byte. At startup it reads only the indexes of older Raft log files. It reads their
-//! entries only for a lagging follower, and may purge them first. Entries are corrupted too, but detection is optional:
-//! if the node reports nothing, the action counts as skipped.
+//! At startup, a node reads only the indexes of older Raft log files. Their entries wait for the next verification,
+//! which other faults can delay. If the node reports nothing about those, the action counts as skipped.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,12 +19,14 @@ use crate::cluster::{Cluster, State};
 /// How long a node may take to detect corruption.
 const DETECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait when detection is optional.
-const OPTIONAL_DETECT_TIMEOUT: Duration = Duration::from_secs(4);
+const OPTIONAL_DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The sizes of a Raft log file's header and of each batch header (docs/internals/design/0002-log-store.md).
 const LOG_HEAD: usize = 69;
 const BATCH_HEAD: usize = 16;
+/// The directories whose files a node may never read again.
+const UNUSED_DIRS: [&str; 3] = ["tables", "snapshots", "untrusted"];
 
 /// A way to corrupt a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +66,10 @@ pub(super) fn files(directory: &Path, suffix: &str) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        // Nothing reads a move's files by those names once their entries are applied.
-        if path.is_dir() && !path.ends_with("tables") {
-            found.extend(files(&path, suffix));
+        if path.is_dir() {
+            if !UNUSED_DIRS.iter().any(|name| path.ends_with(name)) {
+                found.extend(files(&path, suffix));
+            }
         } else if path.to_string_lossy().ends_with(suffix) {
             let bytes = std::fs::read(&path).map_or(0, |bytes| written(&bytes) as u64);
             found.push((path, bytes));

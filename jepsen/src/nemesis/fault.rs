@@ -120,6 +120,8 @@ faults! {
     Replace: "replace";
     /// Corrupts or truncates a stopped node's file, and replaces the node after it detects that.
     Damage: "damage";
+    /// Flips bits, truncates and deletes files, and restores old images. The cluster must heal by itself.
+    BadDisk: "bad-disk";
     /// Gives all links, or the leader's, a round trip of 200 ms. Checks liveness.
     SlowLinks: "slow-links";
     /// Cuts some of the leader's links, and leaves a connected majority. Checks liveness.

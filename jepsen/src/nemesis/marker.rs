@@ -54,9 +54,9 @@ impl HealMarker {
         line.contains(HEALED).then(|| serde_json::from_str(line).ok()).flatten()
     }
 
-    /// Whether this marker ends the fault in `marker`. Corruption lasts until the node is replaced.
+    /// Whether this marker ends the fault in `marker`. Corruption lasts until its nemesis says so.
     pub fn ends(self, marker: &FaultMarker) -> bool {
-        self.fault.map_or(marker.fault != Fault::Damage, |fault| fault == marker.fault)
+        self.fault.map_or(!matches!(marker.fault, Fault::Damage | Fault::BadDisk), |fault| fault == marker.fault)
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod act;
 mod adopt;
+mod bad_disk;
 mod certificates;
 mod crash;
 mod damage;
@@ -19,6 +20,7 @@ mod members;
 mod merge;
 mod partition;
 mod planner;
+mod power;
 mod preload_faults;
 mod probe;
 mod replace;
@@ -45,12 +47,14 @@ use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 pub use adopt::{ADOPTED_PREFIX, KEYSPACE, prepare_adoption};
+pub(crate) use bad_disk::{Harm, NOT_HEALED};
 pub use crash::{phase, points};
 pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
 pub use liveness::LOG_QUEUE_BYTES;
 pub use marker::{FaultMarker, HealMarker};
-pub use planner::{AUDIT, Work, prepare_planner, stop_planner};
+pub use planner::{AUDIT, Work, prepare_planner, start_repairs, stop_planner};
+pub use power::Activity;
 pub use probe::{Probe, WRONG};
 pub use replace::NOT_REPLACED;
 pub use target::Target;
@@ -129,13 +133,16 @@ pub struct Pace {
     pub hold_ms: (u64, u64),
     /// Minimum and maximum time between faults.
     pub rest_ms: (u64, u64),
-    /// The number of operations that must succeed between two kills, partitions or splits.
+    /// The number of operations that must succeed between two kills, power failures, partitions or splits.
     pub operations: usize,
 }
 
 impl Pace {
     /// A fault activates many groups, which need long rests to become idle again.
     pub const SPARSE: Self = Self { hold_ms: (3_000, 6_000), rest_ms: (5_000, 20_000), operations: 0 };
+
+    /// A power failure of all nodes is followed by elections and expiring locks, which slow work must outlast.
+    pub const AIMED_POWER: Self = Self { hold_ms: (200, 1_500), rest_ms: (2_000, 6_000), operations: 100 };
 
     /// Returns the pace of a run with these faults. The planner needs longer rests: it starts no split or merge while a
     /// node is silent, and each election restarts its timers or statistics. Adoptions and watches must make progress
@@ -165,6 +172,8 @@ pub struct Nemesis {
     pub steps: Vec<CrashPoint>,
     /// The probes to run; empty means the quick ones.
     pub probes: Vec<Probe>,
+    /// What power failures interrupt; empty means that they come at random times.
+    pub power_during: Vec<Activity>,
     /// Round-robin counter over the named targets, probes or liveness scenarios.
     pub turns: Arc<AtomicUsize>,
     /// The faults of the run.
@@ -222,7 +231,9 @@ impl Nemesis {
                 Err(error) => json!({"why": format!("{error:#}")}),
             };
             self.record("stop", fault, number, healed);
-            if matches!(fault, Fault::Kill | Fault::Partition | Fault::Split) && attempt.outcome == Outcome::Installed {
+            if matches!(fault, Fault::Kill | Fault::Power | Fault::Partition | Fault::Split)
+                && attempt.outcome == Outcome::Installed
+            {
                 let wanted = self.recorder.acknowledged() + self.pace.operations;
                 while self.recorder.acknowledged() < wanted && self.rest(SHORT_REST_MS, &mut rng, &stop).await {}
             }

@@ -60,8 +60,8 @@ fn draw_call(fault: Fault, rng: &mut StdRng) -> (Call, &'static str) {
         Call::Allocate => ".raftlog",
         Call::Read if rng.random_bool(0.5) => TABLES,
         Call::Read => AT_START[rng.random_range(0..AT_START.len())],
-        // These exclude `groups` itself, which the stall monitor syncs only to see whether the disk responds.
-        Call::Sync => ["/raftlog", ".raftlog", TABLES, "MANIFEST"][rng.random_range(0..4)],
+        // Later syncs of the file are ignored, so these exclude the files that a node simply writes again.
+        Call::Sync => [".raftlog", TABLES, "MANIFEST"][rng.random_range(0..3)],
         Call::Write => ["", ".raftlog", TABLES, "MANIFEST"][rng.random_range(0..4)],
     };
     (call, only)
@@ -122,13 +122,13 @@ impl Nemesis {
                 Some(group) => self.log_index(*node, "applied", group).await,
                 None => None,
             };
+            let mut is_needed = matches!(failed.call, Call::Write | Call::Sync) && holds_data(&file.to_string_lossy());
             let (mut noticed, mut ended) = match failed.call {
                 // Preallocation is only an optimization.
                 Call::Allocate => (None, false),
-                Call::Read => self.wait_until_noticed(*node, since, OPTIONAL_STOP_TIMEOUT).await,
-                Call::Write | Call::Sync => self.wait_until_noticed(*node, since, STOP_TIMEOUT).await,
+                _ if is_needed => self.wait_until_noticed(*node, since, STOP_TIMEOUT).await,
+                _ => self.wait_until_noticed(*node, since, OPTIONAL_STOP_TIMEOUT).await,
             };
-            let mut is_needed = matches!(failed.call, Call::Write | Call::Sync);
             if is_needed
                 && noticed.is_none()
                 && !ended
@@ -327,6 +327,11 @@ impl Nemesis {
             Clock::Day => control?.set_day(0, NORMAL_RATE),
         })
     }
+}
+
+/// Whether a file belongs to the log or to a store. A node writes any other file again in full after a failure.
+fn holds_data(file: &str) -> bool {
+    file.contains("/store-") || (file.starts_with("raftlog/") && !file.contains("STAMPS"))
 }
 
 /// Classifies the outcome of failed calls of one kind.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use drover_client::{Client, GroupId, JobAction, JobFilter, JobId, JobPhase, PreparedPage, SplitJob};
+use anyhow::{Result, bail, ensure};
+use drover_client::{Client, GroupId, JobAction, JobFilter, JobId, JobPhase, PreparedPage, Role, SplitJob};
 use drover_testkit::cluster::leftover_lines;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -219,6 +219,32 @@ pub(super) async fn compare_replicas(client: &Client, healed: Instant, facts: &m
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+}
+
+/// Fails if a node distrusts a replica, or if one that `must_be_verified` has never been.
+pub(crate) async fn check_sound(client: &Client, must_be_verified: bool) -> Result<()> {
+    for node in client.status().await?.nodes {
+        for replica in node.replicas {
+            let is_sound = replica.role() != Role::Stopped && replica.damage.is_empty() && !replica.is_disputed;
+            ensure!(is_sound, "node {} distrusts {replica:?}", node.node_id);
+            // A node that does not verify reports no deadline.
+            let is_due = must_be_verified && replica.verify_by_unix_ms > 0;
+            let is_verified = replica.verified_unix_ms > 0 && replica.compared_unix_ms > 0;
+            ensure!(is_verified || !is_due, "node {} has not verified and compared {replica:?}", node.node_id);
+        }
+    }
+    Ok(())
+}
+
+/// Waits until every replica has passed the nodes' own verification. Without that, a lack of findings would prove nothing.
+pub(super) async fn wait_verified(client: &Client, healed: Instant, facts: &mut Facts) {
+    let until = until(healed);
+    while let Err(why) = check_sound(client, true).await {
+        if Instant::now() > until {
+            return facts.problems.push(format!("after healing, {why:#}"));
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 

@@ -27,8 +27,8 @@ use crate::analysis::{self, Results};
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::nemesis::{
-    ADOPTED_PREFIX, Fault, HealMarker, KEYSPACE, Nemesis, Pace, Probe, Target, prepare_adoption, prepare_planner,
-    stop_planner,
+    ADOPTED_PREFIX, Activity, Fault, HealMarker, KEYSPACE, Nemesis, Pace, Probe, Target, prepare_adoption,
+    prepare_planner, start_repairs, stop_planner,
 };
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
@@ -39,8 +39,9 @@ use crate::workload::{
 };
 use crate::{diagnostic, edn};
 
+pub(crate) use after::check_sound;
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
-use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent};
+use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent, wait_verified};
 use rounds::run_nemeses;
 use setup::{RemoveDir, clean_work, environment, settings, stamp};
 use worker::{Worker, hot_keys};
@@ -100,6 +101,9 @@ pub struct Test {
     /// The probes to run; empty means the quick ones.
     #[serde(default)]
     pub probes: Vec<String>,
+    /// The activities that power failures must interrupt.
+    #[serde(default)]
+    pub power_during: Vec<Activity>,
     /// `netns`, `loopback` or none.
     #[serde(default)]
     pub net: Option<String>,
@@ -147,6 +151,21 @@ impl Test {
         self.nemeses.iter().any(|fault| fault.needs_preload()) || self.probes.iter().any(by_probe)
     }
 
+    /// Whether each node needs a disk image.
+    pub(crate) fn needs_disks(&self) -> bool {
+        self.nemeses.iter().any(|fault| fault.needs_disks())
+    }
+
+    fn pace(&self, kinds: &[Kind]) -> Pace {
+        if kinds.contains(&Kind::Sparse) {
+            Pace::SPARSE
+        } else if self.power_during.is_empty() {
+            Pace::of(&self.nemeses, self.watch)
+        } else {
+            Pace::AIMED_POWER
+        }
+    }
+
     fn checks_liveness(&self) -> bool {
         self.nemeses.iter().any(|fault| fault.checks_liveness())
     }
@@ -158,6 +177,7 @@ impl Test {
             ensure!(self.nemeses.len() == 1, "{name} checks liveness; run it without other faults");
             ensure!(self.nodes >= least && self.nodes % 2 == 1, "{name} needs an odd number of nodes, {least} or more");
         }
+        ensure!(self.power_during.is_empty() || self.nemeses.contains(&Fault::Power), "--power-during needs power");
         if self.nemeses.contains(&Fault::Certificates) {
             // Probes and joins connect in plaintext, and a wrong clock invalidates every certificate.
             use Fault::{Certificates, Clock, Damage, Probe, Replace};
@@ -172,6 +192,14 @@ impl Test {
             ensure!(placing.count() == 1, "run planner once, and without membership, replace, damage and probe");
             ensure!(self.nodes >= 5, "planner needs 5 or more nodes");
             ensure!(self.at_once.is_none(), "planner lasts for the whole run; omit --at-once");
+        }
+        if self.nemeses.contains(&Fault::BadDisk) {
+            // Other faults would restart the node, or keep the cluster from healing.
+            use Fault::{Leader, Move, Split, StaleRoutes};
+            let others = self.nemeses.iter().filter(|fault| ![Leader, Move, Split, StaleRoutes].contains(fault));
+            ensure!(others.count() == 1, "run bad-disk once, and only with leader, move, split and stale-routes");
+            ensure!(self.nodes >= 3, "bad-disk needs 3 or more nodes");
+            ensure!(self.at_once.is_none(), "bad-disk lasts for the whole run; omit --at-once");
         }
         if let Some(protocol) = self.protocol() {
             // These use other keyspaces, TLS, nodes without the port, or clocks that shorten TTLs.
@@ -209,6 +237,8 @@ impl Test {
     }
 }
 
+/// The problem of a run that a signal ended early.
+pub(crate) const INTERRUPTED: &str = "interrupted";
 /// Problem prefix: a move is stuck.
 pub const STUCK: &str = "a move did not end within";
 /// Problem prefix: a key is unavailable before any fault.
@@ -322,7 +352,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         binary: paths.drover.clone(),
         settings: settings(test)?,
         environment: environment(test, &work)?,
-        own_disks: test.nemeses.iter().any(|fault| fault.needs_disks()),
+        own_disks: test.needs_disks(),
         preload: test.needs_preload(),
         tls: test.nemeses.contains(&Fault::Certificates),
         protocol: test.protocol(),
@@ -408,6 +438,9 @@ async fn drive(
     if has_planner {
         prepare_planner(&client, test.seed).await?;
     }
+    if test.nemeses.contains(&Fault::BadDisk) {
+        start_repairs(&client).await?;
+    }
     let (halt, healed) = (stop.child_token(), CancellationToken::new());
     let traffic = Arc::default();
     let mut clients = JoinSet::new();
@@ -451,6 +484,10 @@ async fn drive(
         // A comparison appends an entry, which would block a stalled leader and so cause the failover under test.
         stop_comparing.cancel();
     }
+    if test.nemeses.contains(&Fault::BadDisk) {
+        // A comparison reads every table, and so would find the damage that the nodes must find themselves.
+        stop_comparing.cancel();
+    }
     let compared = tokio::spawn(compare_while_busy(client.clone(), stop_comparing));
     let mut nemeses = Vec::new();
     let hot = {
@@ -466,7 +503,8 @@ async fn drive(
             steps: test.steps.iter().filter_map(|name| name.parse().ok()).collect(),
             probes: test.probes.iter().filter_map(|name| Probe::by_name(name)).collect(),
             turns: Arc::default(),
-            pace: if kinds.contains(&Kind::Sparse) { Pace::SPARSE } else { Pace::of(&test.nemeses, test.watch) },
+            pace: test.pace(kinds),
+            power_during: test.power_during.clone(),
             hot: Arc::clone(&hot),
             prefixes: prefixes.clone(),
             sampled: sampled.clone(),
@@ -479,7 +517,7 @@ async fn drive(
     }
     let broken = run_nemeses(test, &nemeses, cluster, recorder, stop).await;
     let healed_at = Instant::now();
-    facts.healed_at = recorder.history().last().map_or(0, |event| event.time);
+    facts.healed_at = recorder.now();
     let ready = heal(cluster).await;
     let reconnected = Instant::now() + RECONNECT_TIME;
     facts.ready_after_ms = ready.is_ok().then(|| millis(healed_at));
@@ -521,6 +559,7 @@ async fn drive(
     }
     nothing_left(cluster, healed_at, facts).await;
     compare_replicas(&client, healed_at, facts).await;
+    wait_verified(&client, healed_at, facts).await;
     facts.log_bytes_at_end = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     healed.cancel();
     watcher.await.context("the route watcher failed")?;
@@ -528,7 +567,7 @@ async fn drive(
     facts.maps = maps.rows();
     facts.problems.extend(maps.problems());
     if stop.is_cancelled() {
-        bail!("interrupted");
+        bail!(INTERRUPTED);
     }
     Ok(())
 }

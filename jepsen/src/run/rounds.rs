@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
-use crate::analysis::{actions, never_moved, never_woken, too_few_successes};
+use crate::analysis::{actions, never_harmed, never_interrupted, never_moved, never_woken, too_few_successes};
 use crate::check::objects::missing_race;
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
@@ -83,11 +83,14 @@ pub(super) async fn run_nemeses(
         }
         stop.run_until_cancelled(tokio::time::sleep(time)).await;
         if test.at_once.is_none() {
-            let is_long = test.watch || test.nemeses.iter().any(|fault| matches!(fault, Fault::Adopt | Fault::Merge));
+            let is_long = test.watch
+                || !test.power_during.is_empty()
+                || test.nemeses.iter().any(|fault| matches!(fault, Fault::Adopt | Fault::Merge));
             let overtime = if is_long { time.max(LONG_OVERTIME) } else { time };
             stop.run_until_cancelled(wait_for_all(nemeses, overtime)).await;
             stop.run_until_cancelled(wait_for_coverage(recorder, test)).await;
         }
+        stop.run_until_cancelled(wait_for_harms(recorder, test)).await;
         breaking.cancel();
         loop {
             match tokio::time::timeout(UNDO_TIME, working.join_next()).await {
@@ -96,8 +99,8 @@ pub(super) async fn run_nemeses(
                 Ok(Some(ended)) => ended.context("a nemesis task failed")?,
                 // An interrupted run does not wait for the planner's remaining work.
                 Err(_) if stop.is_cancelled() && test.nemeses.contains(&Fault::Planner) => working.abort_all(),
-                // Healing now would let the cluster pass the check without serving during the fault.
-                Err(_) if test.checks_liveness() => {}
+                // Healing now would let the cluster pass the check without serving during the fault, or with help.
+                Err(_) if test.checks_liveness() || test.nemeses.contains(&Fault::BadDisk) => {}
                 // A replacement needs a quorum, so restart the nodes that other nemeses left down.
                 Err(_) => {
                     cluster.heal()?;
@@ -126,7 +129,7 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
 }
 
 /// Extends the run, with its faults, until enough operations have succeeded. A run with such a minimum also waits for
-/// the races and moves that the S3 workloads require, and for idle groups to wake.
+/// the races and moves that the S3 workloads require, for aimed power failures, and for idle groups to wake.
 async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     const OVERTIME: Duration = Duration::from_secs(300);
     let until = Instant::now() + OVERTIME;
@@ -134,6 +137,7 @@ async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
         let history = recorder.history();
         too_few_successes(&history, test.min_successes).is_some()
             || never_moved(test, &history).is_some()
+            || !never_interrupted(&test.power_during, &history).is_empty()
             || never_woken(test, &history).is_some()
             || test
                 .workloads
@@ -143,6 +147,15 @@ async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     };
     while test.min_successes > 0 && Instant::now() < until && is_lacking() {
         tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Extends a run with `bad-disk` until it has covered every case, each of which waits for the cluster to heal.
+async fn wait_for_harms(recorder: &Recorder, test: &Test) {
+    let until = Instant::now() + 3 * LONG_OVERTIME;
+    let is_lacking = || !never_harmed(&test.nemeses, &recorder.history()).is_empty();
+    while test.nemeses.contains(&Fault::BadDisk) && Instant::now() < until && is_lacking() {
+        tokio::time::sleep(4 * POLL_INTERVAL).await;
     }
 }
 

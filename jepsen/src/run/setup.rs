@@ -9,7 +9,7 @@ use drover_testkit::preload;
 
 use super::Test;
 use crate::nemesis::{Fault, LOG_QUEUE_BYTES};
-use crate::workload::Kind;
+use crate::workload::{Kind, MAX_MUTATIONS};
 
 /// Returns the node settings for a test.
 ///
@@ -21,6 +21,10 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
     // The ownership check needs JSON logs that include every written key.
     set("log.format", "json".into());
     set("log.filter", "info,openraft=error,openraft::raft::api::management=off,drover_fsm::writes=trace".into());
+    // Nodes verify and compare all the time, so that a false finding fails the run.
+    set("storage.scrub_interval_ms", "5s".into());
+    // Faults return to the same disk on purpose.
+    set("disk.max_rebuilds", 1_000_000.into());
     if test.workloads.iter().any(|name| name == Kind::Delete.name()) {
         set("storage.gc_retention_ms", "3s".into());
         set("storage.flush_interval_ms", "500ms".into());
@@ -28,11 +32,16 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
     }
     if test.workloads.iter().any(|name| name == Kind::Sparse.name()) {
         set("raft.idle_after_ms", "1500ms".into());
+        // A comparison wakes its group.
+        set("storage.scrub_interval_ms", "1m".into());
+    }
+    if test.workloads.iter().any(|name| name == Kind::Large.name()) {
+        set("txn.max_mutations", MAX_MUTATIONS.into());
     }
     if test.protocol().is_some() {
         set("limits.default_deadline_ms", "3s".into());
     }
-    if test.nemeses.iter().any(|fault| fault.needs_disks()) {
+    if test.needs_disks() {
         set("disk.reserve_bytes", "64MiB".into());
         set("disk.check_interval_ms", "100ms".into());
     }
@@ -62,7 +71,15 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("storage.flush_interval_ms", "200ms".into());
         set("storage.raftlog_file_bytes", "1MiB".into());
     }
+    if test.nemeses.contains(&Fault::BadDisk) {
+        // Most tables should outlast a pass of verification.
+        set("storage.scrub_interval_ms", "2s".into());
+        set("storage.flush_interval_ms", "5s".into());
+        set("storage.raftlog_file_bytes", "1MiB".into());
+    }
     if test.nemeses.contains(&Fault::StalledDisk) {
+        // A comparison appends an entry, which would block a stalled leader and so cause the failover under test.
+        set("storage.scrub_interval_ms", 0.into());
         set("storage.raftlog_queue_bytes", LOG_QUEUE_BYTES.into());
         set("limits.batch_bytes", LOG_QUEUE_BYTES.into());
         set("limits.value_bytes", (LOG_QUEUE_BYTES / 2).into());

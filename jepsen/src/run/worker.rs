@@ -73,6 +73,7 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Lease => all("lease"),
             Kind::Queue => all("queue"),
             Kind::Stream => all("stream"),
+            Kind::Large => all("large"),
             // `Nemesis::sampled` has their keys.
             Kind::Index | Kind::Fifo | Kind::Swap | Kind::Create | Kind::Overwrite => Vec::new(),
             // Its routes have one key each.

@@ -130,6 +130,7 @@ impl Generator {
             Kind::Delete => self.register("del", [5, 3, 4, 1]),
             Kind::Stale => self.register("stale", [5, 4, 1, 2]),
             Kind::Sparse => self.register_at(sparse::visited(self.keys), [6, 3, 0, 2]),
+            Kind::Large => self.register_at(Kind::Large.name().to_owned(), [1, 1, 0, 0]),
             Kind::Bank => self.bank(),
             Kind::Set => match self.rng.random_ratio(1, 8) {
                 true => Request { f: "read", value: json!([self.keys, null]) },

@@ -85,6 +85,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
         Kind::Delete => read("del"),
         Kind::Stale => read("stale"),
         Kind::Sparse => sparse::keys().into_iter().map(read_key).collect(),
+        Kind::Large => vec![read_key(kind.name().to_owned())],
         Kind::Swap => read("swap"),
         Kind::Create | Kind::Overwrite => sets
             .map(|n| Request { f: "read", value: json!({"key": object(kind, n, n), "action": Action::Read}) })

@@ -2,8 +2,8 @@
 //!
 //! A [`Generator`] draws requests from the seed, [`perform()`] runs each one, and [`final_reads`] reads the keys after
 //! the run. The register, transaction and bank workloads use only a [`drover_workloads::WorkloadClient`]; `lease`
-//! needs the etcd port, `queue` and `stream` the Redis port, `index` and `fifo` the AWS port, `swap`, `create` and
-//! `overwrite` the S3 port, and the others use features of the native client.
+//! needs the etcd port, `queue`, `stream` and `large` the Redis port, `index` and `fifo` the AWS port, `swap`, `create`
+//! and `overwrite` the S3 port, and the others use features of the native client.
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
@@ -33,6 +33,7 @@ pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;
 pub(crate) use perform::set_prefix;
+pub(crate) use redis::large::MAX_MUTATIONS;
 pub use redis::{REDIS_KEYSPACE, RedisClient};
 pub use s3::S3Client;
 pub(crate) use s3::{BUCKET, CHUNKS};
@@ -89,11 +90,13 @@ pub enum Kind {
     Overwrite,
     /// Registers in 96 more groups, which are idle nearly all the time.
     Sparse,
+    /// Reads and writes of more Redis keys than an ordinary transaction may write.
+    Large,
 }
 
 impl Kind {
     /// All workloads.
-    pub const ALL: [Kind; 24] = [
+    pub const ALL: [Kind; 25] = [
         Kind::Append,
         Kind::Wr,
         Kind::Register,
@@ -118,13 +121,15 @@ impl Kind {
         Kind::Create,
         Kind::Overwrite,
         Kind::Sparse,
+        Kind::Large,
     ];
     /// The workloads that run through the native client, on the usual groups.
-    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 9).0;
+    pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 10).0;
     /// The workloads that run through the etcd port.
     pub const ETCD: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Lease];
     /// The workloads that run through the Redis port.
-    pub const REDIS: &[Kind] = &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue, Kind::Stream];
+    pub const REDIS: &[Kind] =
+        &[Kind::Append, Kind::Wr, Kind::Register, Kind::Bank, Kind::Queue, Kind::Stream, Kind::Large];
     /// The workloads that run through the AWS port.
     pub const AWS: &[Kind] = &[Kind::Append, Kind::Index, Kind::Fifo];
     /// The workloads that run through the S3 port.
@@ -157,6 +162,7 @@ impl Kind {
             Kind::Create => "create",
             Kind::Overwrite => "overwrite",
             Kind::Sparse => "sparse",
+            Kind::Large => "large",
         }
     }
 
@@ -172,7 +178,11 @@ impl Kind {
 
     /// Returns how many operations of the run's rate each of its own counts as.
     pub fn cost(self) -> u32 {
-        if self == Kind::Overwrite { 10 } else { 1 }
+        match self {
+            Kind::Overwrite => 10,
+            Kind::Large => 100,
+            _ => 1,
+        }
     }
 
     /// Returns how many operations a client runs per key set, or `None` if keys never rotate. A rotating key gets at
@@ -185,7 +195,7 @@ impl Kind {
             Kind::Predicate => 20,
             Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,
-            Kind::Queue | Kind::Index | Kind::Fifo | Kind::Stream => return None,
+            Kind::Queue | Kind::Index | Kind::Fifo | Kind::Stream | Kind::Large => return None,
         };
         Some((all / clients.max(1)).max(1))
     }

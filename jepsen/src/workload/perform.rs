@@ -19,6 +19,7 @@ use super::count::counter;
 use super::etcd::lease::lease;
 use super::generate::{Request, STAMPED, all_expiring};
 use super::once::once;
+use super::redis::large::large;
 use super::redis::queue::queue;
 use super::redis::stream::stream;
 use super::settle::settle;
@@ -47,6 +48,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Index => index(clients.aws(), request).await,
         Kind::Fifo => fifo(clients.aws(), request).await,
         Kind::Swap | Kind::Create | Kind::Overwrite => clients.s3().perform(kind, &request.value).await,
+        Kind::Large => large(clients.redis(), &request.value).await,
         Kind::Queue => queue(clients.redis(), request).await,
         Kind::Stream => stream(clients.redis(), request).await,
         Kind::Lease => lease(clients.etcd.as_ref().expect("`Test::kinds` requires the etcd port"), request).await,

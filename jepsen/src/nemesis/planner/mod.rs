@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub use policy::{prepare_planner, stop_planner};
+pub use policy::{prepare_planner, start_repairs, stop_planner};
 pub use work::Work;
 
 use super::act::{ACTOR, other_voters};

@@ -55,6 +55,14 @@ pub async fn prepare_planner(client: &Client, seed: u64) -> Result<()> {
     set(client, AGGRESSIVE).await
 }
 
+/// Lets the planner replace failed replicas, and do nothing else.
+///
+/// # Errors
+/// If the cluster does not respond.
+pub async fn start_repairs(client: &Client) -> Result<()> {
+    set(client, &[("interval", "500ms"), ("mode", "repair")]).await
+}
+
 /// Lets the planner finish its work in a healed cluster, and turns it off.
 ///
 /// # Errors

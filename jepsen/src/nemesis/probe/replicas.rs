@@ -11,14 +11,13 @@ use drover_client::{Client, CompatAction, GroupId, Reason};
 use drover_testkit::preload::Clock;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
 
 use super::{Held, POLL_INTERVAL, PREFIXES, ProbeResult, REQUEST_TIMEOUT, WAIT_TIMEOUT, drivers, required};
 use crate::cluster::State;
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 use crate::nemesis::damage::files;
-use crate::net::{halves, sh};
+use crate::net::halves;
 
 /// The owner of the network faults that probes inject.
 pub(super) const OWNER: &str = "probe";
@@ -41,7 +40,8 @@ const DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The metric that shows a running replica.
 const RUNS: &str = "drover_replica_applied_index{";
 /// Log fragments for rejecting an incomplete log, or a replica without its log.
-const NO_LOG: [&str; 2] = ["the Raft log cannot be opened", "the replica cannot be opened"];
+const NO_LOG: [&str; 4] =
+    ["the Raft log cannot be opened", "waiting to rejoin", "gave up its replicas", "the replica cannot be opened"];
 /// Log fragment of a node that learns from a leader that it has lost entries.
 const REVERTED: &str = "but no longer has it";
 /// Log fragments for a lost voter and for a newly assigned replica.
@@ -226,36 +226,22 @@ impl Nemesis {
         leadership.check_deposed().await
     }
 
-    /// Restarts a node after applying `change` to its data. Returns true if `accepted` appears in its log or metrics.
-    /// If it logs one of `refused`, restores the data and returns false.
+    /// Restarts a node after applying `change` to its data. Returns true if `accepted` appears in its log or metrics, and
+    /// false if it logs one of `refused`. The node loses replicas for good, so this uses a scratch cluster.
     async fn starts_with_change(
         &self,
-        node: u64,
         change: impl FnOnce(&Path) -> Result<()>,
         refused: &[&str],
         accepted: &str,
     ) -> Result<bool> {
-        let data = self.cluster.data_dir(node);
-        let kept = data.with_extension("kept");
-        self.cluster.kill(node)?;
-        sh("cp", &["-aT", &data.display().to_string(), &kept.display().to_string()])?;
-        let started = match change(&data) {
-            Ok(()) => self.start_and_watch(node, refused, accepted).await,
-            Err(why) => Err(why),
-        };
-        self.cluster.kill(node)?;
-        refused.iter().for_each(|words| self.cluster.excuse_exit(node, words));
-        if !matches!(started, Ok(true)) {
-            std::fs::remove_dir_all(&data)?;
-            std::fs::rename(&kept, &data)?;
-            self.cluster.start_node(node)?;
-            self.cluster.wait_ready(WAIT_TIMEOUT).await?;
-            return started;
+        let (there, node) = (self.of(Arc::new(self.cluster.beside("changed").await?), 1).await?, 3);
+        for prefix in PREFIXES.repeat(20) {
+            required(there.client.with_deadline(WAIT_TIMEOUT).put(prefix, "1").await)?;
         }
-        // Keep the changed data, because peers may rely on the node's responses since the restart.
-        std::fs::remove_dir_all(&kept)?;
-        self.cluster.start_node(node)?;
-        started
+        tokio::time::sleep(FLUSH_TIME).await;
+        there.cluster.kill(node)?;
+        change(&there.cluster.data_dir(node))?;
+        there.start_and_watch(node, refused, accepted).await
     }
 
     async fn start_and_watch(&self, node: u64, refused: &[&str], accepted: &str) -> Result<bool> {
@@ -265,12 +251,12 @@ impl Nemesis {
             let has_ended = self.cluster.state(node) == State::Down;
             let metrics = self.cluster.metrics(node).await.unwrap_or_default();
             let logged = self.cluster.log_since(node, since);
-            if refused.iter().any(|words| logged.contains(words)) {
-                return Ok(false);
-            }
             // The node passed its startup checks, and stopped only once it had joined its groups.
             if logged.contains(REVERTED) {
                 return Ok(true);
+            }
+            if refused.iter().any(|words| logged.contains(words)) {
+                return Ok(false);
             }
             ensure!(!has_ended, "node {node} exited for another reason");
             if logged.contains(accepted) || metrics.contains(accepted) {
@@ -281,27 +267,24 @@ impl Nemesis {
         bail!("node {node} logged nothing about its lost state")
     }
 
-    pub(super) async fn cut_log(&self, rng: &mut StdRng) -> ProbeResult {
-        let (node, _) = self.two_nodes(rng)?;
-        let started = self.starts_with_change(node, cut_log, &NO_LOG, RUNS).await?;
-        Ok(started.then(|| format!("node {node} runs without the durable tail of its log")))
+    pub(super) async fn cut_log(&self) -> ProbeResult {
+        let started = self.starts_with_change(cut_log, &NO_LOG, RUNS).await?;
+        Ok(started.then(|| "a node runs without the durable tail of its log".to_owned()))
     }
 
-    pub(super) async fn lost_log(&self, rng: &mut StdRng) -> ProbeResult {
-        let (node, _) = self.two_nodes(rng)?;
-        let started = self.starts_with_change(node, remove_log, &NO_LOG, RUNS).await?;
-        Ok(started.then(|| format!("node {node} runs without its log and votes")))
+    pub(super) async fn lost_log(&self) -> ProbeResult {
+        let started = self.starts_with_change(remove_log, &NO_LOG, RUNS).await?;
+        Ok(started.then(|| "a node runs without its log and votes".to_owned()))
     }
 
-    pub(super) async fn lost_replica(&self, rng: &mut StdRng) -> ProbeResult {
+    pub(super) async fn lost_replica(&self) -> ProbeResult {
         let group = GroupId(GroupId::DEFAULT.0 + 1);
-        let node = *self.cluster.replicas(group.0).choose(rng).context("the group has no replicas")?;
         let forget = |data: &Path| {
             let path = data.join("replicas");
             std::fs::write(&path, without(group, &std::fs::read(&path)?)?).context("writing the replicas file")
         };
-        let started = self.starts_with_change(node, forget, &[GONE], ADDING_REPLICA).await?;
-        Ok(started.then(|| format!("node {node} opened an empty replica of group {group}, where it was a voter")))
+        let started = self.starts_with_change(forget, &[GONE], ADDING_REPLICA).await?;
+        Ok(started.then(|| format!("a node opened an empty replica of group {group}, where it was a voter")))
     }
 
     /// Starts a node and returns whether it opens its data. A failure is inconclusive if other faults are active.

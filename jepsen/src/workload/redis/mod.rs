@@ -6,6 +6,7 @@
 
 mod connection;
 mod kv;
+pub(super) mod large;
 pub(super) mod queue;
 pub(super) mod stream;
 

@@ -1,24 +1,32 @@
 //! Test tiers. A tier is a list of cells, each combining workloads with faults.
 
+mod part;
+mod saved;
+
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum;
+use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 
 use crate::analysis::Results;
 use crate::check::Valid;
-use crate::nemesis::{Fault, phase, points};
+use crate::disk::can_mount;
+use crate::nemesis::{Activity, Fault, phase, points};
 use crate::run::{Paths, Test, run};
 use crate::workload::Kind;
+
+pub use part::Part;
 
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS, S3, and 100 groups.
+    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures and bad disks.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -121,7 +129,25 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Sparse, Append], &[Kill, Partition, Fault::Pause], 60)
             };
-            safety.chain(liveness).chain([planner, tls, adoption, watch, both]).chain(ports).chain([idle]).collect()
+            let power = |kinds: &[Kind], during: &[Activity]| Test {
+                power_during: during.to_vec(),
+                // Only a failure of all nodes loses a write that was acknowledged before it was synced.
+                targets: ["all", "all", "leader"].map(str::to_owned).to_vec(),
+                rate: 80,
+                ..light(false, kinds, &[Fault::Power, Move])
+            };
+            use Activity::{LargeCommit, LargePrepare, TableMove, Upload};
+            let disks = [
+                Test { redis: true, ..power(&[Kind::Large, Append], &[TableMove, LargePrepare, LargeCommit]) },
+                Test { s3: true, ..power(&[Kind::Swap, Kind::Overwrite], &[TableMove, Upload]) },
+                Test {
+                    rate: 45,
+                    targets: Vec::new(),
+                    ..light(false, &[Append, Bank, Kind::Set], &[Fault::BadDisk, Move])
+                },
+            ];
+            let features = [planner, tls, adoption, watch, both];
+            safety.chain(liveness).chain(features).chain(ports).chain([idle]).chain(disks).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -133,7 +159,9 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         }
         Tier::Soak => {
             let faults: Vec<Fault> = covered()
-                .filter(|fault| !fault.checks_liveness() && ![Planner, Certificates, Adopt, Merge].contains(fault))
+                .filter(|fault| {
+                    !fault.checks_liveness() && ![Planner, Certificates, Adopt, Merge, Fault::BadDisk].contains(fault)
+                })
                 .collect();
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
@@ -159,36 +187,55 @@ pub fn choose(mut cells: Vec<Test>, only: Option<&str>) -> Result<Vec<Test>> {
     Ok(cells)
 }
 
-/// Runs cells sequentially until `stop`. Returns the number of cells that failed or did not run, plus the number of
-/// gaps in move coverage.
-///
-/// # Errors
-/// Never. A cell that cannot start counts as failed.
-pub async fn run_all(cells: &[Test], paths: &Paths, stop: &CancellationToken) -> Result<usize> {
-    let (mut ran, mut bad, mut coverage) = (0, 0, Coverage::default());
+/// How [`run_all`] treats its cells.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Whether a cell's saved result stands in for a new run.
+    pub resume: bool,
+    /// Whether the cells are a [`Part`], which is too small to owe the tier's move coverage.
+    pub is_part: bool,
+}
+
+/// Runs cells sequentially until `stop`, also after a failure. Returns the number of cells that failed or were not
+/// reached, plus the number of gaps in move coverage. A cell that cannot start counts as failed, unless it is skipped
+/// because this machine cannot mount its disks.
+pub async fn run_all(cells: &[Test], paths: &Paths, options: Options, stop: &CancellationToken) -> usize {
+    let (mut valid, mut bad, mut skipped, mut coverage) = (0, 0, 0, Coverage::default());
     for cell in cells.iter().take_while(|_| !stop.is_cancelled()) {
+        if cell.needs_disks() && !can_mount() {
+            skipped += 1;
+            println!("{:34} skipped: its disk images need root and loop devices", cell.name());
+            continue;
+        }
         let began = Instant::now();
         let test = Test { steps: coverage.left(&cell.nemeses), ..cell.clone() };
-        let line = match run(&test, paths, stop).await {
+        let (ran, note) = match options.resume.then(|| saved::newest(&paths.store, cell)).flatten() {
+            Some(saved) => (Ok(saved), "  (saved)"),
+            None => {
+                let ran = AssertUnwindSafe(run(&test, paths, stop)).catch_unwind().await;
+                (ran.unwrap_or_else(|_| Err(anyhow!("the harness panicked"))), "")
+            }
+        };
+        match ran {
             Ok((dir, results)) => {
+                valid += usize::from(results.valid == Valid::True);
                 bad += usize::from(results.valid != Valid::True);
                 coverage.add(&test, &results);
-                self::line(&test, &results, began.elapsed().as_secs(), &dir)
+                println!("{}{note}", line(&test, &results, began.elapsed().as_secs(), &dir));
             }
             Err(error) => {
                 bad += 1;
-                format!("{:34} COULD NOT BE RUN: {error:#}", test.name())
+                println!("{:34} COULD NOT BE RUN: {error:#}", test.name());
             }
-        };
-        println!("{line}");
-        ran += 1;
+        }
     }
-    let left = cells.len() - ran;
-    println!("{} cells, {bad} of them not valid, {left} not run", cells.len());
+    let left = cells.len() - valid - bad - skipped;
+    println!("{} cells: {valid} valid, {bad} not valid, {skipped} skipped, {left} not run", cells.len());
     coverage.print_summary();
-    let missing = if requires_move_coverage(cells) && left == 0 { coverage.gaps() } else { Vec::new() };
+    let is_whole = left == 0 && !options.is_part;
+    let missing = if is_whole && requires_move_coverage(cells) { coverage.gaps() } else { Vec::new() };
     missing.iter().for_each(|what| println!("problem: {what}"));
-    Ok(bad + left + missing.len())
+    bad + left + missing.len()
 }
 
 /// Whether these cells together must crash a node in every move phase. That takes moves with kills, and `crash-move`
@@ -209,6 +256,10 @@ fn steps(faults: &[Fault]) -> Vec<String> {
 /// Coverage accumulated over the cells of a tier.
 #[derive(Debug, Default)]
 struct Coverage {
+    /// The number of successful operations.
+    operations: u64,
+    /// The number of installed faults.
+    faults: u64,
     /// The available crash points.
     steps: BTreeSet<String>,
     /// The crash points that were armed.
@@ -227,6 +278,8 @@ struct Coverage {
 
 impl Coverage {
     fn add(&mut self, test: &Test, results: &Results) {
+        self.operations += results.acknowledged;
+        self.faults += installed(results);
         self.steps.extend(steps(&test.nemeses));
         self.tried.extend(results.crashed_at.keys().chain(&results.not_come_to).cloned());
         self.reached.extend(results.crashed_at.keys().cloned());
@@ -251,6 +304,7 @@ impl Coverage {
 
     /// Prints a coverage summary.
     fn print_summary(&self) {
+        println!("{} successful operations, {} faults", self.operations, self.faults);
         self.networks.iter().for_each(|network| println!("nodes over {network}"));
         if !self.steps.is_empty() {
             println!("nodes crashed at {} of {} crash points", self.reached.len(), self.steps.len());
@@ -270,6 +324,10 @@ impl Coverage {
     }
 }
 
+fn installed(results: &Results) -> u64 {
+    results.nemeses.values().map(|actions| actions.installed).sum()
+}
+
 /// Formats a one-line summary of a run.
 pub fn line(test: &Test, results: &Results, took_s: u64, dir: &Path) -> String {
     let word = match results.valid {
@@ -278,7 +336,7 @@ pub fn line(test: &Test, results: &Results, took_s: u64, dir: &Path) -> String {
         Valid::False => "INVALID",
     };
     let [p50, p99, _] = results.latency_us.map(|us| us as f64 / 1000.0);
-    let broken: u64 = results.nemeses.values().map(|actions| actions.installed).sum();
+    let broken = installed(results);
     let found: usize = results.workloads.values().map(|verdict| verdict.findings.len()).sum();
     let found = found + results.timestamps.len() + results.problems.len();
     let found = if found > 0 { format!("  {found} findings, {}", dir.display()) } else { String::new() };
@@ -300,10 +358,10 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 36);
-        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
+        assert_eq!(ci.len(), 39);
+        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 18 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
-        assert_eq!(nightly.len(), 162);
+        assert_eq!(nightly.len(), 165);
         for kind in Kind::NATIVE.iter().copied() {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {
@@ -328,7 +386,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=36).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=39).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -336,7 +394,7 @@ mod tests {
     #[test]
     fn cells_are_chosen_by_name_and_an_unknown_name_is_refused() {
         let all = || cells(Tier::Ci, 1, None);
-        assert_eq!(choose(all(), Some("set-")).unwrap().len(), 5);
+        assert_eq!(choose(all(), Some("register-")).unwrap().len(), 5);
         assert!(choose(all(), Some("typo")).is_err());
     }
 
@@ -344,7 +402,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 36);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 39);
     }
 
     /// Returns the results of an empty run.
