@@ -166,7 +166,10 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
             let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
-            let settings = settings.map(str::to_owned).to_vec();
+            // An hour's log must fit its disk image, and verifying an hour's data must leave CPU for the clients. Groups
+            // sleep during outages.
+            let lasting = ["storage.raftlog_max_bytes=64MiB", "storage.scrub_interval_ms=30s", "raft.idle_after_ms=1s"];
+            let settings = settings.into_iter().chain(lasting).map(str::to_owned).collect();
             // With all faults active together, no operation would succeed.
             vec![Test { at_once: Some(3), covers_moves: true, settings, ..cell(Kind::NATIVE, &faults, 3600) }]
         }

@@ -112,6 +112,9 @@ pub(super) async fn run_nemeses(
             break;
         }
         heal(cluster).await?;
+        if let Some(at) = test.nemeses.iter().position(|fault| *fault == Fault::Probe) {
+            nemeses[at].1.remove_fake_nodes().await?;
+        }
     }
     Ok(())
 }

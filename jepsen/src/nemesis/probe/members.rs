@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::replicas::OWNER;
 use super::{POLL_INTERVAL, ProbeResult, required};
+use crate::cluster::READY_TIMEOUT;
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::{ACTOR, other_voters};
 use crate::net::halves;
@@ -20,12 +21,13 @@ const LONG: [&str; 2] = ["--raft-election-max-ms", "4s"];
 const DEAD: Duration = Duration::from_secs(32);
 /// Time for a node to start with [`LONG`] and catch up.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
+const FAKE_ADDRESS: &str = "127.0.0.1:1";
 
 /// Describes a node that does not exist.
 fn fake_node(rng: &mut StdRng, version: (u16, u16)) -> NewNode {
     NewNode {
         store: rng.random(),
-        grpc_address: "127.0.0.1:1".to_owned(),
+        grpc_address: FAKE_ADDRESS.to_owned(),
         admin_address: "127.0.0.1:2".to_owned(),
         version,
         capabilities: Vec::new(),
@@ -33,6 +35,19 @@ fn fake_node(rng: &mut StdRng, version: (u16, u16)) -> NewNode {
 }
 
 impl Nemesis {
+    /// Removes the fake nodes of probes that other faults interrupted. They would block every later move.
+    pub(crate) async fn remove_fake_nodes(&self) -> anyhow::Result<()> {
+        let remove = async || {
+            for node in self.client.nodes().await? {
+                if node.grpc_address == FAKE_ADDRESS {
+                    self.client.remove_node(NodeId(node.node_id), ACTOR).await?;
+                }
+            }
+            anyhow::Ok(())
+        };
+        self.until(READY_TIMEOUT, "the fake nodes were not removed", remove).await
+    }
+
     pub(super) async fn unable(&self, rng: &mut StdRng) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
         let version = (env!("CARGO_PKG_VERSION_MAJOR").parse()?, env!("CARGO_PKG_VERSION_MINOR").parse()?);
