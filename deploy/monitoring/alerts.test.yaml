@@ -233,6 +233,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_replica_compared_timestamp_seconds{job="drover", instance="a", group="2"}', values: '1x120'}
+      - {series: 'drover_replica_verified_timestamp_seconds{job="drover", instance="a", group="2"}', values: '1+60x120'}
+      - {series: 'drover_replica_verify_by_timestamp_seconds{job="drover", instance="a", group="2"}', values: '601+60x120'}
+    alert_rule_test:
+      - {alertname: DroverComparisonOverdue, eval_time: 90m, exp_alerts: []}
+      - alertname: DroverComparisonOverdue
+        eval_time: 110m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, group: "2"}
+            exp_annotations: {summary: "The replicas of group 2 have not been compared for eight intervals. Run `drover health`."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="a", group="2"}', values: '1001x30'}
       - {series: 'drover_replica_apply_lag_entries{job="drover", instance="b", group="2"}', values: '1000x30'}
     alert_rule_test:

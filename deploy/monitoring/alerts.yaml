@@ -129,6 +129,16 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} on {{ $labels.instance }} is damaged and not replaced yet. Run `drover health`."
 
+      # The right side is about eight times storage.scrub_interval_ms.
+      - alert: DroverComparisonOverdue
+        expr: >-
+          time() - max by (job, group) (drover_replica_compared_timestamp_seconds > 0)
+          > 4 * max by (job, group) (drover_replica_verify_by_timestamp_seconds - drover_replica_verified_timestamp_seconds > 0)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The replicas of group {{ $labels.group }} have not been compared for eight intervals. Run `drover health`."
+
       - alert: DroverReplicaLagging
         expr: drover_replica_apply_lag_entries > 1000
         for: 5m

@@ -1,7 +1,8 @@
 //! Compares the replicas of the groups that this node leads, one span at a time (design record 0045).
 //!
-//! Each group stores its own progress, so this task has no state.
+//! Each group stores its own progress, so the next leader resumes a pass.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,26 +38,31 @@ pub async fn run(
     version: watch::Receiver<Version>,
 ) {
     let (dispatcher, started) = (coordinator.dispatcher(), Instant::now());
+    // A pass that ended without a voter is due at once, as is a span that timed out. Both wait, as a first pass does.
+    let (mut rests_until, delay) = (BTreeMap::new(), interval / 24);
     while !interval.is_zero() {
-        let mut pause = (interval / 4).min(Duration::from_secs(10));
+        let mut pause = (interval / 4).clamp(Duration::from_millis(50), Duration::from_secs(10));
+        rests_until.retain(|_, until| *until > Instant::now());
         for id in Vec::from_iter(dispatcher.directory().replicas().into_iter().map(|(id, _)| id)) {
             let Some(group) = dispatcher.directory().running(id).filter(|group| leads_majority(group)) else {
                 continue;
             };
             let (before, now_ms, began) = (group.fsm().comparison(), wall.now().unix_ms(), Instant::now());
             let is_due = match before == Comparison::default() {
-                true => started.elapsed() >= interval / 24,
+                true => started.elapsed() >= delay,
                 false => before.disputed_in.is_some() || now_ms.abs_diff(before.compared_ms) >= millis(interval),
             };
             if is_due
+                && !rests_until.contains_key(&id)
                 && *version.borrow() >= SINCE
                 && let Ok(leadership) = group.leadership()
             {
                 let deadline = began + interval.clamp(MAX_SILENCE, SPAN_TIMEOUT);
                 match leadership.wait(deadline, Box::pin(compare(dispatcher, group, before, now_ms, deadline))).await {
-                    Ok(Some(true)) => pause = Duration::ZERO,
-                    Ok(Some(false)) => {}
-                    Ok(None) | Err(_) => tracing::debug!(group = %id, "a span was not compared, and is tried again"),
+                    Ok(Some(after)) if after.disputed_in.is_some() || after.majority_index != 0 => {}
+                    Ok(Some(after)) if !after.cursor.is_empty() => pause = Duration::ZERO,
+                    Ok(None) if Instant::now() < deadline => tracing::debug!(group = %id, "a span was not compared"),
+                    _ => _ = rests_until.insert(id, Instant::now() + delay),
                 }
                 sleep((interval / SPANS_PER_INTERVAL).max(began.elapsed()).min(interval)).await;
             }
@@ -65,14 +71,14 @@ pub async fn run(
     }
 }
 
-/// Compares the next span and records the verdict, unless it is inconclusive. Returns whether another span is next.
+/// Compares the next span and records the verdict, unless it is inconclusive.
 async fn compare(
     dispatcher: &Dispatcher,
     group: Arc<Group>,
     before: Comparison,
     now_ms: u64,
     deadline: Instant,
-) -> Option<bool> {
+) -> Option<Comparison> {
     let leadership = group.leadership().ok()?;
     let mut round = collect(dispatcher, &group, &before, deadline).await?;
     let suspects = round.suspects();
@@ -80,10 +86,9 @@ async fn compare(
         // A fault in one read must not cost a replica.
         round = collect(dispatcher, &group, &before, deadline).await.filter(|again| again.suspects() == suspects)?;
     }
-    let after = round.verdict(before.clone(), now_ms);
-    let continues = !after.cursor.is_empty() && after.cursor != before.cursor;
-    group.propose(&leadership, Command::RecordComparison(after).encode(leadership.term).ok()?, deadline).await.ok()?;
-    Some(continues)
+    let after = round.verdict(before, now_ms);
+    let command = Command::RecordComparison(after.clone()).encode(leadership.term).ok()?;
+    group.propose(&leadership, command, deadline).await.ok().map(|_| after)
 }
 
 /// Makes the replicas hash the next span. Returns `None` if a voter that is up gives no digest, or the voters change.
