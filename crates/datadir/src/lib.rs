@@ -8,7 +8,7 @@
 //! start.toml      the role and addresses of a node without configured ids (format in `record.rs`)
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
-//! untrusted/      the marks and files of replicas that failed (see `untrusted.rs`)
+//! groups/untrusted/  the marks and files of replicas that failed (see `untrusted.rs`)
 //! snapshots/      snapshots in transit
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
@@ -222,6 +222,9 @@ impl DataDir {
         let mut groups = Vec::new();
         for entry in fs::read_dir(&path).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
+            if name == "untrusted" {
+                continue;
+            }
             let group = name.to_str().and_then(|name| name.parse().ok().filter(|id: &GroupId| id.to_string() == name));
             groups.push(group.ok_or_else(|| DataDirError::Foreign { path: path.join(&name) })?);
         }

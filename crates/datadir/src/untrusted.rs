@@ -1,8 +1,8 @@
 //! The replicas that this node no longer trusts, and the files that they leave behind.
 //!
 //! ```text
-//! untrusted/<group>-<replica>.<cause>   a mark: the evidence as text, dated by the file's time
-//! untrusted/<group>-<replica>/          what was `groups/<group>`, from the replica's removal until it is replaced
+//! groups/untrusted/<group>-<replica>.<cause>   a mark: the evidence as text, dated by the file's time
+//! groups/untrusted/<group>-<replica>/          what was `groups/<group>`, until the replica is replaced
 //! ```
 //!
 //! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 
 use crate::{GROUPS, durable};
 
-/// The directory's name.
-pub const DIR: &str = "untrusted";
+/// Beside the stores, which may have a volume of their own.
+const DIR: &str = "groups/untrusted";
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Why a replica is not trusted, in ascending order of severity.
@@ -133,11 +133,8 @@ impl Untrusted {
         let Some(mark) = self.get(group, replica).filter(|_| from.exists() && !to.exists()) else { return Ok(()) };
         // Only a durable mark leads to the files, and the first attempt to write it may have failed.
         self.mark(group, replica, mark.cause, &mark.why)?;
-        match fs::rename(from, to) {
-            // `groups/` is a volume of its own. The majority that removed the replica has its data.
-            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => Ok(()),
-            renamed => renamed.and_then(|()| durable::sync_dir(&self.root.join(DIR))),
-        }
+        fs::rename(from, to)?;
+        durable::sync_dir(&self.root.join(DIR))
     }
 }
 

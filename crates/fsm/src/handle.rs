@@ -164,6 +164,11 @@ impl FsmHandle {
         self.shared.failure.subscribe()
     }
 
+    /// Forgets the reported failure, because the store has been verified since.
+    pub fn clear_failure(&self) {
+        self.shared.failure.send_replace(None);
+    }
+
     /// Watches for evidence that the store's rows are wrong. The caller must then stop the replica for good.
     pub fn divergence(&self) -> watch::Receiver<Option<String>> {
         self.shared.divergence.subscribe()

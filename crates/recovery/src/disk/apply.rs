@@ -14,7 +14,7 @@ use std::{fs, io};
 
 use drover_datadir::durable;
 use drover_datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED};
-use drover_datadir::{Identity, keyspaces, untrusted};
+use drover_datadir::{Identity, keyspaces};
 use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_keys::NodeId;
 use drover_raftlog::{LogOptions, NodeLog};
@@ -170,7 +170,6 @@ impl Work<'_> {
         }
         (self.step_done)();
         REPLACED.iter().try_for_each(|name| self.rename(&self.root.join(name), &partial.join(name)))?;
-        self.rename(&self.root.join(untrusted::DIR), &partial.join(untrusted::DIR))?;
         self.rename(&partial, self.old_files)
     }
 

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
+use drover_datadir::keyspaces;
 use drover_datadir::offline::{GROUPS, IDENTITY, RAFTLOG, REPLICAS, REVERTED};
-use drover_datadir::{keyspaces, untrusted};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Adds the path to an error.
@@ -57,7 +57,6 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 pub fn fingerprint(root: &Path) -> u128 {
     let mut hasher = Xxh3::new();
     let mut pending = Vec::from([IDENTITY, REPLICAS, REVERTED, RAFTLOG, GROUPS, keyspaces::FILE].map(PathBuf::from));
-    pending.push(untrusted::DIR.into());
     while let Some(name) = pending.pop() {
         let path = root.join(&name);
         hasher.update(name.as_os_str().as_encoded_bytes());

@@ -271,5 +271,5 @@ fn files_that_were_set_aside_are_used_but_count_towards_no_majority() {
     let plan = plan_for(dir.path());
     assert_eq!((plan.ranges[0].condition, plan.ranges[0].last_commit), (Condition::Damaged, Some(at(90_000))));
     assert!(plan.warnings.concat().contains("outvoted"), "{plan:?}");
-    assert!(apply(&plan, dir.path()).unwrap().old_files.join(format!("untrusted/2-{id}")).is_dir());
+    assert!(apply(&plan, dir.path()).unwrap().old_files.join(format!("groups/untrusted/2-{id}")).is_dir());
 }

@@ -72,7 +72,7 @@ async fn healed(cluster: &Cluster, client: &Client, group: GroupId, count: usize
     })
     .await;
     let deleted = wait_until("the old files to be deleted", TIMEOUT, async || {
-        let dirs = cluster.nodes().iter().filter_map(|node| node.data_dir().join("untrusted").read_dir().ok());
+        let dirs = cluster.nodes().iter().filter_map(|node| node.data_dir().join("groups/untrusted").read_dir().ok());
         dirs.flatten().flatten().find(|entry| entry.path().is_dir()).map_or(Ok(()), |left| Err(format!("{left:?}")))
     });
     deleted.await.unwrap();
@@ -102,7 +102,7 @@ async fn a_damaged_leader_and_follower_keep_their_group_alive_and_are_rebuilt_in
 #[ignore = "deep tier"]
 async fn a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild() {
     let (cluster, client, cli) = start(Cluster::builder().set("raft.snapshot_bytes_per_second", 128 << 10)).await;
-    let (node, untrusted) = (cluster.node(NodeId(3)), cluster.node(NodeId(3)).data_dir().join("untrusted"));
+    let (node, untrusted) = (cluster.node(NodeId(3)), cluster.node(NodeId(3)).data_dir().join("groups/untrusted"));
     std::fs::create_dir(&untrusted).unwrap();
     std::fs::write(untrusted.join("2-3.diverged"), "outvoted").unwrap();
     node.restart().unwrap();

@@ -6,7 +6,7 @@
 //! `docs/internals/design/0046-healing.md` has the reasons.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_mvcc::inspect_checkpoint;
 use drover_raftgroup::Group;
+use drover_scrub::table::Table;
 use drover_seams::blocking;
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
@@ -27,6 +28,8 @@ use super::{Replicas, Successors};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for one such attempt.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Leaves part of the disk's bandwidth to the Raft log.
+const VERIFY_BYTES_PER_SECOND: f64 = 512e6;
 
 impl Replicas {
     pub(super) fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
@@ -37,10 +40,11 @@ impl Replicas {
 
     /// Waits until the replica's store is found damaged, and then keeps it from leading. Runs until it is dropped.
     pub(super) async fn contain_damage(self: Arc<Self>, group: Arc<Group>, replica: ReplicaId) {
-        if let Some(mark) = self.parts.untrusted.get(group.id(), replica)
-            && self.verify_again(&group, replica).await.is_none()
-        {
-            group.fsm().report_failure(&mark.why);
+        if self.parts.untrusted.get(group.id(), replica).is_some() && is_readable(&group).await {
+            let cleared = blocking::here(|| self.parts.untrusted.clear_damage(group.id(), replica));
+            tracing::info!(group = %group.id(), ?cleared, "the replica's store is readable again");
+            group.fsm().clear_failure();
+            self.pause_compactions(&group, false);
         }
         let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         let Some(why) = found else { return };
@@ -57,17 +61,6 @@ impl Replicas {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-    }
-
-    /// Reads a store that was marked before it opened, and clears the mark if the fault is gone.
-    async fn verify_again(&self, group: &Group, replica: ReplicaId) -> Option<()> {
-        if let Some(snapshot) = group.raft().get_snapshot().await.ok()? {
-            verify_snapshot(group.fsm().clone(), snapshot.snapshot.path().to_owned()).await.ok()?;
-        }
-        let cleared = blocking::here(|| self.parts.untrusted.clear_damage(group.id(), replica));
-        tracing::info!(group = %group.id(), ?cleared, "the replica's store is readable again");
-        self.pause_compactions(group, false);
-        Some(())
     }
 
     fn pause_compactions(&self, group: &Group, paused: bool) {
@@ -103,8 +96,22 @@ impl Replicas {
     }
 }
 
-/// Reads every row of a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not
-/// found yet, and be blamed for it.
+/// Whether every block and every row of the replica's store can be read.
+async fn is_readable(group: &Group) -> bool {
+    match group.raft().get_snapshot().await {
+        Ok(Some(snapshot)) => {
+            let dir = snapshot.snapshot.path().to_owned();
+            let read = blocking::aside(move || damaged_table(&dir).is_none() && inspect_checkpoint(&dir).is_ok());
+            read.await.unwrap_or(false)
+        }
+        // The store has applied nothing.
+        Ok(None) => true,
+        Err(_) => false,
+    }
+}
+
+/// Verifies a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not found yet,
+/// and be blamed for it.
 pub(super) async fn verify_snapshot(fsm: FsmHandle, dir: PathBuf) -> Result<(), String> {
     if !guards::on(Guard::SnapshotVerifiedAtSource) {
         return Ok(());
@@ -112,12 +119,24 @@ pub(super) async fn verify_snapshot(fsm: FsmHandle, dir: PathBuf) -> Result<(), 
     let known = fsm.failure().borrow().clone();
     known.map_or(Ok(()), Err)?;
     // Report only after the wait. A caller that gives up deletes the directory, which must not count as damage.
-    let inspected = blocking::aside(move || inspect_checkpoint(&dir)).await.map_err(|error| error.to_string())?;
-    let Err(error) = inspected else { return Ok(()) };
-    if error.is_corruption() {
-        fsm.report_failure(&error.to_string());
-    }
-    Err(error.to_string())
+    let found = blocking::aside(move || damaged_table(&dir)).await.map_err(|error| error.to_string())?;
+    found.inspect(|why| fsm.report_failure(why)).map_or(Ok(()), Err)
+}
+
+/// Describes the first damaged table file of a snapshot. Other errors are left to whatever reads the snapshot next.
+fn damaged_table(dir: &Path) -> Option<String> {
+    let verify = |path: &Path| -> std::io::Result<()> {
+        let mut table = Table::open(path, path.metadata()?.len() as usize)?;
+        while let bytes @ 1.. = table.verify_next()? {
+            std::thread::sleep(Duration::from_secs_f64(bytes as f64 / VERIFY_BYTES_PER_SECOND));
+        }
+        Ok(())
+    };
+    let paths = dir.read_dir().ok()?.flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).find_map(|path| {
+        let error = verify(&path).err().filter(drover_scrub::disk::is_damage)?;
+        Some(format!("store is corrupt: {}: {error}", path.display()))
+    })
 }
 
 fn can_lead(node: &v1::NodeStatus, group: GroupId) -> bool {

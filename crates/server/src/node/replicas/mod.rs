@@ -197,12 +197,7 @@ impl Replicas {
                 }
                 // `open` logs a failure and reports it in the node's status.
                 RecordState::Founding | RecordState::Held => drop(self.open(group, record, stop).await),
-                // A node that gives up its log leaves the stores in place.
-                RecordState::Gone => {
-                    if let Err(error) = self.parts.untrusted.set_aside(group, record.id) {
-                        tracing::error!(%group, %error, "cannot set the files of an untrusted replica aside");
-                    }
-                }
+                RecordState::Gone => {}
             }
         });
         futures::future::join_all(opened).await;

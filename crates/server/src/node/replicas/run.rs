@@ -51,15 +51,19 @@ impl Replicas {
 
     async fn try_open(&self, id: GroupId, replica: ReplicaId) -> Result<Arc<Group>, String> {
         let (env, dir) = (self.env.clone(), self.parts.data.group(id));
-        match self.parts.untrusted.get(id, replica) {
+        let damage = match self.parts.untrusted.get(id, replica) {
             Some(mark) if mark.cause != Cause::Damaged && guards::on(Guard::UntrustedStaysOut) => return Err(mark.why),
-            mark => env.pause_compactions(&dir, mark.is_some()),
-        }
+            mark => mark.map(|mark| mark.why),
+        };
+        env.pause_compactions(&dir, damage.is_some());
         let (state_machine, fsm) = blocking::aside(move || FsmStateMachine::open(env, &dir, id))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
+        if let Some(why) = damage {
+            fsm.report_failure(&why);
+        }
         let source = fsm.clone();
         let network = network.with_snapshot_check(move |dir| heal::verify_snapshot(source.clone(), dir).boxed());
         let parts = GroupParts {
@@ -155,7 +159,10 @@ impl Replicas {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
                 Ok(()) => tokio::select! {
-                    () = stop.cancelled() => return,
+                    () = stop.cancelled() => match group.fsm().divergence().borrow().clone() {
+                        Some(why) => why,
+                        None => return,
+                    },
                     changed = vote.changed() => match changed {
                         Ok(()) => continue,
                         Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
@@ -169,6 +176,9 @@ impl Replicas {
                 // Prefer the state machine's error: Raft may know only that it stopped.
                 Err(error) => store.borrow().clone().unwrap_or_else(|| error.to_string()),
             };
+            if divergence.borrow().is_some() {
+                self.mark(group.id(), replica, Cause::Diverged, &why);
+            }
             if !stop.is_cancelled() {
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
                 self.parts.service.withdraw(group.id());
@@ -176,9 +186,7 @@ impl Replicas {
                 group.shutdown().await;
                 // Stop the replica's background tasks.
                 stop.cancel();
-                if divergence.borrow().is_some() {
-                    self.mark(group.id(), replica, Cause::Diverged, &why);
-                } else if group.fsm().store().stats().background_errors > 0 {
+                if group.fsm().store().stats().background_errors > 0 {
                     // Its group may need its vote, and the store may work without compactions.
                     self.mark(group.id(), replica, Cause::Damaged, &why);
                     self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));
