@@ -296,6 +296,8 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     let is_saved = async || std::fs::read_to_string(&record).unwrap().contains("disputed").then_some(()).ok_or("no");
     wait_until("the dispute", TIMEOUT, is_saved).await.unwrap();
     assert!(connected.get("k").await.unwrap_err().message.contains(DISPUTED));
+    let shown = drover_testkit::cluster::http_get(&founder.admin_address(), "/v1/status").await.unwrap().body;
+    assert!(shown.contains(DISPUTED) && !shown.contains(r#""refusals":[]"#), "{shown}");
     founder.add_flags(&["--join", &peer.grpc_address()]);
     // The node starts anyway if the peer is too slow to report its cluster.
     let exits = async || {
