@@ -14,6 +14,9 @@ use crate::block::{self, TRAILER_BYTES};
 use crate::disk::{self, READ_BYTES, damage};
 
 const FOOTER_BYTES: usize = 53;
+/// The footer's bytes 0 and 41: the type of the checksums, and the format.
+const KNOWN_FORMAT: [u8; 2] = [4, 6];
+const MAGIC: [u8; 8] = 0x88e2_41b7_85f4_cff7_u64.to_le_bytes();
 /// The property of a table whose index has partitions. Those of release 0.2 have none.
 const PARTITIONS: &[u8] = b"rocksdb.index.partitions";
 
@@ -42,6 +45,12 @@ impl Table {
         let mut table = Self { path: path.to_owned(), bytes, salt, blocks: Vec::new() };
         // The footer's checksum was computed with zeros in its place.
         footer[5..9].fill(0);
+        if [footer[0], footer[41]] != KNOWN_FORMAT && footer.ends_with(&MAGIC) {
+            // Either these two bytes are damaged, or the table really has another format.
+            [footer[0], footer[41]] = KNOWN_FORMAT;
+            understood(table.check(&footer, checksum, end).ok())?;
+            return Err(damage(format!("checksum mismatch in the footer at offset {end}")));
+        }
         table.check(&footer, checksum, end)?;
         table.blocks = table.locate(understood(end.checked_sub(metaindex_len as usize + TRAILER_BYTES))?..end)?;
         table.blocks.sort_unstable_by_key(|block| block.start);

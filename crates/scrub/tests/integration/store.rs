@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
 use drover_hlc::Timestamp;
@@ -12,6 +13,7 @@ use drover_mvcc::{GroupStore, StoreEnv, StoreEnvOptions, Stored};
 use drover_scrub::disk::is_damage;
 use drover_scrub::manifest;
 use drover_scrub::table::Table;
+use rocksdb::{BlockBasedOptions, ChecksumType, Options, SstFileWriter};
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -92,6 +94,48 @@ fn tables_of_every_shape_are_verified() {
         batch.commit().unwrap();
         store.flush().unwrap();
         check_all();
+    }
+}
+
+#[test]
+fn the_tables_and_manifests_of_every_release_are_intact() {
+    for release in ["0.2", "0.3", "0.4", "0.5"] {
+        let (root, mut tables) = (tempfile::tempdir().unwrap(), 0);
+        let archive = format!("{}/../../tests/e2e/release-{release}/cluster.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let listing = Command::new("tar").args(["-xvf", &archive]).current_dir(&root).output().unwrap();
+        for name in String::from_utf8(listing.stdout).unwrap().lines() {
+            let path = root.path().join(name);
+            if name.ends_with(".sst") {
+                let bytes = fs::read(&path).unwrap().len();
+                assert_finds_all(&path, bytes / 2, || verify(&path, bytes));
+                tables += 1;
+            } else if name.contains("/MANIFEST-") {
+                assert_eq!(manifest::first_invalid_record(&fs::read(&path).unwrap()), None, "{release}: {name}");
+            }
+        }
+        assert!(tables > 0, "{release}");
+    }
+}
+
+#[test]
+fn an_unknown_format_is_not_damage() {
+    let changes: [fn(&mut BlockBasedOptions); 4] = [
+        |table| table.set_format_version(5),
+        |table| table.set_format_version(7),
+        |table| table.set_checksum_type(ChecksumType::CRC32c),
+        |table| table.set_index_block_restart_interval(16),
+    ];
+    for change in changes {
+        let (mut table, mut options) = (BlockBasedOptions::default(), Options::default());
+        table.set_format_version(6);
+        change(&mut table);
+        options.set_block_based_table_factory(&table);
+        let (file, mut writer) = (tempfile::NamedTempFile::new().unwrap(), SstFileWriter::create(&options));
+        writer.open(file.path()).unwrap();
+        (100..200).for_each(|key| writer.put(key.to_string(), [0; 1_000]).unwrap());
+        writer.finish().unwrap();
+        let error = verify(file.path(), fs::read(file.path()).unwrap().len()).unwrap_err();
+        assert!(!is_damage(&error), "{error}");
     }
 }
 
