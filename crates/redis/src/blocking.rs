@@ -31,8 +31,6 @@ use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, redeliver
 /// The empty reply for a client that has disconnected. It is distinct from a null, which means a timeout.
 const NO_REPLY: Reply = Reply::Many(Vec::new());
 const PAUSE: Duration = Duration::from_millis(250);
-/// The most retries that a node holds for clients that have left. Each occupies a connection.
-const MAX_HELD: usize = 1024;
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
@@ -71,16 +69,18 @@ async fn pause(client: &Client, wait: Option<Wait>, deadline: Option<Instant>) -
     }
 }
 
-/// Pauses before the command `name` runs again, and returns whether it should. A job's retry is held even after its
-/// client has left, because Sidekiq times out within seconds and then forgets the job.
-pub(crate) async fn pause_to_repeat(client: &mut Client, wait: Option<Wait>, name: &[u8]) -> bool {
+/// Pauses before a command runs again, and returns whether it should. A job's retry is held even after its client has
+/// left, because Sidekiq times out within seconds and then forgets the job. `command` is empty unless it alone can
+/// have caused the wait.
+pub(crate) async fn pause_to_repeat(client: &mut Client, wait: Option<Wait>, command: &[Bytes]) -> bool {
     if pause(client, wait, None).await.is_none() {
         return true;
     }
     let Some(wait) = wait.filter(|wait| wait.is_retry && client.left.is_cancelled()) else { return false };
     let (held, _blocked) = (Arc::clone(&client.node.space.held), client.blocked());
-    let is_within_limit = Arc::strong_count(&held) - 1 <= MAX_HELD;
-    client.held_command = Some(Bytes::copy_from_slice(name));
+    // Each occupies a connection, and consumers need those to free space.
+    let is_within_limit = Arc::strong_count(&held) <= client.node.host.max_clients() / 8;
+    client.held_command = Some(command.to_vec());
     while is_within_limit && tokio::time::timeout(PAUSE, client.killed.cancelled()).await.is_err() {
         if wait.is_over(client) {
             return true;

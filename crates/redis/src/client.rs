@@ -36,8 +36,8 @@ pub(crate) struct Client {
     pub is_sentinel: Option<bool>,
     /// Whether it has sent `PING`, as Celery does before it pops, and `redis-cli` does not.
     pub has_pinged: bool,
-    /// The name of the command with which it left a job's retry waiting for space. It gets no further replies.
-    pub held_command: Option<Bytes>,
+    /// The retry of a job that it has left waiting for space. It gets no further replies.
+    pub held_command: Option<Vec<Bytes>>,
     pub pipeline: Pipeline,
     /// Closes the connection after the running command. A stopping node cancels it too.
     pub killed: CancellationToken,

@@ -42,18 +42,20 @@ pub(crate) async fn step(
     memory: &Memory,
     queue: &mut VecDeque<Vec<Bytes>>,
 ) -> Result<Vec<Result<Reply>>, Close> {
-    // A stopping Sidekiq sends a push for each queue. Nothing else may run long after its client has left.
-    if client.held_command.as_ref().is_some_and(|name| queue.iter().any(|command| command.first() != Some(name))) {
-        return Err(Close("outage"));
-    }
     let Some(command) = queue.pop_front() else { return Ok(Vec::new()) };
+    // Only retries may run long after their client has left, so each is checked and runs without its pipeline.
+    let followers = match &client.held_command {
+        Some(held) if *held != command && !space::is_retry(&command) => return Err(Close("outage")),
+        Some(_) => &VecDeque::new(),
+        None => &*queue,
+    };
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let may_close = crate::outage::closes(&command);
     let may_be_retry = ["lpush", "rpush", "zadd"].iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()));
     // After a conflict, a command can also be stopped by the `Wait` of one behind it.
     let copy =
         ((may_close || may_be_retry || !queue.is_empty()) && client.multi.queued().is_none()).then(|| command.clone());
-    let mut results = traced.run(pin!(run(client, command, queue))).await;
+    let mut results = traced.run(pin!(run(client, command, followers))).await;
     let wait = end_step(client, results.iter().all(is_temporary));
     let again = first_to_run_again(&results);
     results.truncate(again.filter(|index| *index > 0).unwrap_or(usize::MAX));
@@ -69,8 +71,9 @@ pub(crate) async fn step(
     if let (Some(command), Some(0)) = (copy, again)
         && (wait.is_some() || may_close && client.pipeline.should_retry() && !client.node.contact.is_suspect())
     {
+        let held = if queue.is_empty() { &command[..] } else { &[] };
+        let repeats = Box::pin(blocking::pause_to_repeat(client, wait, held)).await;
         queue.push_front(command);
-        let repeats = Box::pin(blocking::pause_to_repeat(client, wait, &queue[0][0])).await;
         return if repeats { Ok(Vec::new()) } else { Err(Close("outage")) };
     }
     // Closing must not discard the reply of a pipelined command that succeeded.

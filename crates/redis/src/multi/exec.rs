@@ -31,8 +31,7 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     let result = loop {
         let result = commit(client, watches.clone(), &queue).await;
         let wait = if Wait::has_stopped(&result) { dispatch::end_step(client, false) } else { None };
-        if !wait.is_some_and(|wait| wait.is_retry) || !Box::pin(blocking::pause_to_repeat(client, wait, b"exec")).await
-        {
+        if !wait.is_some_and(|wait| wait.is_retry) || !Box::pin(blocking::pause_to_repeat(client, wait, &[])).await {
             break result;
         }
     };

@@ -1,5 +1,7 @@
 //! What the port knows of queue libraries. Any client can imitate them, so a match only selects a bounded [`Pool`].
 
+use bytes::Bytes;
+
 use super::allowance::Pool;
 
 /// Sidekiq's list of running jobs is only for display, so a large one must not use up the heartbeats' pool.
@@ -36,6 +38,11 @@ pub(super) fn pool(name: &str, key: &[u8], value: &[u8], bytes: usize) -> Option
         "set" if key.ends_with(b":stalled-check") => Pool::Heartbeats,
         _ => return None,
     })
+}
+
+pub(crate) fn is_retry(command: &[Bytes]) -> bool {
+    let [name, key, .., job] = command else { return false };
+    pool(&String::from_utf8_lossy(name).to_lowercase(), key, job, 0) == Some(Pool::Returns)
 }
 
 fn contains(all: &[u8], part: &str) -> bool {

@@ -44,6 +44,7 @@ use drover_adapter::{Purpose, Version};
 use drover_front::Session;
 use drover_keys::KeyspaceId;
 pub(crate) use ledger::keep_credit;
+pub(super) use libraries::is_retry;
 use parking_lot::{Mutex, MutexGuard};
 pub(crate) use shared::{Space, admit_script};
 pub(crate) use taken::Claim;

@@ -238,6 +238,7 @@ async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left()
     for (unit, later) in [
         ("ZADD retry 1 JOB", "LPOP q"),
         ("RPUSH queue:a JOB", "RPUSH queue:b JOB"),
+        ("RPUSH queue:c JOB; RPUSH q late", "RPUSH q later"),
         ("MULTI; ZADD dead 1 JOB; EXEC", "LPOP q"),
         (dramatiq, "LPOP q"),
     ] {
@@ -251,10 +252,10 @@ async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left()
     }
     expect(cluster, 1, &format!("ZADD schedule 1 {job}"), "OOM").await;
     expect(cluster, 1, r#"LPUSH queue:a {"jid":"1","enqueued_at":1}"#, "OOM").await;
-    let stored = "EXISTS retry queue:a queue:b dead d.msgs";
+    let stored = "EXISTS retry queue:a queue:b queue:c dead d.msgs";
     expect(cluster, 1, stored, "0").await;
     cluster.client().await.unwrap().set_keyspace_quota("redis", None, "test").await.unwrap();
     assert!(reply(&mut waiting).await.parse::<usize>().is_ok());
-    wait_for(stored, "5").await;
+    wait_for(stored, "6").await;
     expect(cluster, 1, "LLEN q", "1").await;
 }
