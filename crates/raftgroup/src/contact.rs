@@ -14,19 +14,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use drover_keys::NodeId;
+use drover_keys::{GroupId, NodeId};
 use drover_rafttypes::{LogId, TypeConfig};
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 
+use crate::GroupOptions;
 use crate::commit_delay::CommitDelay;
 use crate::group::{Group, GroupRaft};
 use crate::round_trips::RoundTrips;
 
 /// How often waiting work checks whether the replica has withdrawn or returned.
 pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
+/// How many leaders of a node send heartbeats at the configured interval. With hundreds of groups awake, heartbeats
+/// would cost as much as the requests.
+pub(crate) const FREQUENT_LEADERS: usize = 8;
 
 /// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
 #[derive(Default)]
@@ -81,16 +85,27 @@ impl Contact {
     }
 }
 
+/// The configured interval, and that of the leaders beyond [`FREQUENT_LEADERS`]. The longer one keeps at least half of
+/// the margin before an election timeout. Every write needs the default group, so that group keeps all of it.
+fn heartbeat_intervals(group: GroupId, options: &GroupOptions) -> [Duration; 2] {
+    let short = options.heartbeat_ms;
+    let long = if group == GroupId::DEFAULT { short } else { short.midpoint(options.election_min_ms).min(2 * short) };
+    [short, long].map(Duration::from_millis)
+}
+
 impl Group {
     /// Triggers heartbeats whenever this replica leads and is awake, until it stops or is dropped.
     pub(crate) fn start_heartbeats(self: &Arc<Self>) {
         let (group, metrics) = (Arc::downgrade(self), self.raft.server_metrics());
-        let interval = Duration::from_millis(self.options.heartbeat_ms);
+        let (sharing, [short, long]) = (Arc::clone(&self.sharing), heartbeat_intervals(self.id, &self.options));
         let (mut led, leadership) = (self.led.subscribe(), Arc::clone(&self.leadership));
         tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
             let mut leading = None;
             while led.wait_for(Option::is_some).await.is_ok() {
-                tokio::time::sleep(interval).await;
+                match sharing.frequent_heartbeats.try_acquire() {
+                    Ok(_permit) => tokio::time::sleep(short).await,
+                    Err(_) => tokio::time::sleep(long).await,
+                }
                 if let Some(leadership) = leadership.load_full() {
                     leadership.awake().await;
                 }
@@ -205,5 +220,18 @@ impl Group {
 
     pub(crate) fn is_sole_voter(&self) -> bool {
         self.is_quorum(|node| node == self.node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longer_heartbeat_interval_stays_well_below_the_election_timeout() {
+        for (group, election_min_ms, long_ms) in [(2, 300, 200), (2, 200, 150), (2, 5_000, 200), (1, 300, 100)] {
+            let options = GroupOptions { heartbeat_ms: 100, election_min_ms, ..GroupOptions::default() };
+            assert_eq!(heartbeat_intervals(GroupId(group), &options), [100, long_ms].map(Duration::from_millis));
+        }
     }
 }

@@ -14,6 +14,7 @@ mod window;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 pub(crate) use queue::FairQueue;
 pub(crate) use tenant::Keyed;
@@ -28,11 +29,12 @@ const CLIENT_WEIGHT: usize = 4;
 /// How long a node counts as shared after a change of writer. Kubernetes renews its leaders' leases every two seconds.
 const SHARED_FOR: Duration = Duration::from_secs(3);
 
-/// The state with which all replicas of one node serve keyspaces in turn.
+/// The state with which all replicas of one node serve keyspaces in turn, and limit their heartbeats.
 pub struct Sharing {
     pub(crate) bulk_reads: Turns,
     pub(crate) disk_reads: Turns,
     pub(crate) validations: Turns,
+    pub(crate) frequent_heartbeats: Semaphore,
     /// The keyspace of the last applied write, and when it took over from another one.
     writer: Mutex<(Option<Tenant>, Option<Instant>)>,
 }
@@ -45,6 +47,7 @@ impl Sharing {
             bulk_reads: Turns::new(options.bulk_reads.available_permits()),
             disk_reads: Turns::new(crate::cold::TURNS.available_permits()),
             validations: Turns::new(options.validating.available_permits()),
+            frequent_heartbeats: Semaphore::new(crate::contact::FREQUENT_LEADERS),
             writer: Mutex::default(),
         }
     }

@@ -10,6 +10,8 @@ use crate::status::{Readiness, ReadinessReport};
 
 /// Interval between updates of the gRPC health service.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval while the node is ready. Each update visits every replica, and a check takes seconds to fail anyway.
+const READY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
 const SERVICES: [&str; 16] = [
@@ -49,7 +51,7 @@ pub(super) async fn report_health(health: HealthReporter, view: impl Readiness, 
         }
         tokio::select! {
             () = leaving.cancelled() => return,
-            () = tokio::time::sleep(HEALTH_INTERVAL) => {}
+            () = tokio::time::sleep(if ready { READY_INTERVAL } else { HEALTH_INTERVAL }) => {}
         }
     }
 }

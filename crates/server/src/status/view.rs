@@ -146,10 +146,13 @@ impl Readiness for NodeView {
 /// A replica is ready if it is in contact with its group, knows a leader, has its initial grants, and is at most 1,000
 /// entries behind the leader's commit index.
 fn ready(what: String, group: &Group) -> Check {
-    let metrics = group.raft().metrics().borrow_watched().clone();
-    // The local commit index ends with the local log, so it hides the entries that have not arrived.
-    let committed = index(metrics.cluster_committed).max(index(metrics.local_committed));
-    let lag = committed.saturating_sub(index(metrics.last_applied));
+    let lag = {
+        let metrics = group.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        // The local commit index ends with the local log, so it hides the entries that have not arrived.
+        let committed = index(metrics.cluster_committed).max(index(metrics.local_committed));
+        committed.saturating_sub(index(metrics.last_applied))
+    };
     // Knowing a leader is not enough: a vote stored before a restart also names one.
     match group.last_contact() {
         None => return Check::new(what, false, "no contact with a leader since startup"),
