@@ -274,7 +274,7 @@ group = 3
     /// Replication. A follower starts an election after `election_max_ms` plus a random election
     /// timeout have passed. With the defaults, that is 900-1,200 ms after the last heartbeat.
     raft: Raft after PRESET {
-        /// Interval between leader heartbeats.
+        /// Interval between leader heartbeats. A node with over eight leaders awake may double it.
         "heartbeat_ms" => heartbeat: Duration, default "100ms", range 10..=MINUTE;
         /// Minimum election timeout, counted from `election_max_ms` after a heartbeat. At least two heartbeats.
         "election_min_ms" => election_min: Duration, default "300ms", range 20..=10 * MINUTE;
