@@ -111,10 +111,13 @@ async fn collecting_one_deletion_reads_under_a_tenth_of_100_megabytes() {
     };
     // The first collection also examines what the load has written.
     collect("a/0099/9").await;
-    // Any flush may be the eighth, whose compaction is not the sweep's work. Only one of these can include it.
-    let first = reads_of(&cluster, FIRST, collect("a/0030/0")).await;
-    let second = reads_of(&cluster, FIRST, collect("a/0060/0")).await;
-    assert!((1..SPAN_LIMIT_BYTES).contains(&first.min(second)));
+    // Every eighth flush starts a compaction, so the mean must cover several of them.
+    let keys = ["a/0030/0", "a/0060/0", "a/0010/0", "a/0080/0", "a/0040/0", "a/0070/0", "a/0020/0", "a/0050/0"];
+    let mut total = 0;
+    for key in keys {
+        total += reads_of(&cluster, FIRST, collect(key)).await;
+    }
+    assert!((1..SPAN_LIMIT_BYTES).contains(&(total / keys.len() as u64)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
