@@ -41,8 +41,8 @@ kinds! {
     Base(Route(_)) => OWN_LAYOUT, KEPT, [["route split 1 border", "route list", "border"]];
     Base(Delta(_)) => OWN_PAST, OWN_PAST, [];
     Base(Boundary(_)) => OWN_LAYOUT, KEPT, [];
-    Base(Group(_)) => OWN_LAYOUT, KEPT, [["group create --nodes 1", "group list", "\n3 "]];
-    Base(Placement(_)) => OWN_LAYOUT, KEPT, [["group pin 2", "group list --json", r#""pinned":true"#]];
+    Base(Group(_)) => OWN_LAYOUT, KEPT, [["group create --nodes 1", "group list", "\n 3 "]];
+    Base(Placement(_)) => OWN_LAYOUT, KEPT, [["group pin 2", "group list", "[pinned]\n 3 "]];
     Base(Node(_)) => OWN_LAYOUT, KEPT, [["node drain 1", "node list --json", r#""draining":true"#]];
     Base(RemovedNode(_) | RemovedGroup(_)) => OWN_LAYOUT, KEPT, [];
     Base(Job(_) | Request(_) | Decommission(_)) => IN_FLIGHT, IN_FLIGHT, [];
@@ -63,7 +63,7 @@ kinds! {
         ["keyspace quota shop --bytes 123456", "keyspace status shop --json", r#""bytes":123456"#],
         ["keyspace quota redis --bytes 654321", "keyspace status redis --json", r#""bytes":654321"#],
         ["keyspace history sqs 7h", "keyspace status sqs --json", "25200000"],
-        ["keyspace history etcd 0s", "keyspace status etcd --json", r#""has_own_history":false"#],
+        ["keyspace history etcd off", "keyspace status etcd --json", r#""has_own_history":false"#],
     ];
     Base(Registry) => KEPT, KEPT, [["keyspace policy --adopt yes", "keyspace status --json", r#""adopt":true"#]];
 }
@@ -131,7 +131,7 @@ async fn a_quota_returns_without_refusing_the_restore() {
         };
         wait_until(expected, TIMEOUT, check).await.unwrap();
     };
-    // This user may read each keyspace, but is not one who sees all keys.
+    // The backup needs no role that observes the cluster.
     site.run(&["role create backups --backup --read=", "user create nightly --role backups"]).await;
     site.cluster.certs().issue("nightly");
     for name in ["a", "b"] {
