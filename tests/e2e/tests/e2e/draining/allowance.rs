@@ -247,7 +247,7 @@ async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left()
         for command in unit.replace("JOB", &job).split(';') {
             send(&mut worker, command).await;
         }
-        wait_for(&format!("CLIENT LIST ID {id}"), "flags=b").await;
+        wait_for(&format!("CLIENT LIST ID {id}"), "b db=").await;
         send(&mut worker, &later.replace("JOB", &job)).await;
     }
     expect(cluster, 1, &format!("ZADD schedule 1 {job}"), "OOM").await;
