@@ -53,7 +53,8 @@ impl StoreStats {
             running_compactions: global(properties::NUM_RUNNING_COMPACTIONS),
             write_stopped: global(properties::IS_WRITE_STOPPED) != 0,
             delayed_write_bytes_per_s: global(properties::ACTUAL_DELAYED_WRITE_RATE),
-            background_errors: global(properties::BACKGROUND_ERRORS),
+            // RocksDB counts these only in the default column family.
+            background_errors: db.property_int_value(properties::BACKGROUND_ERRORS).ok().flatten().unwrap_or(0),
         }
     }
 }

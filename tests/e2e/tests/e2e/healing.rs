@@ -116,7 +116,7 @@ async fn a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild() {
 
     cluster.node(NodeId(2)).start().unwrap();
     let copying = wait_until("half of the snapshot", 2 * TIMEOUT, async || {
-        let repair = cli.json("status").await["healing"]["under_replicated"][0].take();
+        let repair = cli.json("status").await["healing"]["under_replicated"][0].clone();
         repair["copied_bytes"].as_u64().filter(|bytes| *bytes > 600 << 10).ok_or(repair)
     });
     copying.await.unwrap();
