@@ -103,6 +103,8 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_as_root() {
     assert!(!error.is_unknown(), "{error}");
     assert_eq!(client.get("before").await.unwrap().unwrap().value, "full");
     assert!(cluster.node_status(node.id()).await.unwrap().disk_full);
+    // A backup reads the version, which is a catalog command.
+    client.compat(drover_client::CompatAction::Show, "test").await.unwrap();
     // Deletes are accepted, because they eventually free space.
     client.delete("before").await.unwrap();
     client.delete_range(Interval::all(), |_| {}).await.unwrap();

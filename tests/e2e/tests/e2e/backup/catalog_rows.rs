@@ -103,6 +103,7 @@ async fn assert_fates(site: &Site, fate_of: fn([Fate; 2]) -> Fate) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn each_kind_of_row_is_kept_or_left_out_for_a_reason() {
     let (source, target) =
         tokio::join!(Site::start(with_all_ports(one_node().with_tls())), Site::start(one_node().with_tls()));

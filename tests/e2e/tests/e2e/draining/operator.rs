@@ -1,8 +1,6 @@
 //! Every command of the CLI on a full disk. `operator.txt` is the table.
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
 use serde_json::{Map, Value};
 
 use super::{FULL_MEGABYTES, Small};
@@ -10,7 +8,7 @@ use crate::cli::{Cli, CommandResult};
 use crate::registered::all_can_move;
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
 async fn only_commands_that_add_data_are_refused_on_a_full_disk_as_root() {
     let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/draining/operator.txt"));
     let mut small = Small::start(Cluster::builder().nodes(1).data_groups(2).with_tls()).await;
@@ -39,7 +37,6 @@ async fn only_commands_that_add_data_are_refused_on_a_full_disk_as_root() {
                 small.cluster.join().await.unwrap();
                 all_can_move(&small.cluster.client().await.unwrap()).await;
             }
-            "until" => drop(wait_until(line, TIMEOUT, async || check(0).await).await.unwrap()),
             code => {
                 if let Ok(Value::Object(new)) = serde_json::from_str(&check(code.parse().unwrap()).await.unwrap()) {
                     fields = new;
