@@ -24,8 +24,10 @@ use crate::status::leads_majority;
 
 /// An older replica stops at the commands.
 const SINCE: Version = Version::new(0, 6);
-/// The most spans that a node starts in one interval. In a day, that is one every 1.7 s.
-const SPANS_PER_INTERVAL: u32 = 50_000;
+/// The most spans that a node starts in one interval, for each core. With two cores and a day, that is one in 1.7 s.
+const SPANS_PER_CORE: u32 = 25_000;
+/// More cores do not make the disk faster.
+const MAX_CORES: usize = 32;
 const SPAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A voter that has been silent for longer counts as down.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
@@ -38,6 +40,8 @@ pub async fn run(
     version: watch::Receiver<Version>,
 ) {
     let (dispatcher, started) = (coordinator.dispatcher(), Instant::now());
+    let cores = std::thread::available_parallelism().ok().filter(|_| !drover_seams::is_simulated());
+    let per_span = interval / (SPANS_PER_CORE * cores.map_or(1, |cores| cores.get().min(MAX_CORES) as u32));
     // A pass that ended without a voter is due at once, as is a span that timed out. Both wait, as a first pass does.
     let (mut rests_until, delay) = (BTreeMap::new(), interval / 24);
     while !interval.is_zero() {
@@ -64,7 +68,7 @@ pub async fn run(
                     Ok(None) if Instant::now() < deadline => tracing::debug!(group = %id, "a span was not compared"),
                     _ => _ = rests_until.insert(id, Instant::now() + delay),
                 }
-                sleep((interval / SPANS_PER_INTERVAL).max(began.elapsed()).min(interval)).await;
+                sleep(per_span.max(began.elapsed()).min(interval)).await;
             }
         }
         sleep(pause).await;
