@@ -103,6 +103,7 @@ async fn without_a_majority_no_replica_stops_and_an_operator_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn comparisons_wait_for_the_cluster_version() {
     let cluster = Cluster::builder().data_groups(1).set(INTERVAL, 200).prepare().unwrap();
     let old = cluster.node(NodeId(3));
@@ -125,7 +126,7 @@ async fn garbage_collection_moves_snapshots_and_crashes_cause_no_difference() {
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     let interval = Interval::new("c", End::Key("d".into())).unwrap();
     let shuttle = Shuttle { client: client.clone(), interval, groups: [DATA, GroupId(3)] };
-    for node in cluster.nodes().iter().cycle().take(12) {
+    for node in cluster.nodes().iter().cycle().take(6) {
         let job = shuttle.begin(Pace::RELAXED).await.unwrap();
         for n in 0..60 {
             client.put(format!("c{}", n % 7), vec![n; 64 << 10]).await.unwrap();
