@@ -299,6 +299,7 @@ impl Group<'_> {
             && !self.is_changing()
             && self.live.len() == self.members.len()
             && self.record.damaged.is_empty()
+            && self.check_undisputed().is_ok()
     }
 
     /// Whether so many voters have failed that no majority is left.
@@ -321,6 +322,14 @@ impl Group<'_> {
         match self.leader.filter(|leader| self.record.damaged.contains(leader)) {
             Some(leader) => Err(format!("the leader's replica, on node {leader}, is damaged and cannot be copied")),
             None => Ok(()),
+        }
+    }
+
+    /// Refuses while the replicas differ without a majority, because any one of them may be the only correct copy.
+    pub fn check_undisputed(&self) -> Result<(), String> {
+        match self.record.leader.as_ref().is_some_and(|(_, report)| report.is_disputed) {
+            true => Err(format!("the replicas of group {} differ; see `drover health`", self.id)),
+            false => Ok(()),
         }
     }
 

@@ -115,7 +115,7 @@ impl<'a> Round<'a> {
                 Err(format!("group {} is waiting for job {} ({state})", group.id, job.id))
             }
             None if self.has_acted(group) => Err(format!("group {} has another action first", group.id)),
-            None => group.check_quorum(),
+            None => group.check_quorum().and_then(|()| group.check_undisputed()),
         }
     }
 
@@ -128,6 +128,9 @@ impl<'a> Round<'a> {
         let is_live = group.live.contains(&node);
         if is_live && let Some(other) = group.voters().find(|voter| !group.live.contains(voter)) {
             return Err(format!("the replica on node {node} stays while the one on node {other} is not live"));
+        }
+        if is_live {
+            group.check_undisputed()?;
         }
         let damaged = &group.record.damaged;
         if is_live && !damaged.contains(&node) && !damaged.is_empty() {

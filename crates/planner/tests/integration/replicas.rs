@@ -60,7 +60,12 @@ fn failed_replicas_are_replaced() {
 #[test]
 #[rustfmt::skip]
 fn decommissioned_nodes_are_emptied() {
+    fn dispute(world: &mut World) {
+        world.elect(GroupId(2), NodeId(1));
+        world.machine(1).edit = Some(|status| status.replicas[1].is_disputed = true);
+    }
     check(0, &[
+        ("disputed", 4, |w| { dispute(w); w.decommission(3) }, "124 1234", "the replicas of group 2 differ"),
         ("live", 4, |w| w.decommission(3), "124 124", ""),
         ("leader", 4, |w| w.decommission(1), "234 234", ""),
         ("dead", 4, |w| { w.kill(3); w.decommission(3) }, "124 124", ""),
