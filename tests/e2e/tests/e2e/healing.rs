@@ -3,7 +3,10 @@
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use drover_client::{Client, GroupId, NodeId};
+use drover_client::{Client, GroupId, Interval, NodeId};
+use drover_fsm::FsmStateMachine;
+use drover_hlc::Timestamp;
+use drover_mvcc::{ExportBudget, RawRow, RowKind, StoreEnv, StoreEnvOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
@@ -95,6 +98,50 @@ async fn a_damaged_leader_and_follower_keep_their_group_alive_and_are_rebuilt_in
     healed(&cluster, &client, DATA, 2).await;
     cluster.node(NodeId(1)).kill().unwrap();
     assert_eq!(cluster.all_rows(NodeId(2)).await.unwrap().len(), ROWS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_damaged_leader_steps_down_even_if_all_disks_are_full() {
+    let (cluster, _, cli) = start(Cluster::builder()).await;
+    let reserve = cluster.node_status(NodeId(1)).await.unwrap().disk_free_bytes / 3 * 4;
+    for node in cluster.nodes() {
+        node.add_flags(&[&format!("--disk-reserve-bytes={reserve}")]);
+    }
+    futures::future::try_join_all(cluster.nodes().iter().map(|node| node.terminate(TIMEOUT))).await.unwrap();
+    for node in cluster.nodes() {
+        node.start().unwrap();
+    }
+    let leader = cluster.leader(DATA, TIMEOUT).await.unwrap();
+    flip(&table(cluster.node(leader), DATA), 50);
+    assert_eq!(cluster.all_rows(leader).await.unwrap().len(), ROWS);
+    let health = cli.run("health").await.out;
+    assert!(health.contains("is damaged") && health.contains("is full"), "{health}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_row_does_not_decode_stops() {
+    let (cluster, _, cli) = start(Cluster::builder().nodes(1)).await;
+    let node = cluster.node(NodeId(1));
+    node.terminate(TIMEOUT).await.unwrap();
+    {
+        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+        let (_, fsm) = FsmStateMachine::open(env, &node.data_dir().join("groups/2"), DATA).unwrap();
+        let (store, shard) = (fsm.store(), fsm.state().owned[0].shard);
+        let (all, budget) = (Interval::all(), ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 });
+        let rows = store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows;
+        let mut batch = store.batch();
+        batch.import(shard, &RawRow { value: Some("garbage".into()), ..rows[0].clone() }, false).unwrap();
+        batch.commit().unwrap();
+        store.flush().unwrap();
+    }
+    node.start().unwrap();
+    let stopped = wait_until("the replica to stop", TIMEOUT, async || {
+        let scan = cli.run("scan --timeout 1s").await;
+        node.log().contains("the replica has stopped").then_some(()).ok_or(scan.err)
+    });
+    stopped.await.unwrap();
+    assert!(node.log().contains("unknown value header"));
 }
 
 /// Hazard H102.

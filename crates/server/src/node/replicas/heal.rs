@@ -47,15 +47,19 @@ impl Replicas {
             self.pause_compactions(&group, false);
         }
         let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        let Some(why) = found else { return };
+        let Some(why) = found.filter(|why| !must_stop(why)) else { return };
         tracing::error!(group = %group.id(), %why, "the replica is damaged");
         self.mark(group.id(), replica, Cause::Damaged, &why);
         self.pause_compactions(&group, true);
         loop {
             group.led().await;
             let statuses = self.parts.nodes.statuses(&self.parts.directory.members(group.id())).await;
-            let sound: BTreeSet<NodeId> =
-                statuses.iter().filter(|node| can_lead(node, group.id())).map(|node| NodeId(node.node_id)).collect();
+            let is_full = self.disk.borrow().full;
+            let sound: BTreeSet<NodeId> = statuses
+                .iter()
+                .filter(|node| can_lead(node, group.id(), is_full))
+                .map(|node| NodeId(node.node_id))
+                .collect();
             if !sound.is_empty() {
                 self.transfer_group(Arc::clone(&group), Successors::Staying(&sound), Instant::now() + TIMEOUT).await;
             }
@@ -94,6 +98,15 @@ impl Replicas {
             }
         }
     }
+}
+
+/// Whether a store's failure stops its replica until the next start, instead of counting as damage.
+///
+/// A row that passes its checksum but does not decode shows that other rows may be wrong unnoticed. A full disk says
+/// nothing about the files. Neither leaves a mark, because the same cause may stop every replica of a group.
+pub(super) fn must_stop(why: &str) -> bool {
+    let phrases = ["store is corrupt: row ", "rebuild this replica from another one", "no space left on the device"];
+    phrases.iter().any(|phrase| why.contains(phrase))
 }
 
 /// Whether every block and every row of the replica's store can be read.
@@ -139,9 +152,11 @@ fn damaged_table(dir: &Path) -> Option<String> {
     })
 }
 
-fn can_lead(node: &v1::NodeStatus, group: GroupId) -> bool {
+/// A full node would return the leadership, unless this one `is_full` too. It must still be able to append entries.
+fn can_lead(node: &v1::NodeStatus, group: GroupId, is_full: bool) -> bool {
+    let has_space = !node.disk_full || (is_full && node.disk_free_bytes > node.disk_reserve_bytes / 8 * 5);
     let is_sound = |one: &v1::ReplicaStatus| one.role() == v1::replica_status::Role::Follower && one.damage.is_empty();
-    !node.disk_full && !node.disk_stalled && node.replicas.iter().any(|one| one.group_id == group.0 && is_sound(one))
+    has_space && !node.disk_stalled && node.replicas.iter().any(|one| one.group_id == group.0 && is_sound(one))
 }
 
 /// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it has
@@ -154,5 +169,21 @@ fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId
             found.in_change().is_some() || found.replicas.get(&node).map_or(is_short, |here| here.id == old)
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_fsm::ApplyError;
+    use drover_mvcc::StoreError;
+
+    #[test]
+    fn an_undecodable_record_and_a_full_disk_are_not_damage() {
+        let errors = [
+            ApplyError::Corrupt { what: "lock", why: String::new() },
+            StoreError::NoSpace { message: String::new() }.into(),
+            StoreError::Corruption { message: "block checksum mismatch".to_owned() }.into(),
+        ];
+        assert_eq!(errors.map(|error| super::must_stop(&error.to_string())), [true, true, false]);
     }
 }

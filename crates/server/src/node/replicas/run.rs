@@ -150,11 +150,11 @@ impl Replicas {
         while tasks.join_next().await.is_some() {}
     }
 
-    /// Stops this replica, and no other, if Raft exits after a log or apply failure, or if it has diverged.
+    /// Stops this replica, and no other, if Raft exits after a log or apply failure, or if its rows may be wrong.
     async fn watch(&self, group: &Arc<Group>, replica: ReplicaId, stop: &CancellationToken) {
         // The metrics change with every entry. The vote rarely does, and its watch closes when Raft exits.
         let (metrics, mut vote) = (group.raft().metrics(), group.raft().watch_vote_progress());
-        let (store, mut divergence) = (group.fsm().failure(), group.fsm().divergence());
+        let (mut store, mut divergence) = (group.fsm().failure(), group.fsm().divergence());
         loop {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
@@ -168,6 +168,9 @@ impl Replicas {
                         Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
                         Err(_) => "its Raft task exited".to_owned(),
                     },
+                    failed = store.wait_for(|why| why.as_deref().is_some_and(heal::must_stop)) => {
+                        failed.ok().and_then(|why| why.clone()).unwrap_or_default()
+                    }
                     diverged = divergence.wait_for(Option::is_some) => match diverged.as_deref() {
                         Ok(Some(why)) => why.clone(),
                         Ok(None) | Err(_) => "its state machine exited".to_owned(),
@@ -186,7 +189,7 @@ impl Replicas {
                 group.shutdown().await;
                 // Stop the replica's background tasks.
                 stop.cancel();
-                if group.fsm().store().stats().background_errors > 0 {
+                if group.fsm().store().stats().background_errors > 0 && !heal::must_stop(&why) {
                     // Its group may need its vote, and the store may work without compactions.
                     self.mark(group.id(), replica, Cause::Damaged, &why);
                     self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));
