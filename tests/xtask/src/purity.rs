@@ -11,7 +11,10 @@ const PURE: &[(&str, &[&str])] = &[
     ("drover-keys", &["bytes", "drover-guards", "memchr", "serde", "thiserror"]),
     ("drover-kv", &["bytes", "drover-hlc", "drover-keys", "thiserror"]),
     ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
-    ("drover-planner", &["bytesize", "drover-catalog", "drover-keys", "drover-protocols", "drover-wire"]),
+    (
+        "drover-planner",
+        &["bytesize", "drover-catalog", "drover-guards", "drover-keys", "drover-protocols", "drover-wire"],
+    ),
 ];
 
 /// The state machine's allowed dependencies. It also needs the store, the Raft types, the traits and channels through

@@ -121,7 +121,9 @@ async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_use
     assert_heals(&cluster, &client, node, damage_small_files).await;
 }
 
-/// Hazard H103. A joining replica may already be a voter in Raft.
+/// A joining replica may already be a voter in Raft.
+///
+/// Hazard H103.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_the_disk_does_not_know_is_never_opened() {
     let cluster = recovery::layout([&[1, 2, 3], &[1, 2, 3], &[1, 2]]).start().await.unwrap();
