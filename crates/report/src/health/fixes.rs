@@ -12,9 +12,9 @@ fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
 
 pub fn lost_majority(nodes: &str) -> String {
     format!(
-        "bring back {nodes} with the same data (`drover server --data DIR`); if that data is lost, stop all nodes \
-         and use `drover recover` as docs/operating/recovery.md describes. A data group without routes needs only \
-         `drover group remove`, after `drover job abandon` for any move to it"
+        "bring back {nodes} with the same data (`drover server --data DIR`); if that data is lost, or they keep logging \
+         \"waiting to rejoin\", stop all nodes and use `drover recover` as docs/operating/recovery.md describes. A \
+         data group without routes needs only `drover group remove`, after `drover job abandon` for any move to it"
     )
 }
 
@@ -22,7 +22,7 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
     if node.error.contains("TLS failed") {
         return "correct its certificates; `drover cert list` checks them, and the node reloads them".to_owned();
     }
-    let restart = "start it again with its usual `drover server` command";
+    let restart = "start it again with its usual `drover server` command, unless its log says \"waiting to rejoin\"";
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
         Some(heir) if planner(cluster).is_some_and(|policy| !policy.paused && policy.mode != "off") => {
