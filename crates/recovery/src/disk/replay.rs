@@ -87,8 +87,8 @@ impl Replayer {
             this.replicas.entry(group).or_insert(id);
         }
         if root.join(REVERTED).try_exists()? {
-            this.faults
-                .push(Fault { group: None, message: format!("{uncounted}: it was restored from an older copy") });
+            let message = format!("{uncounted}: its Raft log was lost, damaged or restored from an older copy");
+            this.faults.push(Fault { group: None, message });
         }
         Ok(this)
     }

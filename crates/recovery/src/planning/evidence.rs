@@ -34,7 +34,8 @@ impl<'a> Evidence<'a> {
         for (node, replica) in nodes.values().flat_map(|one| one.replicas.iter().map(|replica| (one.node, replica))) {
             check_stores(&nodes, node, replica)?;
             let best = best.entry(replica.group).or_insert((node, replica));
-            if (!replica.diverged, replica.position) > (!best.1.diverged, best.1.position) {
+            let rank = |one: &Replica| (!one.diverged, one.position, one.complete);
+            if rank(replica) > rank(best.1) {
                 *best = (node, replica);
             }
         }

@@ -64,6 +64,12 @@ fn a_group_is_intact_only_with_a_majority_of_each_voter_set() {
 }
 
 #[test]
+fn a_complete_replica_wins_a_tie() {
+    let nodes = [node(1, [Replica { complete: false, ..replica(1, DAMAGED) }]), node(2, [replica(1, DAMAGED)])];
+    assert_eq!(plan(&nodes, OPTIONS).unwrap().groups[0].voter.0, 2);
+}
+
+#[test]
 fn a_diverged_replica_is_the_last_choice() {
     let ahead = Replica { diverged: true, position: crate::Position { term: 9, index: 9 }, ..replica(1, DAMAGED) };
     let nodes = [node(1, [ahead]), node(2, [replica(1, DAMAGED)])];
