@@ -316,6 +316,12 @@ fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
 }
 
 #[test]
+fn a_damaged_replica_does_not_count_as_verified() {
+    let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
+    assert_eq!(assess(&observed.replica(1, |one| one.damage = "a bad block".to_owned())).verified_line(), None);
+}
+
+#[test]
 fn an_overdue_verification_is_a_warning() {
     let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
     let health = assess(&observed.replica(3, |one| one.verify_by_unix_ms = NOW - 1));

@@ -13,7 +13,7 @@ use super::problems::list;
 pub struct Verification {
     pub node_id: u64,
     pub group_id: u64,
-    /// When the last complete pass ended. Null before the first.
+    /// When the last complete pass ended. Null before the first, and once damage is found.
     pub verified_unix_ms: Option<u64>,
     pub overdue: bool,
 }
@@ -24,7 +24,7 @@ pub fn replicas(cluster: &Cluster) -> Vec<Verification> {
     let scheduled = all.filter(|(_, replica)| replica.verify_by_unix_ms != 0).map(|(node, replica)| Verification {
         node_id: node.node_id,
         group_id: replica.group_id,
-        verified_unix_ms: Some(replica.verified_unix_ms).filter(|time| *time != 0),
+        verified_unix_ms: Some(replica.verified_unix_ms).filter(|time| *time != 0 && replica.damage.is_empty()),
         overdue: replica.verify_by_unix_ms < node.clock_unix_ms,
     });
     scheduled.collect()

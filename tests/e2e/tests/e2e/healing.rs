@@ -144,6 +144,25 @@ async fn a_replica_whose_row_does_not_decode_stops() {
     assert!(node.log().contains("unknown value header"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_starting_node_reports_no_lost_majority() {
+    let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
+    for _ in 0..2 {
+        cluster.add_node(None).await.unwrap();
+    }
+    let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(1)));
+    client.set_balance_policy("interval", "300ms", "test").await.unwrap();
+    converged(&client, "three replicas", |groups| groups.iter().all(|group| group.replicas.len() == 3)).await;
+    for _ in 0..3 {
+        node.terminate(TIMEOUT).await.unwrap();
+        node.start().unwrap();
+        let health = Cli::of(&cluster).run(&format!("health --endpoints {}", node.grpc_address())).await;
+        assert!(!health.out.is_empty() && !health.out.contains("drover recover"), "{}{}", health.out, health.err);
+        node.wait_ready(TIMEOUT).await.unwrap();
+    }
+}
+
 /// Hazard H102.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
