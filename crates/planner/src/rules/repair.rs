@@ -25,7 +25,10 @@ pub(super) fn replace_failed(round: &mut Round) {
             false => format!("the replica on node {} is stopped, lost or stalled", node.id),
         };
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
-        let proposal = replacement(round, group, node.id, Rule::Repair);
+        let proposal = replacement(round, group, node.id, Rule::Repair).map_err(|obstacle| match node.status {
+            Some(status) if status.disk_failing => format!("node {} has a failing disk, and {obstacle}", node.id),
+            _ => obstacle,
+        });
         let must_rebuild = proposal.is_err()
             && round.budget.check_change(group, Rule::Rebuild).is_ok()
             && round.choose_node(group, &group.members, Some(node.id), Rule::Repair).is_err()

@@ -94,10 +94,13 @@ pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
              returns, stop all nodes and use `drover recover`"
         );
     }
+    if cluster.up[&node].disk_failing && cluster.spare(group).is_none() {
+        return format!("it is not rebuilt on the failing disk of node {node}; add a node, or repair that disk");
+    }
     let replace = match planner(cluster).filter(|policy| policy.mode != "off") {
         Some(policy) if policy.paused => "run `drover balance resume`, and the planner replaces it".to_owned(),
         Some(_) => "the planner replaces it; `drover balance plan` shows what it waits for".to_owned(),
         None => format!("run `drover group remove-replica {id} {node}`, then `drover group add-replica {id} {node}`"),
     };
-    format!("if the disk is full or has failed, fix it and restart the node; otherwise {replace}")
+    format!("{replace} (if the cause is a full or unavailable disk, fix that and restart the node instead)")
 }

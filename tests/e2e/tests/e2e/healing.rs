@@ -236,6 +236,8 @@ async fn a_sole_replica_outlives_a_failed_compaction_and_is_trusted_again_once_i
     let node = cluster.node(NodeId(1));
     let file = table(node, DATA);
     cli.text("balance set mode repair").await;
+    // A sweep could find the damage first, and no compaction would then run.
+    node.arm(None, Some(drover_guards::Place::StoreSweep.into())).unwrap();
     node.add_flags(&["--storage-flush-interval-ms", "100"]);
     restart(&cluster).await;
     flip(&file, 50);

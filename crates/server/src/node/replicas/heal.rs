@@ -48,7 +48,8 @@ impl Replicas {
         }
         let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         let Some(why) = found.filter(|why| !must_stop(why)) else { return };
-        tracing::error!(group = %group.id(), %why, "the replica is damaged");
+        let why = why.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
+        tracing::error!(group = %group.id(), %why, "the replica is damaged; `drover health` says what happens next");
         self.mark(group.id(), replica, Cause::Damaged, &why);
         self.pause_compactions(&group, true);
         loop {
