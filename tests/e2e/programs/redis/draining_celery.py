@@ -32,4 +32,5 @@ else:
     redis = Redis.from_url(URL)
     while redis.exists("celery", "unacked"):
         time.sleep(0.25)
-    assert len(set(redis.scan_iter("celery-task-meta-*"))) == int(os.environ["JOBS"])
+    # The ids are UUIDs, unlike those of the producer that imitates results.
+    assert len(set(redis.scan_iter("celery-task-meta-*-*"))) == int(os.environ["JOBS"])
