@@ -148,10 +148,10 @@ fn celery_shuts_down_or_resumes_where_pops_have_stopped_as_root() {
             Process::start(celery, dir.join(format!("{role}.log")))
         };
         let wait_refused = async |worker: &mut Process, times: usize| {
-            let before = worker.log().matches("BusyLoadingError").count();
+            let before = worker.log().matches("Trying to re").count();
             let poll = async || {
                 worker.assert_running();
-                let count = worker.log().matches("BusyLoadingError").count() - before;
+                let count = worker.log().matches("Trying to re").count() - before;
                 if count >= times { Ok(()) } else { Err(count) }
             };
             wait_until("the worker to be refused", 3 * TIMEOUT, poll).await.unwrap();
