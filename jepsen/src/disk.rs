@@ -73,7 +73,19 @@ impl Disks {
     /// # Errors
     /// If it cannot be mounted.
     pub fn replug(&self, node: u64) -> Result<()> {
-        sh("umount", &[&self.mount_point(node).display().to_string()])?;
+        let (point, image) = (self.mount_point(node), self.image(node));
+        let unmount = || sh("umount", &[&point.to_string_lossy()]);
+        unmount()?;
+        self.mount(node)?;
+        if File::open(&point)?.sync_all().is_ok() {
+            return Ok(());
+        }
+        // Any mount namespace that was created meanwhile keeps the dead file system alive, and mounting the same image
+        // then returns it. A copy of the image gets a new one.
+        unmount()?;
+        let copy = image.with_extension("copy");
+        sh("cp", &["--sparse=always", &image.to_string_lossy(), &copy.to_string_lossy()])?;
+        std::fs::rename(copy, image)?;
         self.mount(node)
     }
 

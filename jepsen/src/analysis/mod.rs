@@ -35,7 +35,7 @@ pub use availability::too_few_successes;
 pub(crate) use bad_disk::never_harmed;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
-pub(crate) use power::never_interrupted;
+pub(crate) use power::{is_in_flight, never_interrupted};
 pub(crate) use required::{never_moved, never_woken};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};

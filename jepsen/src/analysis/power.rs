@@ -13,13 +13,18 @@ pub(crate) fn never_interrupted(activities: &[Activity], history: &[Event]) -> V
     let is_interrupted = |activity: Activity| {
         let cuts = history.iter().filter(|event| event.f == "start-power").map(|event| &event.value["what"]);
         let mut times = cuts.filter(|what| what["during"] == json!(activity)).filter_map(|what| what["at"].as_u64());
-        times.any(|at| match activity {
-            Activity::TableMove => is_copying(history, at),
-            Activity::LargePrepare | Activity::LargeCommit => is_writing(history, Kind::Large, at),
-            Activity::Upload => is_writing(history, Kind::Overwrite, at),
-        })
+        times.any(|at| is_in_flight(activity, history, at))
     };
     activities.iter().copied().filter(|activity| !is_interrupted(*activity)).collect()
+}
+
+/// Whether a power failure at the time `at` would count for the activity.
+pub(crate) fn is_in_flight(activity: Activity, history: &[Event], at: u64) -> bool {
+    match activity {
+        Activity::TableMove => is_copying(history, at),
+        Activity::LargePrepare | Activity::LargeCommit => is_writing(history, Kind::Large, at),
+        Activity::Upload => is_writing(history, Kind::Overwrite, at),
+    }
 }
 
 fn is_copying(history: &[Event], at: u64) -> bool {

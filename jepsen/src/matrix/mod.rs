@@ -134,6 +134,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 // Only a failure of all nodes loses a write that was acknowledged before it was synced.
                 targets: ["all", "all", "leader"].map(str::to_owned).to_vec(),
                 rate: 80,
+                time_s: time_s.unwrap_or(60),
                 ..light(false, kinds, &[Fault::Power, Move])
             };
             use Activity::{LargeCommit, LargePrepare, TableMove, Upload};

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Attempt, Fault, Nemesis, Undo};
+use crate::analysis::{is_in_flight, never_interrupted};
 use crate::cluster::{Cluster, State};
 use crate::disk::Disks;
 use crate::ownership::{Logs, key_text, parse};
@@ -67,13 +68,13 @@ impl Nemesis {
     /// Prefers the activities that the run has yet to interrupt.
     fn next_activity(&self, rng: &mut StdRng) -> Option<Activity> {
         let any = self.power_during.choose(rng)?;
-        let missing = crate::analysis::never_interrupted(&self.power_during, &self.recorder.history());
+        let missing = never_interrupted(&self.power_during, &self.recorder.history());
         Some(*missing.choose(rng).unwrap_or(any))
     }
 
     /// Returns whether the activity began on the node in time.
     async fn wait_for_activity(&self, node: u64, activity: Activity) -> bool {
-        let (until, had) = (Instant::now() + ACTIVITY_TIMEOUT, self.moved_tables(node));
+        let (until, mut had) = (Instant::now() + ACTIVITY_TIMEOUT, self.moved_tables(node));
         let mut since = self.cluster.log_len(node);
         while Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -83,12 +84,16 @@ impl Nemesis {
             let wrote =
                 |step: &str| logs.writes.iter().any(|write| write.step == step && write.key.contains("/large/"));
             let has_begun = match activity {
-                Activity::TableMove => !self.moved_tables(node).is_subset(&had),
+                Activity::TableMove => {
+                    let before = std::mem::replace(&mut had, self.moved_tables(node));
+                    !had.is_subset(&before)
+                }
                 Activity::LargePrepare => wrote("prepare"),
                 Activity::LargeCommit => wrote("decide"),
                 Activity::Upload => logs.writes.iter().any(|write| write.key.contains(&key_text(CHUNKS))),
             };
-            if has_begun {
+            // A follower may lag, and the sweeper writes the keys of chunks too.
+            if has_begun && is_in_flight(activity, &self.recorder.history(), self.recorder.now()) {
                 return true;
             }
         }
