@@ -338,7 +338,12 @@ impl GroupStore {
     pub fn update_compactions(&self) -> Result<(), StoreError> {
         let is_off = (self.resources.options.in_step || self.resources.is_paused(self.dir())).to_string();
         let set = |family| self.db.set_options_cf(handle(&self.db, family), &[("disable_auto_compactions", &*is_off)]);
-        Ok(Family::ALL.into_iter().try_for_each(set)?)
+        // After a failed sync of the manifest, RocksDB protects the tables that it may name. Setting an option ends that
+        // protection, so deletions resume only if the store has not failed.
+        self.db.disable_file_deletions()?;
+        let updated = Family::ALL.into_iter().try_for_each(set);
+        self.wait_until_writable()?;
+        Ok(self.db.enable_file_deletions().and(updated)?)
     }
 
     /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new

@@ -9,6 +9,7 @@ use drover_hlc::Timestamp;
 use drover_mvcc::{ExportBudget, RawRow, RowKind, StoreEnv, StoreEnvOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
+use drover_testkit::preload::Call;
 use drover_testkit::wait::wait_until;
 
 use crate::cli::Cli;
@@ -271,4 +272,20 @@ async fn damage_that_returns_ends_in_a_message_about_the_disk() {
     shows(&cli, "balance plan", 0, "", "no node can take a replica of group 2").await;
     cluster.join().await.unwrap();
     converged(&client, "the spare", |groups| groups[1].replicas.iter().map(|one| one.node_id).eq([1, 2, 4])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_copy_survives_a_failed_sync_of_its_manifest() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).with_preload().set("storage.flush_interval_ms", 200);
+    let cluster = builder.start().await.unwrap();
+    let (node, client) = (cluster.node(NodeId(1)), cluster.client().await.unwrap());
+    client.put("kept", "v").await.unwrap();
+    node.faults().fail(Call::Sync, 1, "groups/2/store-1/MANIFEST").unwrap();
+    // The replica must stay idle after the failed flush, because a write would stop it before it counts as damaged.
+    let _ = client.put("flushed", "v").await;
+    node.wait_log("Input/output error", TIMEOUT).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    // RocksDB deletes the tables that it considers unused when the store closes.
+    restart(&cluster).await;
+    assert_eq!(client.with_deadline(TIMEOUT).get("kept").await.unwrap().unwrap().value, "v");
 }
