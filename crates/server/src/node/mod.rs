@@ -359,6 +359,7 @@ pub(crate) async fn run_node(
         view: nodes.view().clone(),
         data: Arc::clone(&data),
         log: Arc::clone(&log),
+        log_mark: std::fs::File::open(data.raftlog().join("DURABLE")).ok(),
         member: Arc::clone(&member),
         reversion: reversion.clone(),
         metrics: Arc::clone(&metrics),

@@ -16,13 +16,19 @@ use super::NodeError;
 /// Carries the evidence from the component that found it to the node.
 #[derive(Clone, Default)]
 pub struct Reversion {
-    evidence: watch::Sender<Option<String>>,
+    /// The finding, and whether it must outlast the restart.
+    evidence: watch::Sender<Option<(String, bool)>>,
 }
 
 impl Reversion {
     /// Reports that the log cannot be trusted. From now on, every replica refuses every Raft RPC.
     pub fn distrust(&self, evidence: String) {
-        self.evidence.send_replace(Some(evidence));
+        self.evidence.send_replace(Some((evidence, true)));
+    }
+
+    /// Like [`Self::distrust`], for a log that is complete but has been moved. The node can use it again if it returns.
+    pub fn report_moved(&self, evidence: String) {
+        self.evidence.send_modify(|known| _ = known.get_or_insert((evidence, false)));
     }
 
     /// Reports that the log of `group` lacks the acknowledged entry at `index`.
@@ -40,14 +46,15 @@ impl Reversion {
     /// Waits for a report, saves it and returns the error that stops the node.
     pub async fn failure(&self, data: &DataDir, peers: &PeerPool) -> NodeError {
         let reported = self.evidence.subscribe().wait_for(Option::is_some).await.ok().and_then(|seen| seen.clone());
-        let evidence = reported.expect("`self` keeps the channel open");
+        let (evidence, is_final) = reported.expect("`self` keeps the channel open");
         blocking::here(|| {
             // An image may predate every node that is now in the cluster, so remember those that have called.
             let addresses: BTreeSet<_> = data.known_nodes().into_iter().chain(peers.fallback_addresses()).collect();
             if let Err(error) = data.save_nodes(&Vec::from_iter(addresses)) {
                 tracing::warn!(%error, "cannot save the node addresses");
             }
-            match log_reset::begin(data.root(), &evidence) {
+            let saved = if is_final { log_reset::begin(data.root(), &evidence) } else { Ok(()) };
+            match saved {
                 Ok(()) => NodeError::restart(evidence),
                 Err(error) => NodeError::Failed(format!(
                     "{evidence}; that cannot be recorded ({error}), so do not start this node again, but replace it"

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub struct Scrubber {
     pub view: NodeView,
     pub data: Arc<DataDir>,
     pub log: Arc<NodeLog>,
+    /// The log's file `DURABLE`, whose links tell a moved log from a deleted one. A simulated log has none.
+    pub log_mark: Option<fs::File>,
     pub member: Arc<Member>,
     pub reversion: Reversion,
     pub metrics: Arc<Metrics>,
@@ -225,7 +228,16 @@ impl Scrubber {
     }
 
     fn distrust_log(&self, (path, error): &Failure) {
-        self.reversion.distrust(format!("the Raft log is damaged: {}: {error}", path.display()));
+        let evidence = format!("the Raft log is damaged: {}: {error}", path.display());
+        // Writes follow open files that are renamed or unmounted. A copy of deleted ones would lack the last writes.
+        let was_moved = blocking::here(|| {
+            matches!(NodeLog::inspect(&self.data.raftlog()), Ok(LogDir::Nothing))
+                && self.log_mark.as_ref().is_some_and(|mark| mark.metadata().is_ok_and(|found| found.nlink() > 0))
+        });
+        match was_moved {
+            true => self.reversion.report_moved(evidence),
+            false => self.reversion.distrust(evidence),
+        }
     }
 
     /// Waits for as long as reading `bytes` should take.

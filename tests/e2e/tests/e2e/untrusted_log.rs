@@ -63,7 +63,10 @@ async fn the_catalog_leader_heals_after_its_log_is_deleted_while_it_runs() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
     let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
     cluster.lead(GroupId::DEFAULT, node.id(), TIMEOUT).await.unwrap();
-    let delete = async || fs::rename(node.data_dir().join("raftlog"), cluster.dir().join("deleted")).unwrap();
+    let delete = async || {
+        fs::rename(node.data_dir().join("raftlog"), cluster.dir().join("deleted")).unwrap();
+        fs::remove_dir_all(cluster.dir().join("deleted")).unwrap();
+    };
     assert_heals(&cluster, &client, node, delete).await;
     assert_eq!(node.starts(), 1);
 }
@@ -123,6 +126,21 @@ async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_use
 
 /// A joining replica may already be a voter in Raft.
 ///
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_deleted_one() {
+    let cluster = recovery::layout([&[1, 2, 3], &[3], &[1, 2, 3]]).start().await.unwrap();
+    let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(3)));
+    let (log, away) = (node.data_dir().join("raftlog"), cluster.dir().join("away"));
+    client.put("k", "only copy").await.unwrap();
+    fs::rename(&log, &away).unwrap();
+    node.wait_log("waiting to rejoin", TIMEOUT).await.unwrap();
+    fs::rename(&away, &log).unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
+    assert_eq!(cluster.all_rows(node.id()).await.unwrap()[&b"k"[..]], "only copy");
+    fs::remove_file(log.join("DURABLE")).unwrap();
+    wait_until("the evidence", TIMEOUT, async || fs::metadata(node.data_dir().join("REVERTED"))).await.unwrap();
+}
+
 /// Hazard H103.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_the_disk_does_not_know_is_never_opened() {

@@ -37,8 +37,9 @@ use survey::Survey;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The one kind of damage that an unmounted volume looks like.
 const MISSING: &str = "the Raft log of this node is missing";
-const ADVICE: &str = "nothing was changed. If files were only moved or unmounted, put them back. If a majority is lost \
-    for good, stop all nodes and use `drover recover` as docs/operating/recovery.md describes";
+const ADVICE: &str = "nothing was changed. If files were only moved or unmounted, and there is no file REVERTED, put \
+    them back. If a majority is lost for good, stop all nodes and use `drover recover` as \
+    docs/operating/recovery.md describes";
 
 /// Returns the log and its state before it was opened, or `None` if shutdown was requested while the node waited.
 pub(super) async fn open_log(
