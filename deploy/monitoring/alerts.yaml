@@ -96,7 +96,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} does not respond. Check the device."
 
       - alert: DroverVerificationOverdue
-        expr: min without (group) (drover_replica_verify_by_timestamp_seconds > 0) < time()
+        expr: min by (job, instance) (drover_replica_verify_by_timestamp_seconds > 0) < time()
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -22,7 +22,7 @@ const OUTVOTED: &str = "differs from that of the majority";
 const DIFFERED: &str = "drover_replica_differed_timestamp_seconds";
 
 /// Restarts a node with a wrong value of the key `z` in one store.
-async fn falsify(node: &Node, group: GroupId) {
+pub async fn falsify(node: &Node, group: GroupId) {
     node.terminate(TIMEOUT).await.unwrap();
     {
         let dir = node.data_dir().join(format!("groups/{group}"));

@@ -45,13 +45,13 @@ async fn restart(cluster: &Cluster) {
     cluster.start_all(TIMEOUT).await.unwrap();
 }
 
-fn table(node: &Node, group: GroupId) -> PathBuf {
+pub fn table(node: &Node, group: GroupId) -> PathBuf {
     let mut tables = files(&node.data_dir().join(format!("groups/{group}")));
     tables.retain(|path| path.extension().is_some_and(|extension| extension == "sst"));
     largest(tables)
 }
 
-fn flip(path: &Path, percent: u64) {
+pub fn flip(path: &Path, percent: u64) {
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
     let (at, mut byte) = (file.metadata().unwrap().len() * percent / 100, [0]);
     file.read_exact_at(&mut byte, at).unwrap();

@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 use super::monitoring::alerts;
 use super::{items, text};
 use crate::cli::Cli;
+use crate::comparison::falsify;
 use crate::disk_full::SmallDisk;
 use crate::elastic::converged;
+use crate::healing::{flip, table};
 
 const FIRST: NodeId = NodeId(1);
 
@@ -174,4 +176,15 @@ async fn a_full_disk_alerts_until_it_has_space_as_root() {
     prometheus.fires("DroverDiskFull", "").await;
     fs::remove_file(ballast).unwrap();
     prometheus.clears("DroverDiskFull").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_replica_that_differs_and_one_that_is_damaged_alert() {
+    let cluster = Cluster::builder().data_groups(1).set("storage.scrub_interval_ms", 500).start().await.unwrap();
+    let prometheus = Prometheus::start(&[&cluster]).await;
+    falsify(cluster.node(FIRST), GroupId(2)).await;
+    prometheus.fires("DroverReplicasDiffer", "group='2'").await;
+    flip(&table(cluster.node(FIRST), GroupId::DEFAULT), 10);
+    prometheus.fires("DroverReplicaDamaged", "group='1'").await;
 }
