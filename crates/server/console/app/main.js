@@ -55,7 +55,7 @@ function themeButton() {
 
 /** @param {Session} who @param {Page[]} pages @param {string} current */
 function header(who, pages, current) {
-  const verdict = headline(status.problem ? undefined : status.value);
+  const verdict = headline(who.may_monitor && !status.problem ? status.value : undefined);
   const links = pages.map(({ hash, title }) =>
     h("a", { href: hash, "aria-current": hash === current && "page" }, title),
   );
