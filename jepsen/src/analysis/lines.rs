@@ -95,7 +95,7 @@ const DISK_ERRORS: [(&str, &[Fault]); 15] = [
 
 /// Aftereffects of a disk fault, which may appear after healing: a torn log tail, or one component reporting that
 /// another has stopped. These lines give no cause.
-const AFTEREFFECTS: [(&str, &[Fault]); 9] = [
+const AFTEREFFECTS: [(&str, &[Fault]); 10] = [
     (TORN, &[]),
     ("Truncating log file due to broken header", &[Fault::Power, Fault::SyncError]),
     // When the log is unwritable, Raft stops in every group on the node and each component logs that.
@@ -104,6 +104,7 @@ const AFTEREFFECTS: [(&str, &[Fault]); 9] = [
     ("failed to receive from RaftCore", &[]),
     ("failed to send RaftMsg to RaftCore", &[]),
     ("stream_append: RaftCore stopped", &[]),
+    ("the state machine worker stopped", &[]),
     ("sm::Worker may have shutdown", &[]),
     // Matches any notification from the heartbeat workers.
     ("to RaftCore; when:(", &[]),

@@ -5,6 +5,7 @@
 //! which other faults can delay. If the node reports nothing about those, the action counts as skipped.
 
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{Attempt, Fault, HealMarker, NOT_REPLACED, Nemesis, Outcome, Undo};
-use crate::cluster::{Cluster, State};
+use crate::cluster::{Cluster, READY_TIMEOUT, State};
 
 /// How long a node may take to detect corruption.
 const DETECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -113,13 +114,17 @@ fn flipped(bytes: &[u8], how: Corruption) -> Vec<usize> {
 
 /// Corrupts a file and returns the flipped offsets.
 fn corrupt(path: &Path, how: Corruption) -> Result<Vec<usize>> {
-    let mut bytes = std::fs::read(path)?;
+    let bytes = std::fs::read(path)?;
     let at = flipped(&bytes, how);
-    at.iter().for_each(|at| bytes[*at] ^= 0xff);
-    if how == Corruption::Cut {
-        bytes.truncate(written(&bytes) / 2);
+    // Write in place, which works on a full disk, and sync, so that a power failure does not undo it.
+    let file = std::fs::File::options().write(true).open(path).with_context(|| path.display().to_string())?;
+    for at in &at {
+        file.write_all_at(&[!bytes[*at]], *at as u64)?;
     }
-    std::fs::write(path, bytes).with_context(|| path.display().to_string())?;
+    if how == Corruption::Cut {
+        file.set_len(written(&bytes) as u64 / 2)?;
+    }
+    file.sync_all()?;
     Ok(at)
 }
 
@@ -160,9 +165,9 @@ impl Nemesis {
         let ended = self.cluster.state(node) == State::Down;
         // A file that was deleted unread was obsolete.
         let is_needed = is_needed && path.exists();
-        if !self.cluster.hold(node)? {
-            return Ok(Attempt::unclear("another nemesis is replacing the node"));
-        }
+        // A power failure reserves the node briefly. Leaving it unreplaced would let the next action corrupt a second copy.
+        let hold = async || self.cluster.hold(node)?.then_some(()).context("another fault has reserved it");
+        self.until(READY_TIMEOUT, "the node was not stopped", hold).await?;
         self.cluster.excuse_exit(node, &name);
         // Later log lines come from the replacement node.
         self.cluster.note(node, &HealMarker { fault: Some(Fault::Damage) }.line())?;
