@@ -36,7 +36,7 @@ pub(crate) use bad_disk::never_harmed;
 pub use lines::{PANIC, is_explained, warnings};
 pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
 pub(crate) use power::{is_in_flight, never_interrupted};
-pub(crate) use required::{never_moved, never_woken};
+pub(crate) use required::{never_moved, never_woken, without_action};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
 use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};

@@ -93,7 +93,7 @@ fn never_shrunk(history: &[Event]) -> Option<String> {
 }
 
 /// Reports the `names` that no installed action recorded in `field`, unless no action records that field.
-fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<String> {
+pub(crate) fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<String> {
     let installed = history.iter().filter(|event| event.value["outcome"] == "installed");
     let noted: BTreeSet<&str> = installed.filter_map(|event| event.value["what"][field].as_str()).collect();
     let left = names.iter().filter(|name| !noted.is_empty() && !noted.contains(name.as_str()));

@@ -12,7 +12,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
-use crate::analysis::{actions, never_harmed, never_interrupted, never_moved, never_woken, too_few_successes};
+use crate::analysis::{
+    actions, never_harmed, never_interrupted, never_moved, never_woken, too_few_successes, without_action,
+};
 use crate::check::objects::missing_race;
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
@@ -132,7 +134,8 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
 }
 
 /// Extends the run, with its faults, until enough operations have succeeded. A run with such a minimum also waits for
-/// the races and moves that the S3 workloads require, for aimed power failures, and for idle groups to wake.
+/// the races and moves that the S3 workloads require, for aimed power failures, for every target, and for idle groups
+/// to wake.
 async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     const OVERTIME: Duration = Duration::from_secs(300);
     let until = Instant::now() + OVERTIME;
@@ -141,6 +144,7 @@ async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
         too_few_successes(&history, test.min_successes).is_some()
             || never_moved(test, &history).is_some()
             || !never_interrupted(&test.power_during, &history).is_empty()
+            || !without_action("target", &test.targets, &history).is_empty()
             || never_woken(test, &history).is_some()
             || test
                 .workloads
