@@ -231,7 +231,7 @@ fn a_repair_says_what_it_waits_for_and_how_far_it_is() {
     for (observed, state, end) in [
         (lost().forecast(61_500, None), Waiting, "groups 1, 2: 2 of 3 voters run; node 3 is replaced in 1m 2s"),
         (nodes(3).down(3).forecast(1, None), Waiting, "in 1s, if a spare node has joined by then"),
-        (nodes(3).down(3).forecast(0, Some("too few")), Blocked, "needs a spare node"),
+        (nodes(3).down(3).forecast(0, Some("too few")), Blocked, "or the lost one back"),
         (lost().forecast(0, Some("node 4 shares a zone")), Blocked, "node 4 shares a zone"),
         (lost(), Waiting, "shows its next steps"),
         (nodes(3).stopped(3).forecast(9_000, None), Waiting, "shows its next steps"),
