@@ -1,9 +1,9 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_keys::{End, Interval};
+use drover_keys::{End, Interval, NodeId};
 
 use crate::txn::KeyRole;
-use crate::watch::{WatchOp, WatchReply};
+use crate::watch::{SpanPage, SpanRead, Topic, WatchOp, WatchReply};
 use crate::{ChangesCursor, ChangesPage, ChangesQuery, Idempotency, LockInfo, ReadSet, Summary, TxnId, TxnStatus};
 
 /// One read on route keys of one group.
@@ -19,6 +19,8 @@ pub enum ReadOp {
     Changes(ChangesQuery),
     /// A request of a watching node. Since cluster version 0.3.
     Watch(WatchOp),
+    /// Like [`WatchOp::Poll`], but the leader also reads the new events. Since cluster version 0.6.
+    WatchAhead { node: NodeId, term: u64 },
     /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
     /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`. From cluster version
@@ -142,6 +144,8 @@ pub enum ReadReply {
     Changes(ChangesPage),
     /// Response to [`ReadOp::Watch`].
     Watch(WatchReply),
+    /// Response to [`ReadOp::WatchAhead`]. Without pages, it may arrive as [`WatchReply::Hints`].
+    WatchAhead { term: u64, hints: Vec<(Topic, Timestamp)>, pages: Vec<(SpanRead, SpanPage)> },
     /// Response to [`ReadOp::LatestCommitTs`]; `None` if no version is known.
     LatestCommitTs(Option<Timestamp>),
     /// Response to [`ReadOp::Refresh`]: nothing has changed.

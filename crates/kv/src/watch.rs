@@ -56,6 +56,19 @@ impl Event {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic(pub u64);
 
+impl Topic {
+    /// Whether [`crate::node::ReadOp::WatchAhead`] reads the topic's spans. The lowest bit says so.
+    pub fn reads_ahead(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    /// Sets or clears that bit.
+    #[must_use]
+    pub fn with_read_ahead(self, reads_ahead: bool) -> Self {
+        Self((self.0 & !1) | u64::from(reads_ahead))
+    }
+}
+
 /// Reads the events of a span of route keys, and subscribes the node to its hints for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanRead {

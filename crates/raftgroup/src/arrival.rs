@@ -50,7 +50,7 @@ pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
 pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
     match op {
         // One span must not hold up the others of its batch.
-        ReadOp::Watch(_) => Vec::new(),
+        ReadOp::Watch(_) | ReadOp::WatchAhead { .. } => Vec::new(),
         ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } | ReadOp::HasOutcome { key, .. } => {
             vec![Interval::point(key.clone())]
         }

@@ -75,7 +75,7 @@ impl Group {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReadReply, Error>> {
         // These poll about once a second. A round trip for each costs less than heartbeats would.
-        if !matches!(op, ReadOp::Watch(_) | ReadOp::Locks { .. }) {
+        if !matches!(op, ReadOp::Watch(_) | ReadOp::WatchAhead { .. } | ReadOp::Locks { .. }) {
             self.wake();
         }
         async move {
@@ -132,6 +132,7 @@ impl Group {
                 Ok(ReadReply::Changes(page))
             }
             ReadOp::Watch(op) => Ok(Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch)?),
+            ReadOp::WatchAhead { node, term } => Ok(Box::pin(self.watch_ahead(node, term, deadline)).await?),
             ReadOp::Refresh { request, primary } => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use drover_fsm::watch::{LEASE_SWEEPS, Segment, WatchIndex};
 use drover_fsm::{FsmHandle, ReadError, SpanOutcome, Walk};
+use drover_hlc::Timestamp;
 use drover_keys::NodeId;
-use drover_kv::watch::{SpanRead, WatchOp, WatchReply};
+use drover_kv::node::ReadReply;
+use drover_kv::watch::{SpanPage, SpanRead, Topic, WatchOp, WatchReply};
 use drover_kv::{Error, ReadSet, Reason};
 use drover_seams::blocking;
 use tokio::sync::Semaphore;
@@ -20,8 +22,13 @@ use crate::read::{Scope, read_store};
 pub const WATCH_POLL_WAIT: Duration = Duration::from_secs(1);
 /// How long a subscription lasts without a read.
 pub const WATCH_LEASE: Duration = Duration::from_secs(20);
+/// How long reading ahead may delay the hints of a poll.
+const READ_AHEAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Long walks that run on a node at once.
 const MAX_WALKS: usize = 2;
+
+type Hints = Vec<(Topic, Timestamp)>;
+type Pages = Vec<Result<SpanPage, Error>>;
 
 /// What the watch indexes of a node's replicas share.
 #[derive(Debug)]
@@ -82,19 +89,37 @@ impl WatchBudget {
 impl Group {
     pub(crate) async fn watch(&self, op: WatchOp, deadline: Instant) -> Result<WatchReply, Error> {
         match op {
-            WatchOp::Read { node, spans } => self.read_spans(node, &spans, deadline).await,
-            // Hints only trigger reads, so they need no proof of leadership.
+            WatchOp::Read { node, spans } => self.read_spans(Some(node), &spans, deadline).await.map(WatchReply::Pages),
             WatchOp::Poll { node, term } => {
-                let leadership = self.leadership()?;
-                let wait = if term == leadership.term { WATCH_POLL_WAIT } else { Duration::ZERO };
-                let hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node));
-                let hints = leadership.wait(deadline, hints).await?.unwrap_or_default();
-                Ok(WatchReply::Hints { term: leadership.term, hints })
+                self.poll_hints(node, term, deadline).await.map(|(term, hints)| WatchReply::Hints { term, hints })
             }
         }
     }
 
-    async fn read_spans(&self, node: NodeId, spans: &[SpanRead], deadline: Instant) -> Result<WatchReply, Error> {
+    /// Returns the term and the hints. They only trigger reads, so they need no proof of leadership.
+    async fn poll_hints(&self, node: NodeId, term: u64, deadline: Instant) -> Result<(u64, Hints), Error> {
+        let leadership = self.leadership()?;
+        let wait = if term == leadership.term { WATCH_POLL_WAIT } else { Duration::ZERO };
+        let hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node));
+        Ok((leadership.term, leadership.wait(deadline, hints).await?.unwrap_or_default()))
+    }
+
+    /// Answers a poll with its hints, and with the results of the reads that they would trigger. A read that fails is
+    /// left out: the node then sends it, and handles the error.
+    pub(crate) async fn watch_ahead(&self, node: NodeId, term: u64, deadline: Instant) -> Result<ReadReply, Error> {
+        let (term, hints) = self.poll_hints(node, term, deadline).await?;
+        let spans = if hints.is_empty() { Vec::new() } else { self.fsm.watch_index().take_reads(node) };
+        if spans.is_empty() {
+            return Ok(ReadReply::Watch(WatchReply::Hints { term, hints }));
+        }
+        // These reads renew no subscription, or that of a busy span would never end.
+        let pages = self.read_spans(None, &spans, deadline.min(Instant::now() + READ_AHEAD_TIMEOUT)).await;
+        let pages = spans.into_iter().zip(pages.unwrap_or_default());
+        let pages = pages.filter_map(|(span, page)| Some((span, page.ok().filter(|page| !page.events.is_empty())?)));
+        Ok(ReadReply::WatchAhead { term, hints, pages: pages.collect() })
+    }
+
+    async fn read_spans(&self, node: Option<NodeId>, spans: &[SpanRead], deadline: Instant) -> Result<Pages, Error> {
         let reads = ReadSet { keys: Vec::new(), intervals: spans.iter().map(|span| span.interval.clone()).collect() };
         self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), deadline).await?;
         let (index, budget) = (self.fsm.watch_index(), &self.options.watch);
@@ -114,7 +139,7 @@ impl Group {
             }
             Err(Error::definite(Reason::Overloaded, "the range's history is being read; nothing happened, try again"))
         });
-        Ok(WatchReply::Pages(pages.collect()))
+        Ok(pages.collect())
     }
 
     fn start_walk(&self, mut walk: Walk) -> Result<(), Error> {

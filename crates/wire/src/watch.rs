@@ -3,6 +3,7 @@
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, NodeId};
 use drover_kv::Error;
+use drover_kv::node::{ReadOp, ReadReply};
 use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Event, Position, SpanPage, SpanRead, Topic, WatchOp, WatchReply};
 
 use crate::proto::v1::{self, group_request, group_response};
@@ -31,8 +32,8 @@ fn decode_event(v1::WatchEvent { key, commit_ts, version, previous }: v1::WatchE
     Event { position, version: version.map(decode_version), previous: previous.map(decode_version) }
 }
 
-pub(crate) fn encode_op(op: &WatchOp) -> group_request::Body {
-    let span = |span: &SpanRead| v1::WatchSpanRead {
+fn encode_span(span: &SpanRead) -> v1::WatchSpanRead {
+    v1::WatchSpanRead {
         range: Some(encode_range(&span.interval)),
         observed_version: span.observed.0,
         topic: span.topic.0,
@@ -41,35 +42,43 @@ pub(crate) fn encode_op(op: &WatchOp) -> group_request::Body {
         through_ts: span.through.raw(),
         previous: span.previous,
         max_bytes: u32::try_from(span.max_bytes).unwrap_or(u32::MAX),
-    };
-    match op {
-        WatchOp::Read { node, spans } => group_request::Body::WatchRead(v1::GroupWatchRead {
-            node_id: node.0,
-            spans: spans.iter().map(span).collect(),
-        }),
-        WatchOp::Poll { node, term } => {
-            group_request::Body::WatchPoll(v1::GroupWatchPoll { node_id: node.0, term: *term })
-        }
     }
 }
 
+pub(crate) fn encode_op(op: &WatchOp) -> group_request::Body {
+    match op {
+        WatchOp::Read { node, spans } => group_request::Body::WatchRead(v1::GroupWatchRead {
+            node_id: node.0,
+            spans: spans.iter().map(encode_span).collect(),
+        }),
+        WatchOp::Poll { node, term } => encode_poll(*node, *term, false),
+    }
+}
+
+pub(crate) fn encode_poll(node: NodeId, term: u64, read_ahead: bool) -> group_request::Body {
+    group_request::Body::WatchPoll(v1::GroupWatchPoll { node_id: node.0, term, read_ahead })
+}
+
+fn decode_span(span: v1::WatchSpanRead) -> Result<SpanRead, WireError> {
+    Ok(SpanRead {
+        interval: decode_range(span.range)?,
+        observed: CatalogVersion(span.observed_version),
+        topic: Topic(span.topic),
+        from: Position { ts: Timestamp::from_raw(span.from_ts), key: span.from_key },
+        through: Timestamp::from_raw(span.through_ts),
+        previous: span.previous,
+        max_bytes: span.max_bytes as usize,
+    })
+}
+
 pub(crate) fn decode_read(read: v1::GroupWatchRead) -> Result<WatchOp, WireError> {
-    let spans = read.spans.into_iter().map(|span| {
-        Ok(SpanRead {
-            interval: decode_range(span.range)?,
-            observed: CatalogVersion(span.observed_version),
-            topic: Topic(span.topic),
-            from: Position { ts: Timestamp::from_raw(span.from_ts), key: span.from_key },
-            through: Timestamp::from_raw(span.through_ts),
-            previous: span.previous,
-            max_bytes: span.max_bytes as usize,
-        })
-    });
+    let spans = read.spans.into_iter().map(decode_span);
     Ok(WatchOp::Read { node: NodeId(read.node_id), spans: spans.collect::<Result<_, WireError>>()? })
 }
 
-pub(crate) fn decode_poll(poll: v1::GroupWatchPoll) -> WatchOp {
-    WatchOp::Poll { node: NodeId(poll.node_id), term: poll.term }
+pub(crate) fn decode_poll(poll: v1::GroupWatchPoll) -> ReadOp {
+    let (node, term) = (NodeId(poll.node_id), poll.term);
+    if poll.read_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
 }
 
 pub(crate) fn encode_reply(reply: WatchReply) -> group_response::Body {
@@ -77,11 +86,18 @@ pub(crate) fn encode_reply(reply: WatchReply) -> group_response::Body {
         WatchReply::Pages(pages) => group_response::Body::WatchPages(v1::GroupWatchPages {
             pages: pages.into_iter().map(encode_page).collect(),
         }),
-        WatchReply::Hints { term, hints } => {
-            let hints = hints.into_iter().map(|(topic, at)| v1::WatchHint { topic: topic.0, commit_ts: at.raw() });
-            group_response::Body::WatchHints(v1::GroupWatchHints { term, hints: hints.collect() })
-        }
+        WatchReply::Hints { term, hints } => encode_hints(term, hints, Vec::new()),
     }
+}
+
+pub(crate) fn encode_hints(
+    term: u64,
+    hints: Vec<(Topic, Timestamp)>,
+    pages: Vec<(SpanRead, SpanPage)>,
+) -> group_response::Body {
+    let hints = hints.into_iter().map(|(topic, at)| v1::WatchHint { topic: topic.0, commit_ts: at.raw() }).collect();
+    let (spans, pages) = pages.into_iter().map(|(span, page)| (encode_span(&span), encode_page(Ok(page)))).unzip();
+    group_response::Body::WatchHints(v1::GroupWatchHints { term, hints, spans, pages })
 }
 
 fn encode_page(page: Result<SpanPage, Error>) -> v1::WatchSpanPage {
@@ -101,23 +117,35 @@ fn encode_page(page: Result<SpanPage, Error>) -> v1::WatchSpanPage {
     }
 }
 
-pub(crate) fn decode_pages(reply: v1::GroupWatchPages) -> Result<WatchReply, WireError> {
-    let pages = reply.pages.into_iter().map(|page| {
-        if !page.error.is_empty() {
-            let lock = page.lock.map(decode_lock).transpose()?.map(Box::new);
-            return Ok(Err(Error { lock, ..status_bytes_to_error(&page.error) }));
-        }
-        Ok(Ok(SpanPage {
-            events: page.events.into_iter().map(decode_event).collect(),
-            next: Position { ts: Timestamp::from_raw(page.next_ts), key: page.next_key },
-            next_bytes: page.next_bytes as usize,
-            newest: Timestamp::from_raw(page.newest_ts),
-        }))
-    });
-    pages.collect::<Result<_, WireError>>().map(WatchReply::Pages)
+fn decode_page(page: v1::WatchSpanPage) -> Result<Result<SpanPage, Error>, WireError> {
+    if !page.error.is_empty() {
+        let lock = page.lock.map(decode_lock).transpose()?.map(Box::new);
+        return Ok(Err(Error { lock, ..status_bytes_to_error(&page.error) }));
+    }
+    Ok(Ok(SpanPage {
+        events: page.events.into_iter().map(decode_event).collect(),
+        next: Position { ts: Timestamp::from_raw(page.next_ts), key: page.next_key },
+        next_bytes: page.next_bytes as usize,
+        newest: Timestamp::from_raw(page.newest_ts),
+    }))
 }
 
-pub(crate) fn decode_hints(reply: v1::GroupWatchHints) -> WatchReply {
-    let hints = reply.hints.into_iter().map(|hint| (Topic(hint.topic), Timestamp::from_raw(hint.commit_ts)));
-    WatchReply::Hints { term: reply.term, hints: hints.collect() }
+pub(crate) fn decode_pages(reply: v1::GroupWatchPages) -> Result<WatchReply, WireError> {
+    reply.pages.into_iter().map(decode_page).collect::<Result<_, WireError>>().map(WatchReply::Pages)
+}
+
+pub(crate) fn decode_hints(reply: v1::GroupWatchHints) -> Result<ReadReply, WireError> {
+    let hints = reply.hints.into_iter().map(|hint| (Topic(hint.topic), Timestamp::from_raw(hint.commit_ts))).collect();
+    if reply.spans.len() != reply.pages.len() {
+        return Err(WireError::Contradiction("the numbers of spans and pages differ"));
+    }
+    let mut pages = Vec::new();
+    for (span, page) in reply.spans.into_iter().zip(reply.pages) {
+        let page = decode_page(page)?.map_err(|_| WireError::Contradiction("a page of a poll has an error"))?;
+        pages.push((decode_span(span)?, page));
+    }
+    Ok(match pages.is_empty() {
+        true => ReadReply::Watch(WatchReply::Hints { term: reply.term, hints }),
+        false => ReadReply::WatchAhead { term: reply.term, hints, pages },
+    })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use drover_hlc::Timestamp;
@@ -42,8 +43,8 @@ impl WatchSpec {
 
     pub(super) fn topic(&self) -> Topic {
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
-        (self.keyspace, &self.interval).hash(&mut hasher);
-        Topic(hasher.finish())
+        (self.keyspace, &self.interval, self.previous).hash(&mut hasher);
+        Topic(hasher.finish()).with_read_ahead(false)
     }
 }
 
@@ -58,6 +59,8 @@ pub(super) struct Feed {
     pub phase: u64,
     /// An issued timestamp that the watchers should reach.
     pub target: watch::Sender<Timestamp>,
+    /// Whether the next round must call the leaders, since a page that was read ahead renews no subscription.
+    pub must_subscribe: AtomicBool,
     rounds: Mutex<Rounds>,
 }
 
@@ -70,7 +73,8 @@ struct Rounds {
 
 impl Feed {
     pub(super) fn new(spec: WatchSpec, phase: u64) -> Self {
-        Self { topic: spec.topic(), spec, phase, target: watch::Sender::default(), rounds: Mutex::default() }
+        let (target, rounds) = Default::default();
+        Self { topic: spec.topic(), spec, phase, target, must_subscribe: true.into(), rounds }
     }
 
     pub(super) fn raise(&self, to: Timestamp) {

@@ -1,25 +1,26 @@
 //! A node's feeds and links, and the timer that keeps idle feeds resolved.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use drover_hlc::Timestamp;
-use drover_keys::{GroupId, Interval};
+use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
-use drover_kv::watch::{Position, SpanPage, SpanRead, Topic};
+use drover_kv::watch::{SpanPage, SpanRead, Topic};
 use drover_raftgroup::WATCH_LEASE;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::ahead::PagesAhead;
 use super::feed::{Feed, WatchSpec};
+use super::feeds::{Feeds, REFRESH, ticks};
 use super::link::Link;
-use super::page::PageSize;
 use super::previous::CONCURRENT_LOOKUPS;
 use super::refused::checked_routes;
 use super::watcher::Watcher;
@@ -27,19 +28,10 @@ use crate::Coordinator;
 
 /// The timer's period, and so the shortest [`WatchSpec::progress`].
 pub const MIN_PROGRESS: Duration = Duration::from_millis(100);
-/// How often an idle feed is read, which renews its subscriptions and covers lost hints.
-const REFRESH: Duration = Duration::from_secs(1);
-/// Replaces [`REFRESH`] above [`MANY_WATCHERS`].
-const SLOW_REFRESH: Duration = Duration::from_secs(5);
-const MANY_WATCHERS: usize = 2_000;
-/// This many feeds are refreshed at one tick, and share its calls. Further ones are spread over the period.
-const ALIGNED_FEEDS: usize = 128;
-/// How long a new watch waits for its subscriptions.
-const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a page that was read ahead waits for its rounds.
+const KEEP_AHEAD: Duration = Duration::from_secs(2);
 /// How long the timer may fail to get a timestamp before the node counts as cut off. It outlasts an election.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(8);
-
-const _: () = assert!(SLOW_REFRESH.as_secs() * 2 < WATCH_LEASE.as_secs());
 
 /// The watches of one node.
 pub struct Hub {
@@ -62,54 +54,43 @@ pub struct HubStats {
     pub links: usize,
     /// The memory of rounds and pages.
     pub buffer_bytes: usize,
-    /// Spans read so far.
+    /// Reads of spans that were sent to leaders so far.
     pub reads: u64,
 }
 
 #[derive(Default)]
 struct Registry {
-    /// The timer runs exactly while this is not empty. Only the timer removes topics.
-    feeds: BTreeMap<Topic, Vec<Weak<Feed>>>,
+    /// The timer runs exactly while this is not empty.
+    feeds: Feeds,
     /// With the tick of each one's last read.
     links: BTreeMap<GroupId, (Link, u64)>,
-    tick: u64,
-    watchers: usize,
-}
-
-fn ticks(duration: Duration) -> u64 {
-    (duration.div_duration_f64(MIN_PROGRESS) as u64).max(1)
+    ahead: PagesAhead,
 }
 
 impl Registry {
     /// Forgets what is unused, and returns the feeds to refresh. `None` if no feed is left.
-    ///
-    /// On a busy node, the time `elapsed` since the last call exceeds a tick. Refreshes may then slow down to half of
-    /// their rate but no further, or subscriptions would lapse and events would cause no hints.
     fn tick(&mut self, elapsed: Duration, refresh_all: bool) -> Option<Vec<Arc<Feed>>> {
-        let refresh = if std::mem::take(&mut self.watchers) > MANY_WATCHERS { SLOW_REFRESH } else { REFRESH };
-        let mut due = Vec::new();
-        let step = (elapsed.div_duration_f64(2 * MIN_PROGRESS).ceil() as u64).clamp(1, ticks(SLOW_REFRESH));
-        self.tick += step;
-        self.feeds.retain(|_, feeds| {
-            feeds.retain(|feed| feed.strong_count() > 0);
-            for feed in feeds.iter().filter_map(Weak::upgrade) {
-                self.watchers += feed.target.receiver_count();
-                let period = ticks(feed.spec.progress.min(refresh));
-                if refresh_all || self.tick.wrapping_add(feed.phase) % period < step {
-                    due.push(feed);
-                }
-            }
-            !feeds.is_empty()
-        });
-        self.links.retain(|_, (_, used)| !self.feeds.is_empty() && self.tick - *used < ticks(WATCH_LEASE));
-        (!self.feeds.is_empty()).then_some(due)
+        let due = self.feeds.advance(elapsed, refresh_all);
+        if self.feeds.is_empty() {
+            (self.links, self.ahead) = Default::default();
+            return None;
+        }
+        self.links.retain(|_, (_, used)| self.feeds.tick - *used < ticks(WATCH_LEASE));
+        self.ahead.forget_before(self.feeds.tick.saturating_sub(ticks(KEEP_AHEAD)));
+        Some(due)
     }
 }
 
 impl Hub {
     /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event.
     pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32) -> Arc<Self> {
-        let (registry, is_suspect, reads, cut_off) = Default::default();
+        Self::with_retention(coordinator, buffer_bytes, Duration::MAX)
+    }
+
+    /// Like [`Hub::new`], for groups that keep their history only for `retention`.
+    pub fn with_retention(coordinator: Arc<Coordinator>, buffer_bytes: u32, retention: Duration) -> Arc<Self> {
+        let registry = Mutex::new(Registry { feeds: Feeds::new(retention), ..Registry::default() });
+        let (is_suspect, reads, cut_off) = Default::default();
         let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));
         let lookups = Semaphore::new(CONCURRENT_LOOKUPS);
         Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads, cut_off })
@@ -125,20 +106,23 @@ impl Hub {
         after: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
+        self.open_watch_at(spec, after, None, deadline)
+    }
+
+    /// Like [`Hub::open_watch`], but needs no round trip if the caller has just read the timestamp `now`.
+    pub fn open_watch_at(
+        self: &Arc<Self>,
+        spec: WatchSpec,
+        after: Option<Timestamp>,
+        now: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
             let routes = self.coordinator.routes_for(spec.keyspace, deadline).await?;
-            let mut now = self.coordinator.next_timestamp(deadline).await?;
-            self.coordinator.admit(after, deadline).await?;
-            checked_routes(&self.coordinator, routes, &spec, after.unwrap_or(now), deadline).await?;
-            let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
-            let feed = self.feed(spec);
-            if after.is_none() && !is_one_key {
-                // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
-                let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
-                tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribed).await.ok().transpose()?;
-                now = self.coordinator.next_timestamp(deadline).await?;
-            }
-            Ok(Watcher::new(Arc::clone(self), feed, after.unwrap_or(now), now))
+            let now = self.coordinator.snapshot(now, deadline).await?;
+            let after = self.coordinator.admit(after, deadline).await?.unwrap_or(now);
+            checked_routes(&self.coordinator, routes, &spec, after, deadline).await?;
+            Ok(Watcher::new(Arc::clone(self), self.feed(spec), after, now))
         }
         .boxed()
     }
@@ -165,14 +149,7 @@ impl Hub {
         if registry.feeds.is_empty() {
             tokio::spawn(Arc::clone(self).run_timer());
         }
-        let phase = if registry.feeds.len() < ALIGNED_FEEDS { 0 } else { spec.topic().0 };
-        let feeds = registry.feeds.entry(spec.topic()).or_default();
-        let equal = feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec);
-        equal.unwrap_or_else(|| {
-            let feed = Arc::new(Feed::new(spec, phase));
-            feeds.push(Arc::downgrade(&feed));
-            feed
-        })
+        registry.feeds.get_or_insert(spec)
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: times the ticks and their timestamp requests")]
@@ -180,19 +157,24 @@ impl Hub {
         let mut routed_by = self.coordinator.routes().current().version();
         // Shared by a series of failed requests.
         let mut shared_deadline = None;
-        let mut ticked_at = Instant::now();
+        let (mut ticked_at, mut asked_at) = (Instant::now(), Instant::now());
         loop {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
             let elapsed = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
             let Some(due) = self.registry.lock().tick(elapsed, all) else { return };
-            if due.is_empty() {
+            // However rare the refreshes are, the node must notice that it is cut off.
+            if due.is_empty() && ticked_at < asked_at + 3 * REFRESH {
                 continue;
             }
+            asked_at = ticked_at;
             let deadline = shared_deadline.take().unwrap_or_else(|| Instant::now() + CUT_OFF_AFTER);
             if let Ok(now) = self.coordinator.next_timestamp(deadline).await {
-                due.iter().for_each(|feed| feed.raise(now));
+                for feed in due {
+                    feed.must_subscribe.store(true, Relaxed);
+                    feed.raise(now);
+                }
                 continue;
             }
             self.refresh_all();
@@ -209,15 +191,20 @@ impl Hub {
         self.is_suspect.store(true, Relaxed);
     }
 
-    pub(super) fn hint(&self, topic: Topic, commit_ts: Timestamp) {
-        let registry = self.registry.lock();
-        registry
-            .feeds
-            .get(&topic)
-            .into_iter()
-            .flatten()
-            .filter_map(Weak::upgrade)
-            .for_each(|feed| feed.raise(commit_ts));
+    /// Takes the response to a poll.
+    pub(super) fn hint(&self, mut hints: Vec<(Topic, Timestamp)>, pages: Vec<(SpanRead, SpanPage)>) {
+        let Registry { feeds, ahead, .. } = &mut *self.registry.lock();
+        for (read, page) in pages.into_iter().filter(|(read, _)| feeds.of(read.topic).next().is_some()) {
+            hints.push((read.topic, read.through));
+            ahead.insert(feeds.tick, read, page);
+        }
+        for (topic, commit_ts) in hints {
+            feeds.of(topic).for_each(|feed| feed.raise(commit_ts));
+        }
+    }
+
+    pub(super) fn page_ahead(&self, span: &SpanRead) -> Option<SpanPage> {
+        self.registry.lock().ahead.get(span)
     }
 
     pub(super) async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
@@ -227,28 +214,9 @@ impl Hub {
 
     pub(super) fn read(self: &Arc<Self>, group: GroupId, span: SpanRead) -> oneshot::Receiver<Result<SpanPage, Error>> {
         self.reads.fetch_add(1, Relaxed);
-        let Registry { links, tick, .. } = &mut *self.registry.lock();
+        let Registry { links, feeds, .. } = &mut *self.registry.lock();
         let (link, used) = links.entry(group).or_insert_with(|| (Link::open(self, group), 0));
-        *used = *tick;
+        *used = feeds.tick;
         link.read(span)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_keys::KeyspaceId;
-
-    use super::*;
-
-    #[test]
-    fn late_ticks_still_refresh_a_feed_within_twice_its_period() {
-        for phase in 0..ticks(REFRESH) {
-            let spec = WatchSpec::new(KeyspaceId::DEFAULT, &Interval::point(bytes::Bytes::from("k")), false, REFRESH);
-            let (feed, mut registry) = (Arc::new(Feed::new(spec, phase)), Registry::default());
-            registry.feeds.insert(feed.topic, vec![Arc::downgrade(&feed)]);
-            for (elapsed, calls) in [(MIN_PROGRESS, 10), (REFRESH, 2)] {
-                assert_eq!((0..calls).map(|_| registry.tick(elapsed, false).unwrap().len()).sum::<usize>(), 1);
-            }
-        }
     }
 }

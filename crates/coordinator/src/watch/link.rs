@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::node::{Error, ReadOp, ReadReply};
 use drover_kv::watch::{SpanPage, SpanRead, WatchOp, WatchReply};
@@ -19,6 +20,7 @@ use crate::coordinator::unexpected_response;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 
+const READ_AHEAD_SINCE: Version = Version::new(0, 6);
 /// How long one attempt of a round may take.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Batches in flight. Further reads queue, so batches grow with the load.
@@ -96,7 +98,8 @@ impl Calls {
         let (spans, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         // The short attempts of `Repeat::Read` might never suffice for a large event. The round retries anyway.
         let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
-        let pages = match self.call(WatchOp::Read { node: self.node, spans }, repeat, READ_TIMEOUT).await {
+        let op = ReadOp::Watch(WatchOp::Read { node: self.node, spans });
+        let pages = match self.call(op, repeat, READ_TIMEOUT).await {
             Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Pages(pages)))) if pages.len() == replies.len() => {
                 pages.into_iter().map(|page| page.map_err(Error::from)).collect()
             }
@@ -113,31 +116,37 @@ impl Calls {
         let (mut last_term, mut backoff) = (0, Backoff::default());
         loop {
             // With `Repeat::Read`, a lost response would go unnoticed, and the wait would count as latency.
-            match self
-                .call(WatchOp::Poll { node: self.node, term: last_term }, Repeat::Never, WATCH_POLL_WAIT * 2)
-                .await
-            {
-                Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Hints { term, hints }))) => {
-                    hints.into_iter().for_each(|(topic, commit_ts)| self.hub.hint(topic, commit_ts));
-                    if std::mem::replace(&mut last_term, term) != term {
-                        self.hub.refresh_all();
-                    }
-                    backoff = Backoff::default();
-                    // A local leader that always has hints would otherwise keep the worker.
-                    tokio::task::coop::consume_budget().await;
-                }
+            let (term, hints, pages) = match self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await {
+                Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Hints { term, hints }))) => (term, hints, Vec::new()),
+                Ok(GroupReply::Read(ReadReply::WatchAhead { term, hints, pages })) => (term, hints, pages),
                 failed => {
                     tracing::debug!(group = %self.group, ?failed, "a poll for hints failed");
                     last_term = 0;
                     tokio::time::sleep(backoff.next()).await;
+                    continue;
                 }
+            };
+            self.hub.hint(hints, pages);
+            if std::mem::replace(&mut last_term, term) != term {
+                self.hub.refresh_all();
             }
+            backoff = Backoff::default();
+            // A local leader that always has hints would otherwise keep the worker.
+            tokio::task::coop::consume_budget().await;
         }
     }
 
+    /// A local leader does not read ahead, since that would save no round trip.
+    fn poll(&self, term: u64) -> ReadOp {
+        let (coordinator, node) = (&self.hub.coordinator, self.node);
+        let is_remote = coordinator.dispatcher().believed_leader(self.group) != Some(node);
+        let reads_ahead = is_remote && *coordinator.cluster_version.lock() >= Some(READ_AHEAD_SINCE);
+        if reads_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
+    }
+
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a call")]
-    async fn call(&self, op: WatchOp, repeat: Repeat, timeout: Duration) -> Result<GroupReply, Error> {
-        let op = GroupOp::Read { op: ReadOp::Watch(op), observed_version: None };
+    async fn call(&self, op: ReadOp, repeat: Repeat, timeout: Duration) -> Result<GroupReply, Error> {
+        let op = GroupOp::Read { op, observed_version: None };
         self.hub.coordinator.dispatcher().send(self.group, op, repeat, Instant::now() + timeout).await
     }
 }

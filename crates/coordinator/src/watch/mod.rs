@@ -5,7 +5,8 @@
 //! A [`Watcher`] is a cursor. When its consumer can take events and its `feed` has heard of a later timestamp, it runs
 //! a `round`: the range is cut into `parts`, each is read through the `link` to its group, and the results are merged
 //! into a `page`. Watchers of one feed that are at the same position share the round. The [`Hub`] raises the feeds'
-//! timestamps, on hints from the leaders and on a timer.
+//! timestamps, on hints from the leaders and on a timer. A remote leader reads `ahead` and sends the page with its
+//! hint, so the round of a range in one group usually needs no call.
 //!
 //! # Invariants
 //!
@@ -14,7 +15,9 @@
 //! - Nothing is queued for a watcher. A round reserves all its memory at once, and holds none while it backs off.
 //! - Without watchers, no task runs.
 
+mod ahead;
 mod feed;
+mod feeds;
 mod hub;
 mod link;
 mod page;

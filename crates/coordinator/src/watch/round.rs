@@ -1,11 +1,11 @@
 //! Reads one page of a range from all its groups, and retries for as long as the cause can pass.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
-use drover_keys::CatalogVersion;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_kv::watch::{Position, SpanPage, SpanRead};
@@ -74,7 +74,14 @@ impl Round {
             |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };
         let reserved = parts.iter().map(max_bytes).sum();
         let memory = hub.reserve(reserved).await;
-        let reads: Vec<_> = parts.iter().map(|part| self.read(part, routes.version(), max_bytes(part))).collect();
+        let (must_subscribe, observed) = (feed.must_subscribe.load(Relaxed), routes.version());
+        // With several parts, the round would have to call the other groups anyway.
+        let (topic, previous) = (feed.topic.with_read_ahead(parts.len() == 1), spec.previous);
+        let span = |part: &Part| {
+            let (interval, from, through) = (part.stored.clone(), part.from.clone(), part.through);
+            SpanRead { interval, observed, topic, from, through, previous, max_bytes: max_bytes(part) }
+        };
+        let reads: Vec<_> = parts.iter().map(|part| self.read(part, span(part), must_subscribe)).collect();
         let pages = tokio::time::timeout(READ_TIMEOUT, try_join_all(reads)).await.map_err(|_| timeout())??;
         let mut merged = merge(pages, *through);
         let lookups = if spec.previous { previous::lookups(&routes, &layout, &merged) } else { Vec::new() };
@@ -85,13 +92,16 @@ impl Round {
         if merged.newest > *through {
             feed.raise(merged.newest);
         }
+        if must_subscribe {
+            feed.must_subscribe.store(false, Relaxed);
+        }
         Ok(Page::new(merged, memory))
     }
 
-    async fn read(&self, part: &Part, observed: CatalogVersion, max_bytes: usize) -> Result<SpanPage, Error> {
-        let (interval, from, through) = (part.stored.clone(), part.from.clone(), part.through);
-        let (topic, previous) = (self.feed.topic, self.feed.spec.previous);
-        let span = SpanRead { interval, observed, topic, from, through, previous, max_bytes };
+    async fn read(&self, part: &Part, span: SpanRead, must_subscribe: bool) -> Result<SpanPage, Error> {
+        if !must_subscribe && let Some(page) = self.hub.page_ahead(&span) {
+            return part.translate(page);
+        }
         part.translate(self.hub.read(part.group, span).await.map_err(|_| timeout())??)
     }
 

@@ -10,15 +10,14 @@ use drover_front::node::WatchUpdate;
 use drover_kv::watch::Event;
 use futures::stream::{self, Fuse};
 use futures::{StreamExt, TryStreamExt};
-use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::native::NativeStream;
 use super::outage::OnOutage;
-use super::request::{cancel_reason, prepare};
+use super::pipeline::Pipeline;
+use super::request::cancel_reason;
 use super::watches::{End, Input, NativeId, Update, Watches};
 use crate::pb::event::EventType;
-use crate::pb::watch_request::RequestUnion;
 use crate::{Call, Error, Requests, Responses, Result, Store, pb};
 
 /// Serves one watch stream. It runs until the responses are dropped, even if the client closes its sending side.
@@ -37,8 +36,7 @@ pub(crate) fn watch(
 struct Driver {
     call: Call,
     requests: Fuse<Requests<pb::WatchRequest>>,
-    /// The task that does the reads for the current request, if any. As a task, it finishes even if the client stalls.
-    preparing: JoinSet<Result<Input>>,
+    pipeline: Pipeline,
     on_outage: OnOutage,
     native: NativeStream,
     watches: Watches,
@@ -50,8 +48,8 @@ impl Driver {
     fn new(call: Call, requests: Requests<pb::WatchRequest>, on_outage: OnOutage) -> Result<Self> {
         let native = NativeStream::open(&call)?;
         let watches = Watches::new(call.store.header(0).unwrap_or_default());
-        let (preparing, charges) = Default::default();
-        Ok(Self { call, requests: requests.fuse(), preparing, on_outage, native, watches, charges })
+        let (pipeline, charges) = Default::default();
+        Ok(Self { call, requests: requests.fuse(), pipeline, on_outage, native, watches, charges })
     }
 
     async fn next(&mut self) -> Result<pb::WatchResponse> {
@@ -103,13 +101,15 @@ impl Driver {
                         return Ok(input);
                     }
                 }
-                Some(request) = self.requests.next(), if self.preparing.is_empty() && self.watches.takes_requests() => {
+                Some(request) = self.requests.next(), if self.pipeline.has_capacity() => {
                     // etcd ignores a request of an unknown kind.
-                    if let Some(request) = request?.request_union {
-                        self.preparing.spawn(prepare_with_retries(self.call.renewed(), request, self.on_outage));
+                    if let Some(request) = request.map(|request| request.request_union).transpose() {
+                        self.pipeline.push(&self.call, request, self.on_outage);
                     }
                 }
-                Some(prepared) = self.preparing.join_next() => return prepared.map_err(|_| Error::STOPPED)?,
+                Some(input) = self.pipeline.next(&self.call, self.on_outage), if self.watches.takes_requests() => {
+                    return input;
+                }
                 Some(()) = due(timer) => return Ok(Input::Timer),
                 Some(()) = due(resume_at) => self.native.resume(&self.call)?,
             }
@@ -147,15 +147,6 @@ async fn confirm_caller(call: &Call) -> Result<()> {
         OnOutage::Wait.back_off(error.into()).await?;
     }
     Ok(())
-}
-
-async fn prepare_with_retries(call: Call, request: RequestUnion, on_outage: OnOutage) -> Result<Input> {
-    loop {
-        match prepare(call.renewed(), request.clone()).await {
-            Ok(input) => return Ok(input),
-            Err(error) => on_outage.back_off(error).await?,
-        }
-    }
 }
 
 /// Decides whether a watch's error ends only the watch, or the stream.

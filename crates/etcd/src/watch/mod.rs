@@ -16,7 +16,8 @@
 //!
 //! # Invariants
 //!
-//! - Requests take effect one at a time, because clients match `created` responses to them by order.
+//! - Requests take effect one at a time, because clients match `created` responses to them by order. Only their
+//!   reads overlap (`pipeline`), and nothing after those needs a round trip.
 //! - A client that resumes after the header revision of any response with events or progress misses and repeats
 //!   nothing.
 //! - The fragments of a revision are adjacent in the stream, because the Go client has one buffer for them.
@@ -26,6 +27,7 @@
 mod driver;
 mod native;
 mod outage;
+mod pipeline;
 mod request;
 mod watches;
 

@@ -2,7 +2,7 @@
 //! an outage. The state machine sees only a pause in the updates.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use drover_front::node::WatchUpdates;
 use drover_front::{WatchCommand, WatchRequest};
@@ -11,7 +11,7 @@ use futures::channel::mpsc;
 use futures::{StreamExt, stream};
 
 use super::outage::BACKOFF;
-use super::watches::{Command, NOTIFY_INTERVAL, NativeId, Update};
+use super::watches::{Command, NativeId, Update};
 use crate::{Call, Result};
 
 pub(super) struct NativeStream {
@@ -29,8 +29,9 @@ pub(super) struct NativeStream {
 struct Cursor {
     keys: Interval,
     previous: bool,
-    /// Every event up to this revision has arrived, and no later one. `None` starts at the current revision.
-    after: Option<i64>,
+    progress: Duration,
+    /// Every event up to this revision has arrived, and no later one.
+    after: i64,
     has_started: bool,
 }
 
@@ -44,9 +45,9 @@ impl NativeStream {
 
     pub(super) fn apply(&mut self, call: &Call, command: Command) {
         match command {
-            Command::Create { native, keys, previous, after } => {
-                self.cursors.insert(native, Cursor { keys, previous, after, has_started: false });
-                self.create(call, native);
+            Command::Create { native, keys, previous, progress, after, revision } => {
+                self.cursors.insert(native, Cursor { keys, previous, progress, after, has_started: false });
+                self.create(call, native, Some(revision));
             }
             Command::Cancel(native) => self.cancel(native),
             Command::Resolve(NativeId(id)) => self.send(WatchCommand::Progress(id)),
@@ -61,7 +62,7 @@ impl NativeStream {
     /// Moves a watch's cursor past an update.
     pub(super) fn advance(&mut self, update: &Update) {
         if let Some(cursor) = self.cursors.get_mut(&update.native) {
-            cursor.after = cursor.after.max(Some(update.resolved));
+            cursor.after = cursor.after.max(update.resolved);
             cursor.has_started = true;
         }
     }
@@ -95,21 +96,22 @@ impl NativeStream {
             self.suspended = self.cursors.keys().copied().collect();
         }
         for native in std::mem::take(&mut self.suspended) {
-            self.create(call, native);
+            self.create(call, native, None);
             // A progress request may have been lost with the old watch.
             self.send(WatchCommand::Progress(native.0));
         }
         Ok(())
     }
 
-    /// Starts a watch at its cursor, unless it has been cancelled.
-    fn create(&self, call: &Call, native: NativeId) {
+    /// Starts a watch at its cursor, unless it has been cancelled. `now` is the current revision, if it was just read.
+    fn create(&self, call: &Call, native: NativeId, now: Option<i64>) {
         let Some(cursor) = self.cursors.get(&native) else { return };
         let mut request = WatchRequest::range(cursor.keys.clone());
         request.keyspace = call.store.attachment.id();
-        request.after = cursor.after.map(|revision| call.store.revisions.timestamp(revision));
+        request.after = Some(call.store.revisions.timestamp(cursor.after));
+        request.now = now.map(|revision| call.store.revisions.timestamp(revision));
         request.previous = cursor.previous;
-        request.progress = Some(NOTIFY_INTERVAL);
+        request.progress = Some(cursor.progress);
         request.whole_transactions = true;
         self.send(WatchCommand::Create(native.0, request));
         self.send(WatchCommand::Credit(native.0, u64::MAX));

@@ -34,10 +34,11 @@ async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input>
         return Ok(Input::Refuse { reason: "mvcc: watcher range is empty".into(), revision });
     };
     now.call.check(std::slice::from_ref(&keys), &[]).await?;
-    let mark = if start == 0 || start > revision { 0 } else { now.mark().await? };
+    let mark = async { if start == 0 || start > revision { Ok(0) } else { now.mark().await } };
+    let (mark, known) = futures::future::try_join(mark, unchanged(now, &keys, &request)).await?;
     let source = if start < mark {
         Source::Compacted(compact_revision(now, &keys, mark.max(1)).await?)
-    } else if let Some(events) = unchanged(now, &keys, &request).await? {
+    } else if let Some(events) = known {
         Source::Unchanged { keys, previous: request.prev_kv, events }
     } else {
         Source::Keys { keys, previous: request.prev_kv }

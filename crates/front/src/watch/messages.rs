@@ -22,6 +22,8 @@ pub struct WatchRequest {
     pub keyspace: KeyspaceId,
     /// The watch delivers the changes after this timestamp. `None` means now.
     pub after: Option<Timestamp>,
+    /// The current timestamp, if the caller has just read it. The watch then starts without a round trip.
+    pub now: Option<Timestamp>,
     /// Whether events include the previous value.
     pub previous: bool,
     /// The time between the updates of an idle watch, from 100 ms to one hour. `None` means 5 s.
@@ -71,6 +73,7 @@ pub struct WatchUpdate {
 /// A valid request.
 pub(crate) struct Create {
     pub spec: WatchSpec,
+    pub now: Option<Timestamp>,
     pub after: Option<Timestamp>,
     pub whole_transactions: bool,
 }
@@ -96,6 +99,7 @@ impl WatchRequest {
             target,
             keyspace: KeyspaceId::DEFAULT,
             after: None,
+            now: None,
             previous: false,
             progress: None,
             whole_transactions: false,
@@ -113,6 +117,6 @@ impl WatchRequest {
             return Err(WireError::Contradiction("progress_ms is outside 100 ms to one hour").into());
         }
         let spec = WatchSpec::new(self.keyspace, &interval, self.previous, progress);
-        Ok(Create { spec, after: self.after, whole_transactions: self.whole_transactions })
+        Ok(Create { spec, now: self.now, after: self.after, whole_transactions: self.whole_transactions })
     }
 }

@@ -43,13 +43,21 @@ pub struct WatchLimits {
     max_watchers: usize,
     buffer_bytes: u32,
     stall_timeout: Duration,
+    retention: Duration,
 }
 
 impl WatchLimits {
     /// Takes the settings of the same names in section `watch`.
     pub fn new(max_watchers: u64, buffer_bytes: u64, stall_timeout: Duration) -> Self {
         let max_watchers = usize::try_from(max_watchers).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        Self { max_watchers, buffer_bytes: u32::try_from(buffer_bytes).unwrap_or(u32::MAX), stall_timeout }
+        let buffer_bytes = u32::try_from(buffer_bytes).unwrap_or(u32::MAX);
+        Self { max_watchers, buffer_bytes, stall_timeout, retention: Duration::MAX }
+    }
+
+    /// Takes `storage.gc_retention_ms`. Idle watches advance often enough to stay within it.
+    #[must_use]
+    pub fn with_retention(self, retention: Duration) -> Self {
+        Self { retention, ..self }
     }
 }
 
@@ -109,7 +117,7 @@ impl Session {
 
 impl Watches {
     pub(crate) fn new(front: Arc<Front>, limits: WatchLimits) -> Arc<Self> {
-        let hub = Hub::new(Arc::clone(front.coordinator()), limits.buffer_bytes);
+        let hub = Hub::with_retention(Arc::clone(front.coordinator()), limits.buffer_bytes, limits.retention);
         let watches = Arc::new(Self { front, hub, slots: Arc::new(Semaphore::new(limits.max_watchers)), limits });
         let observed = Arc::downgrade(&watches);
         watches.front.metrics().on_scrape(move |_| observed.upgrade().iter().for_each(|watches| watches.observe()));
@@ -148,12 +156,16 @@ impl Watches {
 }
 
 impl Stream {
-    async fn start(&self, Create { spec, after, .. }: Create, timeout: Option<Duration>) -> Result<Watcher, Error> {
+    async fn start(
+        &self,
+        Create { spec, after, now, .. }: Create,
+        timeout: Option<Duration>,
+    ) -> Result<Watcher, Error> {
         let Watches { front, hub, .. } = &*self.watches;
         let deadline = front.deadline(0, timeout).min(front.deadline(0, None));
         self.caller.authorize(footprint(&spec), deadline).await?;
         front.coordinator().require_history(deadline).await?;
-        hub.open_watch(spec, after, deadline).await
+        hub.open_watch_at(spec, after, now, deadline).await
     }
 
     /// Runs the stream's watches until they end, or until the stream has to end.

@@ -40,9 +40,9 @@ pub struct WatchRead<'a> {
 }
 
 impl FsmHandle {
-    /// Subscribes `node` to `spans`, and begins to read them.
-    pub fn watch<'a>(&'a self, node: NodeId, spans: &'a [SpanRead]) -> WatchRead<'a> {
-        let view = self.view();
+    /// Subscribes `node`, if there is one, to `spans`, and begins to read them.
+    pub fn watch<'a>(&'a self, node: impl Into<Option<NodeId>>, spans: &'a [SpanRead]) -> WatchRead<'a> {
+        let (node, view) = (node.into(), self.view());
         let listings = spans.iter().map(|span| {
             let admitted = Admitted::check(&view, &span.interval, Some(span.observed), None)?;
             self.watch_index().subscribe(node, span, admitted.owned).map_err(ReadError::Failed)

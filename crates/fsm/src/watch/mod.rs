@@ -70,7 +70,7 @@ impl WatchIndex {
     /// every version causes a hint.
     pub(crate) fn subscribe(
         &self,
-        node: NodeId,
+        node: Option<NodeId>,
         read: &SpanRead,
         owned: &[OwnedInterval],
     ) -> Result<(Listing, Timestamp), Error> {
@@ -108,6 +108,11 @@ impl WatchIndex {
             }
             hinted.await;
         }
+    }
+
+    /// The reads that `node` would send for the changes since the last call, if its watches were current.
+    pub fn take_reads(&self, node: NodeId) -> Vec<SpanRead> {
+        self.spans.lock().take_reads(node)
     }
 
     /// Limits the memory of positions.

@@ -20,6 +20,12 @@ const SPAN_BYTES: usize = 512;
 const MAX_SPAN_BYTES: usize = 128 << 20;
 /// Limits how long a reader blocks apply.
 const MAX_LISTED: usize = 4_096;
+/// One poll reads ahead at most this many spans. The node reads the others itself.
+const MAX_AHEAD_SPANS: usize = 64;
+/// Limits the events of one poll. A span gets at most an eighth.
+const MAX_AHEAD_BYTES: usize = 512 << 10;
+/// A span with longer bounds is not read ahead, because the response repeats them.
+const MAX_AHEAD_BOUNDS_BYTES: usize = 2 << 10;
 
 /// The memory of a position in a collection.
 pub(crate) fn position_bytes(position: &Position) -> usize {
@@ -61,8 +67,18 @@ pub(crate) enum Listing {
     Unknown,
 }
 
-#[derive(Default)]
+/// A node's subscription, with the options of its last read.
+struct Subscriber {
+    node: NodeId,
+    topic: Topic,
+    observed: CatalogVersion,
+    previous: bool,
+    /// The number of sweeps since that read.
+    age: u32,
+}
+
 struct Span {
+    interval: Interval,
     /// Changes whenever the group may have received versions of the span without indexing them.
     acquired: Option<CatalogVersion>,
     /// `recent` lists every version above this timestamp.
@@ -71,12 +87,16 @@ struct Span {
     /// Oldest first.
     walked: VecDeque<Segment>,
     is_walking: bool,
-    /// With the number of sweeps since each one's last read.
-    subscribers: Vec<((NodeId, Topic), u32)>,
+    subscribers: Vec<Subscriber>,
     own_bytes: usize,
 }
 
 impl Span {
+    /// No version of the span lies above this timestamp.
+    fn newest(&self) -> Timestamp {
+        self.recent.last().map_or(self.complete_after, |last| last.ts.max(self.complete_after))
+    }
+
     fn list(&self, read: &SpanRead) -> Listing {
         let (from, end) = (&read.from, Position::after(read.through));
         if *from >= end || from.ts > self.complete_after || !guards::on(Guard::WatchIndexComplete) {
@@ -97,6 +117,8 @@ impl Span {
 #[derive(Default)]
 struct Inbox {
     hints: BTreeMap<Topic, Timestamp>,
+    /// The spans to read ahead, with the newest timestamp of each before it changed.
+    changed: BTreeMap<(SpanId, Topic), Timestamp>,
     last_poll: u64,
 }
 
@@ -135,7 +157,7 @@ impl Spans {
     /// Every version above `start` is yet to be recorded.
     pub(super) fn subscribe(
         &mut self,
-        node: NodeId,
+        node: Option<NodeId>,
         read: &SpanRead,
         acquired: CatalogVersion,
         start: Timestamp,
@@ -149,12 +171,12 @@ impl Spans {
                 self.walked.retain(|owner| *owner != id);
             }
         }
-        match span.subscribers.iter_mut().find(|(subscriber, _)| *subscriber == (node, read.topic)) {
-            Some((_, age)) => *age = 0,
-            None => span.subscribers.push(((node, read.topic), 0)),
+        if let Some(node) = node {
+            let SpanRead { topic, observed, previous, .. } = *read;
+            span.subscribers.retain(|subscriber| (subscriber.node, subscriber.topic) != (node, topic));
+            span.subscribers.push(Subscriber { node, topic, observed, previous, age: 0 });
         }
-        let newest = span.recent.last().map_or(span.complete_after, |last| last.ts.max(span.complete_after));
-        Ok((span.list(read), newest))
+        Ok((span.list(read), span.newest()))
     }
 
     fn insert(&mut self, interval: &Interval) -> Result<SpanId, Error> {
@@ -165,9 +187,11 @@ impl Spans {
         let own_bytes = SPAN_BYTES + interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
         self.span_bytes += own_bytes;
         self.last_id += 1;
-        let id = SpanId(self.last_id);
-        self.table.insert(interval.detached(), id);
-        self.spans.insert(id, Span { own_bytes, ..Span::default() });
+        let (id, interval) = (SpanId(self.last_id), interval.detached());
+        self.table.insert(interval.clone(), id);
+        let (acquired, complete_after, recent, walked, is_walking, subscribers) = Default::default();
+        let span = Span { interval, acquired, complete_after, recent, walked, is_walking, subscribers, own_bytes };
+        self.spans.insert(id, span);
         Ok(id)
     }
 
@@ -180,12 +204,17 @@ impl Spans {
                 continue;
             }
             let position = recorded.get_or_insert_with(|| Position { ts, key: Bytes::copy_from_slice(key) });
+            let before = span.newest();
             if span.recent.insert(position.clone()) {
                 self.recent.push(id, position_bytes(position));
             }
-            for ((node, topic), _) in &span.subscribers {
-                let hinted = self.inboxes.entry(*node).or_default().hints.entry(*topic).or_default();
+            for Subscriber { node, topic, .. } in &span.subscribers {
+                let inbox = self.inboxes.entry(*node).or_default();
+                let hinted = inbox.hints.entry(*topic).or_default();
                 *hinted = ts.max(*hinted);
+                if topic.reads_ahead() && inbox.changed.len() < MAX_AHEAD_SPANS {
+                    inbox.changed.entry((id, *topic)).or_insert(before);
+                }
             }
         }
         self.evict();
@@ -254,12 +283,27 @@ impl Spans {
         }
     }
 
+    pub(super) fn take_reads(&mut self, node: NodeId) -> Vec<SpanRead> {
+        let changed = self.inboxes.get_mut(&node).map(|inbox| std::mem::take(&mut inbox.changed)).unwrap_or_default();
+        let max_bytes = MAX_AHEAD_BYTES / changed.len().max(8);
+        let reads = changed.into_iter().filter_map(|((id, topic), after)| {
+            let span = self.spans.get(&id).filter(|span| span.own_bytes <= SPAN_BYTES + MAX_AHEAD_BOUNDS_BYTES)?;
+            let subscriber = span.subscribers.iter().find(|one| (one.node, one.topic) == (node, topic))?;
+            let Subscriber { observed, previous, .. } = *subscriber;
+            let (interval, from, through) = (span.interval.clone(), Position::after(after), span.newest());
+            let read = SpanRead { interval, observed, topic, from, through, previous, max_bytes };
+            // A read that may not be needed is not worth a walk.
+            (span.complete_after..through).contains(&after).then_some(read)
+        });
+        reads.collect()
+    }
+
     /// Returns whether any span is left.
     pub(super) fn sweep(&mut self) -> bool {
         let before = self.spans.len();
         self.spans.retain(|_, span| {
-            span.subscribers.iter_mut().for_each(|(_, age)| *age += 1);
-            span.subscribers.retain(|(_, age)| *age <= LEASE_SWEEPS);
+            span.subscribers.iter_mut().for_each(|subscriber| subscriber.age += 1);
+            span.subscribers.retain(|subscriber| subscriber.age <= LEASE_SWEEPS);
             if span.subscribers.is_empty() {
                 self.span_bytes -= span.own_bytes;
                 self.recent.bytes -= span.recent.iter().map(position_bytes).sum::<usize>();

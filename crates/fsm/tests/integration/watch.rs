@@ -167,3 +167,23 @@ async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
     fill(&mut machine, 12..20).await;
     assert_eq!((index.bytes(), index.needs_sweeper(), index.hints(NODE).now_or_never()), (0, false, None));
 }
+
+#[tokio::test]
+async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let (fsm, index) = (machine.handle.clone(), machine.handle.watch_index().clone());
+    index.set_limit(1 << 20);
+    read(&fsm, &span("b", "c", 0, 0)).unwrap();
+    read(&fsm, &SpanRead { topic: Topic(7).with_read_ahead(false), ..span("l", "m", 0, 0) }).unwrap();
+    for sweeps in 0..=LEASE_SWEEPS {
+        let after = u64::from(sweeps) * 9;
+        fill(&mut machine, after + 1..after + 10).await;
+        let reads = index.take_reads(NODE);
+        assert_eq!(reads, [SpanRead { max_bytes: 64 << 10, ..span("b", "c", after, after + 9) }]);
+        let outcome = fsm.watch(None, &reads).run(WALK_BYTES).remove(0);
+        assert!(matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3));
+        assert!(index.take_reads(NODE).is_empty());
+        assert_eq!(index.sweep(), sweeps < LEASE_SWEEPS);
+    }
+}

@@ -225,7 +225,8 @@ pub(crate) async fn run_node(
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
     drover_front::pause::detect().map_err(|source| NodeError::Io { what: "cannot start a thread", source })?;
-    let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout);
+    let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
+        .with_retention(config.storage.gc_retention);
     ingress.open(Arc::clone(&front), watches, stop.clone());
     let view = NodeView {
         authority: Arc::new(crate::released::auth::Authority(Arc::clone(ingress.authority()))),

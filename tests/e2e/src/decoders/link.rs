@@ -138,7 +138,7 @@ fn reads() -> Vec<v1::group_request::Body> {
             node_id: 1,
             spans: vec![v1::WatchSpanRead { range: Some(range()), through_ts: 6, ..Default::default() }],
         }),
-        Body::WatchPoll(v1::GroupWatchPoll { node_id: 1, term: 3 }),
+        Body::WatchPoll(v1::GroupWatchPoll { node_id: 1, term: 3, read_ahead: true }),
     ]
 }
 
@@ -214,7 +214,16 @@ fn group_responses() -> Vec<v1::group_response::Body> {
                 ..Default::default()
             }],
         }),
-        Body::WatchHints(v1::GroupWatchHints { term: 3, hints: vec![v1::WatchHint { topic: 4, commit_ts: 6 }] }),
+        Body::WatchHints(v1::GroupWatchHints {
+            term: 3,
+            hints: vec![v1::WatchHint { topic: 4, commit_ts: 6 }],
+            spans: vec![v1::WatchSpanRead {
+                range: Some(stored::Range { start: "a".into(), end: None }),
+                through_ts: 6,
+                ..Default::default()
+            }],
+            pages: vec![v1::WatchSpanPage { next_ts: 7, ..Default::default() }],
+        }),
     ];
     plain.into_iter().chain(status).collect()
 }

@@ -1,5 +1,7 @@
 //! The inputs and commands of a stream's state machine.
 
+use std::time::Duration;
+
 use drover_keys::Interval;
 
 use crate::pb;
@@ -61,9 +63,8 @@ pub(crate) enum End {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// Starts a native watch after the revision `after`, which must not be in the future, or else after the current
-    /// one.
-    Create { native: NativeId, keys: Interval, previous: bool, after: Option<i64> },
+    /// Starts a native watch after the revision `after`, which is at most the current `revision`.
+    Create { native: NativeId, keys: Interval, previous: bool, progress: Duration, after: i64, revision: i64 },
     /// Ends a watch. Its queued updates still arrive.
     Cancel(NativeId),
     /// Asks for an update whose `resolved` is at least the current revision.

@@ -16,7 +16,9 @@ pub(super) use messages::{Command, End, Input, NativeId, Options, Source, Update
 use progress::Progress;
 
 /// The time between the updates of an idle native watch, and so between progress notifications.
-pub(super) const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for a watch without notifications. Its updates only advance the cursor at which it resumes after an outage.
+const QUIET_INTERVAL: Duration = Duration::from_secs(10);
 /// Tolerance for jitter: an update that arrives this much before [`NOTIFY_INTERVAL`] has passed still causes a progress
 /// notification.
 const NOTIFY_MARGIN: Duration = Duration::from_secs(1);
@@ -77,7 +79,7 @@ impl Watches {
         Self { header, ..Self::default() }
     }
 
-    /// Whether to read the client's next request.
+    /// Whether to apply the client's next request.
     pub(super) fn takes_requests(&self) -> bool {
         self.starting.is_none() && self.timer().is_none()
     }
@@ -133,13 +135,14 @@ impl Watches {
             Source::Keys { keys, previous } => {
                 // For a future start, begin at the revision that was read. Beginning "now" could miss events, because
                 // the start may have passed by then.
-                (keys, previous, (options.start > 0).then(|| revision.min(options.start - 1)), Vec::new())
+                (keys, previous, if options.start > 0 { revision.min(options.start - 1) } else { revision }, Vec::new())
             }
-            Source::Unchanged { keys, previous, events } => (keys, previous, Some(revision), events),
+            Source::Unchanged { keys, previous, events } => (keys, previous, revision, events),
         };
         self.last_native.0 += 1;
         self.starting = Some(Starting { native: self.last_native, options, revision, events });
-        self.commands.push(Command::Create { native: self.last_native, keys, previous, after });
+        let progress = if options.notifies { NOTIFY_INTERVAL } else { QUIET_INTERVAL };
+        self.commands.push(Command::Create { native: self.last_native, keys, previous, progress, after, revision });
     }
 
     fn start(&mut self, Starting { native, options, revision, events }: Starting, resolved: i64, now: Instant) {

@@ -156,7 +156,7 @@ impl Model {
         for command in self.watches.apply(input, now) {
             match command {
                 Command::Create { native, after, .. } => {
-                    self.cursors.insert(native.0, after.unwrap_or(self.revision));
+                    self.cursors.insert(native.0, after);
                     self.starting.1 = Some(native.0);
                 }
                 Command::Resolve(native) => self.asked.push(native.0),

@@ -18,7 +18,7 @@ pub fn call(name: &'static str, op: GroupOp) -> Case {
     case(name, message)
 }
 
-fn answer(name: &'static str, reply: GroupReply) -> Case {
+pub fn answer(name: &'static str, reply: GroupReply) -> Case {
     let message = encode_group_response(Ok(reply.clone()));
     assert_eq!(decode_group_response(message.clone()), Ok(reply), "{name}");
     case(name, message)

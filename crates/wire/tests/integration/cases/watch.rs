@@ -9,7 +9,7 @@ use drover_wire::proto::v1::{watch_create::Keys, watch_request::Op};
 use drover_wire::{GroupOp, GroupReply, encode_watch_event, watch_event_cost};
 
 use super::group::{answer, call};
-use super::{Case, case};
+use super::{Case, case, key_roles};
 
 pub fn cases() -> Vec<Case> {
     let (ts, node, topic) = (Timestamp::from_raw, NodeId(3), Topic(4));
@@ -27,7 +27,15 @@ pub fn cases() -> Vec<Case> {
     let locked = Error { lock: Some(Box::new(super::txn::lock())), ..Error::definite(Reason::Locked, "m") };
     let op = |op| GroupOp::Read { op: ReadOp::Watch(op), observed_version: None };
     let reply = |reply| Ok(GroupReply::Read(ReadReply::Watch(reply)));
+    let poll = drover_kv::node::ReadOp::WatchAhead { node, term: 2 };
+    let (hints, pages) = (vec![(topic, ts(5))], vec![(span.clone(), page.clone())]);
+    let ahead = drover_kv::node::ReadReply::WatchAhead { term: 2, hints, pages };
     vec![
+        key_roles::call(
+            "GroupRequest/watch_poll ahead",
+            drover_wire::node::GroupOp::Read { op: poll, observed_version: None },
+        ),
+        key_roles::answer("GroupResponse/watch_hints ahead", drover_wire::node::GroupReply::Read(ahead)),
         case("WatchRequest/create", request(Op::Create(create(range)))),
         case("WatchRequest/cancel", request(Op::Cancel(Unit {}))),
         case("WatchRequest/progress", request(Op::Progress(Unit {}))),

@@ -1,5 +1,6 @@
 //! The `Watch` service, through generated stubs.
 
+mod ahead;
 mod handover;
 mod keyspaces;
 mod limits;

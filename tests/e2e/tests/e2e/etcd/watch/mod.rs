@@ -3,6 +3,7 @@
 mod history;
 mod limits;
 mod order;
+mod pipeline;
 mod protocol;
 mod streams;
 
