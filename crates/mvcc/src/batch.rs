@@ -534,7 +534,10 @@ impl<'a> Batch<'a> {
         derived.usage.writing(&self.base, &self.data);
         self.update_spans()?;
         before_write();
-        self.store.write(batch)?;
+        self.store.write(batch, |rows, sequence| match self.deleted_ranges.is_empty() {
+            true => self.data.iter().for_each(|(key, value)| rows.update(key, Some(value), sequence)),
+            false => rows.clear(),
+        })?;
         if let Some(kept) = &self.kept {
             self.store.publish_kept(Arc::clone(kept));
         }

@@ -21,7 +21,7 @@ pub(crate) type RawIter<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 pub(crate) type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
 /// Bytes of the version stamp at the end of a data key.
-const STAMP_BYTES: usize = 8;
+pub(crate) const STAMP_BYTES: usize = 8;
 /// Maximum memtable size of a column family. Families flush together, so a much smaller limit on one would force all of
 /// them to flush early. Memory is allocated as the memtable fills.
 const MEMTABLE_BYTES: usize = 32 << 20;
@@ -275,7 +275,7 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
     options
 }
 
-fn strip_stamp(key: &[u8]) -> &[u8] {
+pub(crate) fn strip_stamp(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(STAMP_BYTES)]
 }
 

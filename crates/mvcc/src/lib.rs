@@ -59,6 +59,7 @@ mod record;
 mod released;
 mod retention;
 mod row;
+mod row_cache;
 mod scan;
 mod sizes;
 mod snapshot;

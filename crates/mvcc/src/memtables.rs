@@ -45,7 +45,8 @@ pub(crate) struct MemtableBudget {
 }
 
 impl MemtableBudget {
-    pub fn new(options: &StoreEnvOptions, cache: &Cache) -> Result<Arc<Self>, StoreError> {
+    /// `cache_bytes` is the capacity of `cache` without the stores' overhead.
+    pub fn new(options: &StoreEnvOptions, cache: &Cache, cache_bytes: usize) -> Result<Arc<Self>, StoreError> {
         let (bytes, slots) = (options.write_buffer_bytes, Arc::new(Mutex::new(Vec::<Slot>::new())));
         let (wake, woken) = mpsc::sync_channel::<()>(1);
         if !options.in_step {
@@ -59,7 +60,7 @@ impl MemtableBudget {
             accounting: WriteBufferManager::new_write_buffer_manager_with_cache(0, false, cache.clone()),
             bytes,
             cache: cache.clone(),
-            cache_bytes: options.block_cache_bytes,
+            cache_bytes,
             slots,
             stores: AtomicUsize::new(0),
             unchecked_bytes: AtomicUsize::new(0),

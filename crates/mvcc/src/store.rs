@@ -18,7 +18,7 @@ use rocksdb::{FlushOptions, WriteBatch, properties};
 use crate::batch::Batch;
 use crate::bounds::PhysicalRange;
 use crate::checkpoint;
-use crate::derived::Derived;
+use crate::derived::{Derived, Sequence};
 use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
@@ -28,6 +28,7 @@ use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
 use crate::memtables::{self, Registration};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
+use crate::row_cache::RowCache;
 use crate::snapshot::StoreSnapshot;
 use crate::spans::Spans;
 use crate::stats::{IntervalSize, StoreStats};
@@ -46,6 +47,7 @@ pub struct GroupStore {
     gc: Arc<GcState>,
     sweeper: Sweeper,
     derived: Mutex<Derived>,
+    pub(crate) rows: RowCache,
     spans: Mutex<Spans>,
     /// The applied state as of the last explicit flush.
     durable: Mutex<Option<Bytes>>,
@@ -85,6 +87,7 @@ impl GroupStore {
         let db = Arc::new(engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?);
         let store = Self {
             spans: Mutex::new(Spans::load(&db)?),
+            rows: RowCache::new(resources.rows.clone(), View::latest(&db).sequence()),
             _memtables: resources.memtables.register(&db),
             db,
             gc,
@@ -116,7 +119,7 @@ impl GroupStore {
             None => {
                 let mut batch = WriteBatch::default();
                 batch.put_cf(handle(&self.db, Family::Meta), FORMAT_KEY, format::CURRENT.to_be_bytes());
-                self.write(batch)?;
+                self.write(batch, |_, _| ())?;
                 self.flush().map(|_| ())
             }
         }
@@ -232,7 +235,7 @@ impl GroupStore {
         let _commits = self.lock_for_write()?;
         self.spans().close();
         let has_unsaved = self.spans().has_unsaved();
-        if has_unsaved { self.write(WriteBatch::default()) } else { Ok(()) }
+        if has_unsaved { self.write(WriteBatch::default(), |_, _| ()) } else { Ok(()) }
     }
 
     /// Creates a checkpoint in `dir` using hard links. `dir` must not exist, and its parent must exist on the same file
@@ -362,6 +365,7 @@ impl GroupStore {
         self.flush()?;
         while self.sweep(usize::MAX)?.more {}
         engine::compact(&self.db);
+        self.rows.clear();
         Ok(())
     }
 
@@ -422,9 +426,17 @@ impl GroupStore {
     }
 
     /// Writes a batch and the changed spans without making them durable. The caller excludes other commits.
-    pub(crate) fn write(&self, mut batch: WriteBatch) -> Result<(), StoreError> {
+    /// `record` must tell the row cache of every version that the batch changes.
+    pub(crate) fn write(
+        &self,
+        mut batch: WriteBatch,
+        record: impl FnOnce(&RowCache, Sequence),
+    ) -> Result<(), StoreError> {
         self.spans().save(&self.db, &mut batch);
         self.resources.memtables.write(&self.db, batch).inspect_err(|_| self.spans().save_failed())?;
+        let sequence = View::latest(&self.db).sequence();
+        record(&self.rows, sequence);
+        self.rows.advance(sequence);
         // Increment after the write, so a flush covers every commit that it has counted.
         self.commits.fetch_add(1, Ordering::Release);
         Ok(())

@@ -12,7 +12,7 @@ use crate::cursor::Cursor;
 use crate::derived::Sequence;
 use crate::engine::{Db, Family, RawIter, Snapshot, handle};
 use crate::error::StoreError;
-use crate::scan::{Decode, decode_value, version_key};
+use crate::scan::{decode_value, version_key};
 use crate::tier::look_up;
 use crate::value::Stored;
 
@@ -48,6 +48,11 @@ impl<'a> View<'a> {
     /// The last write that the view contains.
     pub fn sequence(&self) -> Sequence {
         Sequence(self.snapshot.as_ref().map_or_else(|| self.db.latest_sequence_number(), Snapshot::sequence_number))
+    }
+
+    /// Whether the view contains every write so far.
+    pub fn is_latest(&self) -> bool {
+        self.sequence().0 == self.db.latest_sequence_number()
     }
 
     fn read_options(&self) -> ReadOptions {
@@ -88,7 +93,7 @@ impl<'a> View<'a> {
         &self,
         prefix: &[u8],
         at: Timestamp,
-        decode: Decode<V>,
+        decode: impl FnOnce(&[u8], &[u8]) -> Result<V, StoreError>,
     ) -> Result<Option<(Timestamp, V)>, StoreError> {
         let target = version_key(prefix, at);
         let (slot, rows) = look_up(|tier| {

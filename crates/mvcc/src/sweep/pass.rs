@@ -82,7 +82,9 @@ impl Pass {
         // A commit reads its sequence number after its write, so no other write may come between.
         let _commits = store.lock_for_write()?;
         if !batch.is_empty() {
-            store.write(batch)?;
+            store.write(batch, |cache, sequence| {
+                dead.deleted.iter().for_each(|key| cache.update(key, None, sequence))
+            })?;
         }
         if !progress.more {
             let mut spans = store.spans();
@@ -98,6 +100,8 @@ impl Pass {
 struct DeadVersions {
     /// Physical keys, newest first.
     rows: Vec<Vec<u8>>,
+    /// The physical keys that the batch deletes, including those of earlier keys.
+    deleted: Vec<Vec<u8>>,
 }
 
 impl DeadVersions {
@@ -109,7 +113,8 @@ impl DeadVersions {
     fn delete(&mut self, db: &Db, batch: &mut WriteBatch) {
         let count = if guards::on(Guard::TombstonesStay) { self.rows.len() } else { 1 };
         for row in self.rows.drain(..).take(count) {
-            batch.delete_cf(handle(db, Family::Data), row);
+            batch.delete_cf(handle(db, Family::Data), &row);
+            self.deleted.push(row);
         }
     }
 }

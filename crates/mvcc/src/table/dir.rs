@@ -227,6 +227,7 @@ impl TableDir {
         // The bound is saved with this entry. A crash may lose both and keep the file, but the entry is then replayed.
         store.spans().add(&range, span);
         store.derived().ingested(range, span.newest, View::latest(store.db()).sequence());
+        store.rows.clear();
         crash_point(Place::TableIngested);
         Ok(())
     }

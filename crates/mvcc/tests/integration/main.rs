@@ -13,6 +13,7 @@ mod memtables;
 mod moving;
 mod read_cost;
 mod reads;
+mod row_cache;
 mod sizes;
 mod space;
 mod spans;
