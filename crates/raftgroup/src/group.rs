@@ -329,8 +329,36 @@ impl Group {
     /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
     pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
+        // A proof by lease may not wait at all, so a loop of them would otherwise never yield its worker.
+        tokio::task::consume_budget().await;
+        let proof = Box::pin(async {
+            let linearizer = self.linearizer().await?;
+            let term = *linearizer.read_log_id().committed_leader_id();
+            if term != proposal::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
+                return Err(self.not_leader());
+            }
+            let applied = linearizer.await_ready(&self.raft).await;
+            applied.map_err(|error| Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}")))
+        });
+        leadership.wait(deadline, proof).await?.map(|_| ())
+    }
+
+    /// Returns the term and the commit index at a moment when this replica leads.
+    ///
+    /// The Raft task publishes its lease and commit index before it votes, transfers the leadership or applies an entry.
+    /// While that lease is valid, this needs no other task.
+    async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, Error> {
+        let lease = self.lease();
+        // Without a valid lease, openraft queues this request for its task, where the options make it a no-op.
+        let by_lease = LinearizerOption::new(Some(lease), false).with_wait_timeout(Duration::ZERO);
+        if !lease.is_zero()
+            && !self.closed.is_cancelled()
+            && let Some(Ok(linearizer)) = self.raft.get_local_read_linearizer(by_lease).now_or_never()
+        {
+            return Ok(linearizer);
+        }
         let (raft, closed) = (self.raft.clone(), self.closed.clone());
-        let linearizer = self.proofs.join(self.lease(), move |lease| async move {
+        let linearizer = self.proofs.join(lease, move |lease| async move {
             let option = LinearizerOption::new(Some(lease), true);
             // This task can outlive its callers, and openraft logs an error for a request that waits while it stops.
             tokio::select! {
@@ -339,23 +367,7 @@ impl Group {
                 proof = raft.get_read_linearizer(option) => proof.map_err(|error| error.to_string()),
             }
         });
-        let proof = leadership
-            .wait(
-                deadline,
-                Box::pin(async {
-                    let linearizer = linearizer.await.map_err(|error| self.unproven(&error))?;
-                    let linearizer = linearizer.map_err(|error| self.unproven(&error))?;
-                    let term = *linearizer.read_log_id().committed_leader_id();
-                    if term != proposal::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
-                        return Err(self.not_leader());
-                    }
-                    linearizer.await_ready(&self.raft).await.map_err(|error| {
-                        Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}"))
-                    })
-                }),
-            )
-            .await?;
-        proof.map(|_| ())
+        linearizer.await.map_err(|error| self.unproven(&error))?.map_err(|error| self.unproven(&error))
     }
 
     /// The lease for a proof that begins now. Zero forces a round trip to a quorum.
@@ -488,6 +500,7 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         election_timeout_min: options.election_min_ms,
         election_timeout_max: options.election_max_ms,
         enable_pre_vote: Some(true),
+        enable_local_lease_read: Some(true),
         // A restarted leader would otherwise campaign at once, without a pre-vote and even while it holds back.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,

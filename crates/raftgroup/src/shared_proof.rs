@@ -1,4 +1,4 @@
-//! Lets reads that arrive together share one request to the Raft task.
+//! Lets reads that arrive together without a valid lease share one request to the Raft task.
 //!
 //! A read joins a proof only before that proof begins, so the result is as fresh as one of its own. Proofs do not wait
 //! for each other. Each runs in its own task, so a caller that is cancelled or busy delays no other.

@@ -8,6 +8,7 @@ use drover_fsm::encode_catalog_command;
 use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use drover_raftgroup::{Group, GroupOptions};
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::support::cluster::{Cluster, long_timeouts};
@@ -149,6 +150,31 @@ async fn a_read_after_lease_expiry_contacts_a_quorum() {
     let before = cluster.delivered();
     assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap().as_deref(), Some("v"));
     assert!(cluster.delivered() > before, "the read did not contact a quorum");
+    cluster.close().await;
+}
+
+/// A transfer frees the voters from their promises, and the leader may never hear of its successor.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_read_waits_for_no_other_task_but_fails_once_a_transfer_begins() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = GroupOptions { election_min_ms: 60_000, election_max_ms: 61_000, ..long_timeouts() };
+    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let [leader, a, b] = cluster.roles();
+    cluster.put(leader, "k", "v").await.unwrap();
+    cluster.cut(leader, a);
+    cluster.cut(leader, b);
+    // This read may have to wait until Raft has heard that the put is applied.
+    cluster.get(leader, "k", ms(30_000)).await.unwrap();
+    for _ in 0..100 {
+        let read = tokio::task::unconstrained(cluster.get(leader, "k", ms(30_000))).now_or_never();
+        assert_eq!(read.expect("one poll is enough").unwrap().as_deref(), Some("v"));
+    }
+
+    let raft = cluster.group(leader).raft();
+    raft.trigger().transfer_leader(a).await.unwrap();
+    // The Raft task handles requests in order.
+    raft.with_raft_state(|_| ()).await.unwrap();
+    assert_not_leader(&cluster.get(leader, "k", ms(30_000)).await.unwrap_err());
     cluster.close().await;
 }
 
