@@ -29,6 +29,8 @@ use crate::{Done, Row, commit};
 /// The capacity of the queue of *hints*: discarded ranges that the sweeper should visit at once. Further hints are
 /// dropped, and its periodic walk finds their rows.
 const MAX_HINTS: usize = 1024;
+/// The capacity of the queue of requests for maintenance.
+const MAX_MAINTENANCE_REQUESTS: usize = 64;
 /// How long blind writes, which read nothing, reuse a start timestamp instead of asking the oracle.
 const BLIND_SNAPSHOT_AGE: Duration = Duration::from_millis(500);
 
@@ -43,6 +45,8 @@ pub struct Store {
     pub(crate) wait_queues: Mutex<WaitQueues<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     pub(crate) discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
+    pub(crate) maintenance: mpsc::Sender<(Bytes, Bytes)>,
+    maintenance_requests: tokio::sync::Mutex<mpsc::Receiver<(Bytes, Bytes)>>,
     /// When a large transaction was last known to run in the keyspace.
     pub(crate) large_seen: Mutex<Option<Instant>>,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
@@ -53,6 +57,7 @@ impl Store {
     /// batch.
     pub fn new(attachment: Attachment) -> Arc<Self> {
         let (hints, discarded) = mpsc::channel(MAX_HINTS);
+        let (maintenance, maintenance_requests) = mpsc::channel(MAX_MAINTENANCE_REQUESTS);
         Arc::new(Self {
             background: attachment.background(),
             attachment,
@@ -62,6 +67,8 @@ impl Store {
             wait_queues: Mutex::default(),
             hints,
             discarded: discarded.into(),
+            maintenance,
+            maintenance_requests: maintenance_requests.into(),
             large_seen: Mutex::default(),
             blind_snapshot: Mutex::default(),
         })
@@ -238,6 +245,11 @@ impl Store {
     /// Reads with the node's own rights.
     pub(crate) fn reader(&self, timeout: Option<Duration>) -> Reader<'_> {
         self.background.reader(self.attachment.id(), timeout)
+    }
+
+    /// Waits for the arguments of a call of [`request_maintenance`](crate::node::Txn::request_maintenance) on this node.
+    pub async fn maintenance_request(&self) -> (Bytes, Bytes) {
+        self.maintenance_requests.lock().await.recv().await.expect("the store keeps a sender")
     }
 
     /// Waits for a range that a committed transaction of this node has [discarded](crate::node::Txn::discard).

@@ -37,6 +37,8 @@ pub(crate) struct Db<'a> {
     pub context: &'a Context,
     /// Whether replies have the shapes of RESP3. A script chooses for itself.
     pub resp3: bool,
+    /// Whether the running command may write. It only decides what to prefetch.
+    pub is_write: bool,
     /// Set by a blocking command that found nothing.
     pub blocked: Option<Blocked>,
 }
@@ -53,7 +55,7 @@ pub(crate) struct Blocked {
 
 impl<'a> Db<'a> {
     pub fn new(txn: &'a mut Txn, context: &'a Context) -> Self {
-        Self { txn, context, resp3: context.resp3, blocked: None }
+        Self { txn, context, resp3: context.resp3, is_write: false, blocked: None }
     }
 
     /// The time of the snapshot, in Unix milliseconds.

@@ -1,4 +1,4 @@
-//! Random choices for `SPOP` and `RANDOMKEY`, at a cost that does not grow with the number of candidates.
+//! Random choices for `RANDOMKEY`, and for `SPOP` without an index, at a cost that does not grow with the candidates.
 //!
 //! A fair choice must scan all candidates. Each scan therefore also caches one in [`SPARE_RATIO`] of them as *spare
 //! draws*. Later commands use those, after checking that they still exist. A scan that runs out of time is resumed by

@@ -276,6 +276,14 @@ impl Txn {
         self.discarded.push(range);
     }
 
+    /// Asks the protocol's background task to work on a part of the object at `key`. This is only a hint: it is sent even
+    /// if the job fails, and dropped if many are waiting.
+    pub fn request_maintenance(&self, key: &[u8], part: &[u8]) {
+        if let Some(snapshot) = &self.snapshot {
+            let _ = snapshot.store.maintenance.try_send((Bytes::copy_from_slice(key), Bytes::copy_from_slice(part)));
+        }
+    }
+
     /// Charges `bytes` to the node's memory budget until the enclosing savepoint ends. Reads charge the rows that they
     /// return, except for [`Txn::walk`]. Call it before allocating anything whose size the client chooses.
     pub fn hold(&mut self, bytes: usize) -> Result<()> {

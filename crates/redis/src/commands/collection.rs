@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::rows::{Kind, Map};
+use crate::rows::{Kind, Map, Span};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// The memory of an element in a result, besides its bytes.
@@ -51,6 +51,24 @@ pub(super) fn indexes(first: i64, last: i64, len: u64) -> Range<u64> {
     let clamp = |index: i64| index.max(0).cast_unsigned().min(len);
     let start = clamp(absolute(first));
     start..clamp(absolute(last).saturating_add(1)).max(start)
+}
+
+/// The elements at `ranks` among the `len` of `span`, starting with the one nearest to `from`. The scan starts at the
+/// nearer end.
+pub(super) async fn ranked(
+    db: &mut Db<'_>,
+    map: &Map,
+    (span, len): (&Span, u64),
+    ranks: Range<u64>,
+    from: End,
+) -> Result<Vec<(Bytes, Bytes)>> {
+    let nearer = End::nearer(&ranks, len);
+    let Range { start, end } = nearer.orient(ranks, len);
+    let mut pairs = map.page(db, span, nearer.is_back(), start, (end - start) as usize).await?;
+    if nearer != from {
+        pairs.reverse();
+    }
+    Ok(pairs)
 }
 
 /// A pop from the first of several keys that has elements.

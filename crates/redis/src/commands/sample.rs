@@ -1,4 +1,4 @@
-//! Random elements. A map has no index by rank, so a sample scans to its ranks from the nearer end.
+//! Random elements. A sample draws ranks, and visits them in order from the nearer end.
 
 use std::ops::ControlFlow;
 
@@ -7,6 +7,9 @@ use bytes::Bytes;
 use super::collection::{ELEMENT_BYTES, End, distinct};
 use crate::rows::{Map, Span, damaged};
 use crate::{Args, Db, Error, Reply, Result};
+
+/// One scan reads all of a sample whose ranks are closer than this on average.
+const DENSE_DISTANCE: u64 = 128;
 
 /// The options of `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
 #[derive(Clone, Copy, Default)]
@@ -17,6 +20,10 @@ pub(super) struct Sample {
 }
 
 impl Sample {
+    pub fn distinct(count: usize) -> Self {
+        Self { count: Some(count as i64), with_values: false }
+    }
+
     /// Reads `[count [values_flag]]`.
     pub fn parse(mut args: Args<'_>, values_flag: Option<&str>) -> Result<Self> {
         if args.is_empty() {
@@ -68,16 +75,30 @@ async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[
     let (Some(&low), Some(&high)) = (ranks.iter().min(), ranks.iter().max()) else { return Ok(Vec::new()) };
     let end = End::nearer(&(low..high + 1), len);
     let distances: Vec<_> = ranks.iter().map(|&rank| end.orient(rank..rank + 1, len).start).collect();
-    let (wanted, mut found, mut scanned) = (distinct(&distances), Vec::new(), 0..);
-    let mut visit = |element: Bytes, value: &Bytes| {
-        if scanned.next() != wanted.get(found.len()).copied() {
-            return ControlFlow::Continue(0);
+    let (wanted, mut found) = (distinct(&distances), Vec::new());
+    let reach = end.orient(low..high + 1, len).end;
+    // A slice could keep its whole page in memory.
+    let copy = |element: &Bytes, value: &Bytes| (Bytes::copy_from_slice(element), Bytes::copy_from_slice(value));
+    if reach < DENSE_DISTANCE * wanted.len() as u64 {
+        let mut scanned = 0..;
+        let mut visit = |element: Bytes, value: &Bytes| {
+            if scanned.next() != wanted.get(found.len()).copied() {
+                return ControlFlow::Continue(0);
+            }
+            found.push(copy(&element, value));
+            ControlFlow::Continue(ELEMENT_BYTES + element.len() + value.len())
+        };
+        map.walk(db, span, end.is_back(), reach as usize, &mut visit).await?;
+    } else {
+        // Skip from one element to the next, so that a map without an index is still scanned only once.
+        let (mut rest, mut passed) = (span.clone(), 0);
+        for distance in &wanted {
+            let mut page = map.page(db, &rest, end.is_back(), distance - passed, 1).await?;
+            let (element, value) = page.pop().ok_or_else(damaged)?;
+            found.push(copy(&element, &value));
+            (rest, passed) = (rest.beyond(&element, end.is_back()), distance + 1);
         }
-        // A slice could keep its whole page in memory.
-        found.push((Bytes::copy_from_slice(&element), Bytes::copy_from_slice(value)));
-        ControlFlow::Continue(ELEMENT_BYTES + element.len() + value.len())
-    };
-    map.walk(db, span, end.is_back(), end.orient(low..high + 1, len).end as usize, &mut visit).await?;
+    }
     let element = |distance| found.get(wanted.binary_search(distance).ok()?).cloned();
     distances.iter().map(|distance| element(distance).ok_or_else(damaged)).collect()
 }

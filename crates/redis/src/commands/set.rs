@@ -62,6 +62,13 @@ pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let mut set = open(db, name).await?;
     let (wanted, source) = (count.unwrap_or(1).min(set.len() as usize), set.generation().map(Source::Members));
     let (mut draws, mut members) = (Draws::spare(db, source), Vec::new());
+    if draws.is_empty() && Box::pin(set.has_fast_ranks(db)).await? {
+        let drawn = Box::pin(Sample::distinct(wanted).draw(db, &set, &Span::all(), set.len())).await?;
+        for (member, _) in drawn {
+            set.delete(db, &member).await?;
+            members.push(member);
+        }
+    }
     while members.len() < wanted {
         let (missing, is_current) = (wanted - members.len(), draws.is_empty());
         if is_current {

@@ -20,6 +20,7 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             claim.written.lock().clear();
         }
         authorize(db, spec, command).await?;
+        db.is_write = spec.is_write();
         let savepoint = db.txn.savepoint();
         let result = function(db, Args(&command[1..])).await;
         // Redis stops its clock during a command. One that only reads gets the same from its snapshot.

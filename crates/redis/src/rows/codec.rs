@@ -10,7 +10,7 @@ use super::extents::{Extent, Extents};
 
 /// The largest count that is accepted when decoding. No real collection comes near it, and sums of such counts cannot
 /// overflow.
-const MAX_COUNT: u64 = 1 << 40;
+pub(super) const MAX_COUNT: u64 = 1 << 40;
 
 pub(super) fn put_integer(out: &mut Vec<u8>, mut integer: u64) {
     while integer >= 0x80 {

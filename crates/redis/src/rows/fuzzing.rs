@@ -1,15 +1,23 @@
 //! Fuzz entry points and seed inputs for the rows. Not part of the API.
 
+use super::index::node as index;
 use super::tree::Node;
 use super::{KeyMeta, Kind};
 use crate::commands::hyperloglog::Sketch;
 use crate::redeliver::layout::{RecordKey, Segment, decode_directory, encode_directory};
 
-/// Whether the bytes are the value of a metadata row, or of a node in the generation `NODENODE`.
+/// Whether the bytes are the value of a metadata row, of a node in the generation `NODENODE`, or, after `RANK`, of a
+/// row of an index.
 ///
 /// # Panics
 /// If a collection does not survive a round trip.
 pub fn meta(bytes: &[u8]) -> bool {
+    if let Some(row) = bytes.strip_prefix(b"RANK") {
+        let (node, log) = (index::Node::decode(row.to_vec().into()), index::decode_log(row.to_vec().into()));
+        assert_eq!(node.as_ref().and_then(|node| index::Node::decode(node.encode())), node);
+        assert!(log.as_deref().and_then(index::encode_log).is_none_or(|row| index::decode_log(row) == log));
+        return node.is_some() || log.is_some();
+    }
     if let Some(generation @ b"NODENODE") = bytes.first_chunk() {
         let Some(node) = Node::decode(generation, bytes.to_vec().into()) else { return false };
         assert_eq!(Node::decode(generation, node.encode(generation)), Some(node));
@@ -24,12 +32,21 @@ pub fn meta(bytes: &[u8]) -> bool {
     true
 }
 
-/// Seeds for [`meta`]: a string, a small hash, a large list, a set with long members and its branch.
+/// Seeds for [`meta`]: a string, a small hash, a large list, a set with long members, its branch, and an index.
 pub fn metas() -> Vec<Vec<u8>> {
     let list = b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07";
     let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
     let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";
-    vec![b"\0ab".to_vec(), b"\x01\0\0\x01v\x02ab\0".to_vec(), list.to_vec(), set.to_vec(), branch.to_vec()]
+    let (node, log) = (b"RANK\0\x40\0\x01s\x07\0", b"RANK\x01\x01a\x02\x01b\0");
+    vec![
+        b"\0ab".to_vec(),
+        b"\x01\0\0\x01v\x02ab\0".to_vec(),
+        list.to_vec(),
+        set.to_vec(),
+        branch.to_vec(),
+        node.to_vec(),
+        log.to_vec(),
+    ]
 }
 
 /// Whether the bytes are a directory, an index key or a record's key of popped elements.

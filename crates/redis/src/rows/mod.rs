@@ -10,6 +10,7 @@
 //! | `N`, the *metadata row* ([`KeyMeta`]) | the type, and a string, a small collection or a generation; its expiry is the key's |
 //! | `N generation element` | the value of one element of a large collection, or a page of a bitmap |
 //! | `N (generation ^ 1) branch chunk` | a part of long elements that share a prefix; see `tree` |
+//! | `N (generation ^ 2) id` | the counts that find an element by its rank; see `index` |
 //! | `N 00 "draft"` | the next metadata row of a key that a revert is writing; see `map::draft` |
 //! | `N 00 "nested" …` | the maps of a stream's consumer groups; see `nested` |
 //! | `N 00 "popped" …` | the elements of a list that are on their way to a client; see `redeliver::layout` |
@@ -34,6 +35,7 @@ mod codec;
 mod extents;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod index;
 mod keys;
 mod map;
 mod meta;
@@ -51,7 +53,7 @@ use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use keys::{expiry, next_meta_key};
-pub(crate) use map::{Chunk, Map, PAGE_BYTES, Pages, Position, StoredString};
+pub(crate) use map::{Chunk, HAS_GAPS, Map, PAGE_BYTES, Pages, Position, StoredString};
 pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
 pub(crate) use name::{KEPT_BYTES, is_long, meta_key, meta_keys, plain_key};
 pub(crate) use span::{Span, successor};
@@ -61,6 +63,8 @@ use crate::Error;
 
 /// The release that added long names and elements, nested maps, the count of deletions, and trims that leave rows.
 pub(crate) const SINCE_0_5: Version = Version::new(0, 5);
+/// The release that added the index of ranks, and lists with gaps.
+pub(crate) const SINCE_0_6: Version = Version::new(0, 6);
 
 type Generation = [u8; 8];
 

@@ -40,6 +40,11 @@ impl Span {
         self.start <= element && self.end.as_ref().is_none_or(|end| element < end)
     }
 
+    /// What a scan reaches after `element`.
+    pub fn beyond(self, element: &Bytes, reverse: bool) -> Span {
+        if reverse { Span { end: Some(element.clone()), ..self } } else { Span { start: successor(element), ..self } }
+    }
+
     pub(super) fn intersect(&self, other: &Span) -> Span {
         let end = [&self.end, &other.end].into_iter().flatten().min().cloned();
         Span { start: (&self.start).max(&other.start).clone(), end }

@@ -11,14 +11,18 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::map::draft_key;
-use super::{KeyMeta, Kind, nested};
+use super::{KeyMeta, Kind, index, nested};
 use crate::redeliver::{self, layout};
 
 const PAGE_ROWS: usize = 1024;
 
-/// Deletes dead rows until the store's attachment ends.
+/// Deletes dead rows and builds indexes until the store's attachment ends.
 pub(crate) async fn sweep(store: Arc<Store>) {
-    store.sweep(&Generations(&store)).await;
+    let layout = Generations(&store);
+    tokio::select! {
+        () = store.sweep(&layout) => {}
+        () = Box::pin(index::build(&store)) => {}
+    }
 }
 
 /// Sweeps only what `store` has discarded so far. A revert uses it, because its store has no background sweeper.

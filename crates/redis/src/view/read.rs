@@ -60,9 +60,13 @@ pub(super) async fn read(
     let first = if meta.kind() == Kind::SortedSet { vec![sorted::BY_SCORE].into() } else { Bytes::new() };
     let map = Map::peek(db, &name, meta.kind()).await?;
     let ((pairs, rest), mut entries) = (map.first_chunk(db, cursor.unwrap_or(first), limit).await?, Vec::new());
-    for (element, value) in pairs {
+    let first_index = match pairs.first() {
+        Some((element, _)) if meta.kind() == Kind::List => list::index_of(db, &map, element).await?,
+        _ => 0,
+    };
+    for (index, (element, value)) in (first_index..).zip(pairs) {
         entries.push(match meta.kind() {
-            Kind::List => entry(list::index_of(&map, &element)?.to_string(), value),
+            Kind::List => entry(index.to_string(), value),
             Kind::SortedSet => {
                 sorted::decode((element, value)).map(|(member, score)| entry(member, score.to_string()))?
             }

@@ -1,7 +1,8 @@
-//! Lists. `deque` gives the stored form, and `ends` has the commands that push and pop.
+//! Lists. `deque` and `position` give the stored form, and `ends` has the commands that push and pop.
 
 mod deque;
 mod ends;
+mod position;
 
 pub(super) use deque::List;
 use deque::Search;
@@ -49,8 +50,8 @@ pub(crate) async fn lpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
             _ => return Err(Error::SYNTAX),
         }
     }
-    let mut found = List::open(db, name).await?.find(db, value, search).await?;
-    Ok(if has_count { Reply::array(found) } else { found.pop().into() })
+    let mut found = List::open(db, name).await?.find(db, value, search).await?.into_iter().map(|(index, _)| index);
+    Ok(if has_count { Reply::array(found) } else { found.next().into() })
 }
 
 pub(crate) async fn lset(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -68,10 +69,10 @@ pub(crate) async fn linsert(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     let (name, side) = (args.next()?, End::parse(&mut args, ["before", "after"])?);
     let (pivot, value) = (args.next()?, args.next()?);
     let mut list = List::open(db, name).await?;
-    let Some(index) = list.find(db, pivot, Search::FIRST).await?.pop() else {
+    let Some(pivot) = list.find(db, pivot, Search::FIRST).await?.pop() else {
         return Ok(Reply::Integer(if list.is_empty() { 0 } else { -1 }));
     };
-    list.insert(db, index + u64::from(side.is_back()), value.clone()).await?;
+    list.insert(db, pivot, side, value.clone()).await?;
     Ok(list.save(db).await?.into())
 }
 

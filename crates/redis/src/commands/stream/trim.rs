@@ -67,7 +67,7 @@ impl Trim {
             _ if removed == map.len() => map.clear(db),
             _ if map.should_narrow(db, removed).await? => {
                 let first = map.nth(db, removed).await?;
-                map.narrow(db, &first, &last.encode(), map.len() - removed);
+                map.narrow(db, &first, &last.encode(), map.len() - removed).await?;
             }
             _ => {
                 for element in map.elements(db, &Span::all(), false, removed as usize).await? {

@@ -12,7 +12,7 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 
-use crate::commands::collection::End;
+use crate::commands::collection::{End, ranked};
 use crate::commands::sample::Sample;
 use crate::rows::{Kind, Map, Span, damaged};
 use crate::{Db, Result};
@@ -77,16 +77,10 @@ impl SortedSet {
         self.0.page(db, span, from.is_back(), skip, limit).await?.into_iter().map(decode).collect()
     }
 
-    /// The entries at `ranks`, which are counted and listed from `from`. The scan starts at the nearer end.
+    /// The entries at `ranks`, which are counted and listed from `from`.
     pub async fn ranked(&self, db: &mut Db<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Entry>> {
-        let ranks = from.orient(ranks, self.len());
-        let nearer = End::nearer(&ranks, self.len());
-        let Range { start, end } = nearer.orient(ranks, self.len());
-        let mut entries = self.page(db, &Span::prefix([BY_SCORE]), nearer, start, (end - start) as usize).await?;
-        if nearer != from {
-            entries.reverse();
-        }
-        Ok(entries)
+        let (span, ranks) = (Span::prefix([BY_SCORE]), from.orient(ranks, self.len()));
+        ranked(db, &self.0, (&span, self.len()), ranks, from).await?.into_iter().map(decode).collect()
     }
 
     /// The entries before and after `span`, which is not empty.

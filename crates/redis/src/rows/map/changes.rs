@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_keys::Interval;
 
-use super::{ELEMENT_BYTES, INLINE_BYTES, Map, find};
+use super::{ELEMENT_BYTES, HAS_GAPS, INLINE_BYTES, Map, find};
 use crate::rows::extents::Extents;
+use crate::rows::index::Index;
 use crate::rows::meta::Elements;
 use crate::rows::nested::FAMILY;
 use crate::rows::tree::{self, MIN_WIDTH, Tree};
@@ -48,8 +49,12 @@ impl Map {
                 find(pairs, element).map(|index| drop(pairs.remove(index))).map_err(|_| damaged())
             }
             Elements::Rows(tree) => {
-                // A list deletes only at its ends, so no tombstones lie between its elements.
-                tree.deletions = tree.deletions.saturating_add((self.kind != Kind::List).into());
+                // A list without gaps deletes only at its ends, so no tombstones lie between its elements.
+                let is_anywhere = self.kind != Kind::List || self.type_state[HAS_GAPS] != 0;
+                tree.deletions = tree.deletions.saturating_add(is_anywhere.into());
+                if let Some(changes) = &mut self.unindexed {
+                    changes.push((element.clone(), -1));
+                }
                 tree.delete(db.txn, &self.location.key, element).await
             }
         }
@@ -65,10 +70,27 @@ impl Map {
     /// Shrinks the map to the `kept` elements from `first` to `last` in constant time, and leaves the other rows to the
     /// sweeper. A later insert must not extend the map past such a row without overwriting it, or the row would
     /// reappear.
-    pub fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) {
+    pub async fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) -> Result<()> {
         let Elements::Rows(tree) = &mut self.elements else { unreachable!("only a large map should be narrowed") };
         (tree.extents, tree.is_trimmed, self.is_changed) = (Extents::between(first, last, kept), true, true);
         db.txn.discard(tree::rows_of(&self.location.key, &tree.generation));
+        if self.unindexed.take().is_some() { Index::delete(db.txn, tree, &self.location.key).await } else { Ok(()) }
+    }
+
+    /// The elements of the first `limit` rows in `span` that trims have left after the map, or before it if `reverse`.
+    pub async fn trimmed(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Vec<Bytes>> {
+        let Elements::Rows(tree) = &self.elements else { return Ok(Vec::new()) };
+        let (key, key_bytes) = (&self.location.key, db.txn.limits().key_bytes);
+        let [before, after] = &tree.trimmed(key, key_bytes)[..] else { return Ok(Vec::new()) };
+        let rows = span.rows(&tree.top_row(key, &Bytes::new()), key_bytes);
+        let mut rest = rows.and_then(|rows| rows.intersection(if reverse { before } else { after }));
+        let mut keys = Vec::<Bytes>::new();
+        while let Some(rows) = rest.filter(|_| keys.len() < limit) {
+            let (page, next) = db.txn.key_page(rows, reverse, limit - keys.len()).await?;
+            keys.extend(page);
+            rest = next;
+        }
+        Ok(keys.iter().map(|key| key.slice(self.prefix_bytes()..)).collect())
     }
 
     /// Removes all elements in constant time. The expiry and `type_state` stay.
@@ -77,7 +99,7 @@ impl Map {
             db.txn.discard(tree::rows_of(&self.location.key, &generation));
         }
         self.is_changed |= !self.is_empty();
-        self.elements = Elements::Inline(Vec::new());
+        (self.elements, self.unindexed) = (Elements::Inline(Vec::new()), None);
     }
 
     /// Deletes the map and those that are nested in it, in constant time.
@@ -95,6 +117,9 @@ impl Map {
     pub async fn save(mut self, db: &mut Db<'_>) -> Result<()> {
         if !self.is_changed && self.type_state == self.stored_type_state.unwrap_or_default() {
             return Ok(());
+        }
+        if let (Elements::Rows(tree), Some(changes @ [_, ..])) = (&self.elements, self.unindexed.as_deref()) {
+            Box::pin(Index::record(db.txn, tree, &self.location.key, changes)).await?;
         }
         if self.is_empty() {
             if self.kind != Kind::Stream {
@@ -158,6 +183,9 @@ impl Map {
         let pairs = match &mut self.elements {
             Elements::Inline(pairs) => pairs,
             Elements::Rows(tree) => {
+                if let Some(changes) = self.unindexed.as_mut().filter(|_| is_new) {
+                    changes.push((element.clone(), 1));
+                }
                 return tree.put(db.txn, &self.location.key, self.kind, (element, value), is_new).await;
             }
         };

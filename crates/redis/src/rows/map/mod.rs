@@ -9,6 +9,7 @@ mod changes;
 mod chunk;
 mod draft;
 mod pages;
+mod ranks;
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,10 @@ pub(crate) use chunk::{Chunk, Position};
 pub(super) use draft::draft_key;
 use drover_adapter::Row;
 pub(crate) use pages::{PAGE_BYTES, Pages, StoredString};
+pub(crate) use ranks::HAS_GAPS;
 
+use super::index::log_key;
+use super::index::node::Change;
 use super::meta::{Elements, TypeState};
 use super::name::Location;
 use super::nested::FAMILY;
@@ -27,6 +31,8 @@ use crate::{Db, Error, Result};
 const INLINE_BYTES: usize = 2048;
 /// The memory of an element that is read, besides its bytes.
 const ELEMENT_BYTES: usize = 64;
+/// Skipping this many elements costs less than reading the index.
+const SHORT_SKIP: u64 = 64;
 
 /// Maps elements to values. In a sorted set, an element's first byte says whether it is ordered by member or by score.
 pub(crate) struct Map {
@@ -38,6 +44,8 @@ pub(crate) struct Map {
     /// The type state when the map was opened, or `None` if the key did not exist.
     stored_type_state: Option<TypeState>,
     is_changed: bool,
+    /// The changes that [`Map::save`] must add to the index. `None` if there can be no index.
+    unindexed: Option<Vec<Change>>,
 }
 
 impl Map {
@@ -81,7 +89,8 @@ impl Map {
         };
         let (stored_type_state, expire_at) =
             (meta.is_some().then_some(type_state), meta.and_then(|meta| meta.expire_at));
-        Ok(Self { type_state, location, kind, expire_at, elements, stored_type_state, is_changed: false })
+        let unindexed = ranks::is_indexable(&location.key, kind, &type_state, &elements).then(Vec::new);
+        Ok(Self { type_state, location, kind, expire_at, elements, stored_type_state, is_changed: false, unindexed })
     }
 
     /// Whether the key existed when it was opened.
@@ -114,7 +123,10 @@ impl Map {
             Elements::Inline(pairs) => {
                 Ok(elements.iter().map(|element| Some(pairs[find(pairs, element).ok()?].1.clone())).collect())
             }
-            Elements::Rows(tree) => tree.get_many(db.txn, &self.location.key, elements).await,
+            Elements::Rows(tree) => {
+                let log = (db.is_write && self.unindexed.is_some()).then(|| log_key(tree, &self.location.key));
+                tree.get_many(db.txn, &self.location.key, elements, log).await
+            }
         }
     }
 
@@ -154,17 +166,21 @@ impl Map {
         self.page(db, span, reverse, 0, limit).await
     }
 
-    /// Like [`Map::range`], after `skip` elements. Skipping takes time but no memory.
+    /// Like [`Map::range`], after `skip` elements. Skipping takes no memory.
     pub async fn page(
         &self,
         db: &mut Db<'_>,
         span: &Span,
         reverse: bool,
-        mut skip: u64,
+        skip: u64,
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>> {
-        let (mut pairs, prefix_bytes) = (Vec::new(), self.prefix_bytes());
-        let total = if limit == 0 || skip >= self.len() { 0 } else { limit.saturating_add(skip as usize) };
+        if limit == 0 || skip >= self.len() {
+            return Ok(Vec::new());
+        }
+        let (span, mut skip) =
+            if skip > SHORT_SKIP { Box::pin(self.seek(db, span, reverse, skip)).await? } else { (span.clone(), skip) };
+        let (mut pairs, prefix_bytes, total) = (Vec::new(), self.prefix_bytes(), limit.saturating_add(skip as usize));
         let mut visit = |element: Bytes, value: &Bytes| {
             if skip > 0 {
                 skip -= 1;
@@ -174,7 +190,7 @@ impl Map {
             pairs.push((element, value.clone()));
             ControlFlow::Continue(bytes)
         };
-        self.walk(db, span, reverse, total, &mut visit).await?;
+        self.walk(db, &span, reverse, total, &mut visit).await?;
         Ok(pairs)
     }
 
@@ -212,7 +228,7 @@ impl Map {
     pub async fn count(&self, db: &mut Db<'_>, span: &Span) -> Result<u64> {
         match &self.elements {
             Elements::Inline(pairs) => Ok(pairs.iter().filter(|(element, _)| span.contains(element)).count() as u64),
-            Elements::Rows(tree) => Box::pin(tree.count(db.txn, &self.location.key, span)).await,
+            Elements::Rows(tree) => Box::pin(self.count_rows(db, tree, span)).await,
         }
     }
 

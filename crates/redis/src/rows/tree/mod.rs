@@ -35,6 +35,9 @@ use crate::Result;
 const BRANCH_WIDTH: usize = BOUND_BYTES;
 /// A key's name must leave this much for the rows below a branch.
 pub(super) const MIN_WIDTH: usize = size_of::<BranchId>() + BRANCH_WIDTH;
+/// The masks of [`Tree::sibling`].
+const BRANCHES: u64 = 1;
+const INDEX: u64 = 2;
 
 /// The part of a metadata row that describes a large collection's rows. The methods take the key of that metadata row.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +81,16 @@ impl Tree {
 
     /// Whether the rows under `prefix`, which ends with a generation, belong to this tree.
     pub fn owns(&self, prefix: &[u8]) -> bool {
-        prefix.ends_with(&self.generation) || prefix.ends_with(&self.branch_generation())
+        [0, BRANCHES, INDEX].into_iter().any(|mask| prefix.ends_with(&self.sibling(mask)))
+    }
+
+    pub fn index_prefix(&self, meta_key: &[u8]) -> Bytes {
+        [meta_key, &self.sibling(INDEX)].concat().into()
+    }
+
+    /// Whether `span` has only a part of some extent, so that counting it takes a scan.
+    pub fn cuts_extent(&self, txn: &Txn, meta_key: &[u8], span: &Span) -> bool {
+        self.top(meta_key).parts(txn, &self.extents, span).iter().any(|part| part.live.is_none())
     }
 
     /// The ranges in which trims may have left rows, ascending.
@@ -94,10 +106,10 @@ impl Tree {
         self.top(meta_key).place(element).key
     }
 
-    /// The id under which the lower levels are stored. They cannot share the generation itself, where any key could be
-    /// an element.
-    fn branch_generation(&self) -> Generation {
-        (u64::from_be_bytes(self.generation) ^ 1).to_be_bytes()
+    /// The id under which the lower levels or the index are stored. They cannot share the generation itself, where any
+    /// key could be an element.
+    fn sibling(&self, mask: u64) -> Generation {
+        (u64::from_be_bytes(self.generation) ^ mask).to_be_bytes()
     }
 
     fn top(&self, meta_key: &[u8]) -> Level {
@@ -105,7 +117,7 @@ impl Tree {
     }
 
     fn below(&self, meta_key: &[u8], branch: &BranchId) -> Level {
-        Level { prefix: [meta_key, &self.branch_generation(), branch].concat().into(), width: BRANCH_WIDTH }
+        Level { prefix: [meta_key, &self.sibling(BRANCHES), branch].concat().into(), width: BRANCH_WIDTH }
     }
 
     fn decode(&self, value: Bytes) -> Result<Node> {

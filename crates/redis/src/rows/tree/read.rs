@@ -15,14 +15,20 @@ use crate::{Error, Result};
 const PAGE_KEYS: usize = 4096;
 
 impl Tree {
-    /// Looks up many elements, with one batched read for each level of the tree.
-    pub async fn get_many(&self, txn: &mut Txn, meta_key: &[u8], elements: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+    /// Looks up many elements, with one batched read for each level of the tree. The first also caches `prefetch`.
+    pub async fn get_many(
+        &self,
+        txn: &mut Txn,
+        meta_key: &[u8],
+        elements: &[Bytes],
+        mut prefetch: Option<Bytes>,
+    ) -> Result<Vec<Option<Bytes>>> {
         let (top, mut values) = (self.top(meta_key), vec![None; elements.len()]);
         txn.hold(elements.len() * top.prefix.len())?;
         let possible = elements.iter().enumerate().filter(|(_, element)| self.extents.may_contain(element));
         let mut places: Vec<_> = possible.map(|(index, element)| (index, top.place(element))).collect();
         while !places.is_empty() {
-            let keys: Vec<_> = places.iter().map(|(_, place)| place.key.clone()).collect();
+            let keys: Vec<_> = places.iter().map(|(_, place)| place.key.clone()).chain(prefetch.take()).collect();
             let rows = txn.peek_many(&keys).await?;
             for ((index, Place { rest, .. }), row) in std::mem::take(&mut places).into_iter().zip(rows) {
                 let (Some(rest), Some(row)) = (rest, &row) else {

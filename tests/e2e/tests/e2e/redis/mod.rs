@@ -19,6 +19,7 @@ mod names;
 mod outage;
 mod programs;
 mod pubsub;
+mod ranks;
 mod redeliver;
 mod revert;
 mod scripts;

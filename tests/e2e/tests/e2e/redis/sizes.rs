@@ -8,6 +8,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
 use super::collections::{fill, items, member, wait_rows};
+use super::ranks::wait_index;
 use super::{Redis, call, pipeline, show, text};
 use crate::watch_service::metric;
 
@@ -78,13 +79,18 @@ async fn random_members_and_keys_come_from_everywhere_and_share_scans() {
         // One of five equal parts gets none of 200 draws with a probability of 2e-19.
         let thousands = replies.trim_start_matches('[').split(' ').map(|drawn| &drawn[..4]);
         assert_eq!(BTreeSet::from_iter(thousands).len(), 5, "{command}");
-        assert!(scans(&redis).await - before < 100.0, "{command}");
+        scans(&redis).await - before
     };
-    assert_spread(client, "RANDOMKEY", 200).await;
+    assert!(assert_spread(client, "RANDOMKEY", 200).await < 100.0);
     fill(client, "SADD s", "", 5_000).await;
+    // One transaction cannot get an index, so its pops share their scans.
+    let before = scans(&redis).await;
+    pipeline(client, &format!("MULTI;{}EXEC", "SPOP s;".repeat(200))).await;
+    assert!(scans(&redis).await - before < 100.0);
+    wait_index(&redis, "SRANDMEMBER s").await;
     assert_spread(client, "SPOP s", 200).await;
-    assert_spread(client, "SPOP s 200", 1).await;
-    assert_eq!(pipeline(client, "SCARD s; FLUSHDB; RANDOMKEY").await, "4600; OK; nil");
+    assert!(assert_spread(client, "SPOP s 200", 1).await < 100.0);
+    assert_eq!(pipeline(client, "SCARD s; FLUSHDB; RANDOMKEY").await, "4400; OK; nil");
 }
 
 /// A request passes at most 50,000 rows.

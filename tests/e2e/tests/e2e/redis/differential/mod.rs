@@ -6,6 +6,7 @@
 
 mod equal;
 mod generate;
+mod ranks;
 mod servers;
 
 use drover_testkit::Cluster;

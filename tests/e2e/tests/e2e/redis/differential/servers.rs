@@ -58,6 +58,16 @@ impl Servers {
         }
     }
 
+    /// Sends commands, which semicolons separate, and compares only their replies.
+    pub async fn check(&mut self, commands: &str) {
+        let lines = commands.split(';').map(|line| Vec::from_iter(line.split_whitespace().map(str::as_bytes)));
+        let pipeline: Vec<_> = lines.filter(|words| !words.is_empty()).map(|words| Command::new(&words)).collect();
+        for part in pipeline.chunks(200) {
+            let replies = self.send(part).await;
+            self.compare(&replies, &[]);
+        }
+    }
+
     pub async fn finish(mut self) {
         let list = [Command::new(&[b"KEYS", b"*"])];
         let (_, keys) = self.send(&list).await.remove(0);

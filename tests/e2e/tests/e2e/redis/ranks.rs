@@ -1,0 +1,153 @@
+//! The index of ranks, and lists with gaps.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use drover_client::{CompatAction, Interval, NodeId, ScanQuery};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::wait::wait_until;
+use futures::TryStreamExt;
+
+use super::collections::{fill, items, member, wait_rows};
+use super::{Redis, call, head_key, pipeline, show, text};
+use crate::cli::Cli;
+use crate::upgrade::{cluster_version, replace};
+
+async fn rows(redis: &Redis, name: &str) -> BTreeSet<(Bytes, Bytes)> {
+    let rows = redis.native().await.scan(ScanQuery::new(Interval::prefix(head_key(name)))).into_stream();
+    rows.map_ok(|row| (row.key, row.version.value)).try_collect().await.unwrap()
+}
+
+/// Repeats a read until its key has an index, whose log is the only row of 512 bytes.
+pub(super) async fn wait_index(redis: &Redis, read: &str) {
+    let (client, name) = (&mut redis.client(1).await, read.split(' ').nth(1).unwrap());
+    let has_log = async || {
+        call(client, read).await;
+        rows(redis, name).await.iter().skip(1).any(|(_, value)| value.len() == 512).then_some(()).ok_or("no index")
+    };
+    wait_until(read, TIMEOUT, has_log).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_build_an_index_that_watch_ignores_and_that_ends_with_its_collection() {
+    let redis = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    for (command, before) in [("ZADD z", "1"), ("SADD s", "")] {
+        fill(client, command, before, 1_500).await;
+    }
+    assert_eq!(text(client, "WATCH z s").await, "OK");
+    let rank = format!("ZRANK z {}", member(700));
+    for read in [rank.as_str(), "SRANDMEMBER s"] {
+        wait_index(&redis, read).await;
+    }
+    assert_eq!(pipeline(client, &format!("MULTI; {rank}; EXEC")).await, "OK; QUEUED; [700]");
+
+    // A quota counts these bytes, and must see an update as free.
+    let bytes = async || rows(&redis, "z").await.iter().skip(1).map(|row| row.0.len() + row.1.len()).sum::<usize>();
+    let before = bytes().await;
+    assert_eq!(pipeline(client, &format!("ZADD z 2 {}; {rank}", member(0))).await, "0; 699");
+    assert_eq!(bytes().await, before);
+
+    let mut popped = BTreeSet::new();
+    for count in [1, 2, 3, 5].repeat(10).into_iter().chain([390]) {
+        popped.extend(items(call(client, &format!("SPOP s {count}")).await).iter().map(show));
+    }
+    assert_eq!(popped.len(), 500);
+    popped.extend(items(call(client, "SMEMBERS s").await).iter().map(show));
+    assert!(popped.into_iter().eq((0..1_500).map(member)));
+    assert_eq!(text(client, "DEL z").await, "1");
+    wait_rows(&redis, 1_001).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranks_stay_exact_while_each_node_writes_and_builds() {
+    let redis = &Redis::start(Cluster::builder().data_groups(1)).await;
+    let work = async |node: u64, name: &str| {
+        let client = &mut redis.client(node).await;
+        for turn in 0..10 {
+            let commands = format!("MULTI; ZADD {name} 0 {node}-{turn}; ZRANK {name} {}; ZCARD {name}", member(400));
+            pipeline(client, &commands).await;
+            let replies = items(call(client, "EXEC").await);
+            let [rank, len] = [1, 2].map(|at| show(&replies[at]).parse::<u64>().unwrap());
+            assert_eq!(len - rank, 400);
+            assert_eq!(text(client, &format!("ZREVRANK {name} {}", member(400))).await, "399");
+        }
+    };
+    for name in ["a", "b", "c"] {
+        fill(&mut redis.client(1).await, &format!("ZADD {name}"), "1", 800).await;
+        tokio::join!(work(1, name), work(2, name), work(3, name));
+        wait_index(redis, &format!("ZCARD {name}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_in_the_middle_of_a_list_writes_one_element_at_any_size() {
+    let redis = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    for (name, size) in [("short", 200), ("long", 3_000)] {
+        fill(client, &format!("RPUSH {name}"), "", size).await;
+        let pivot = member(size / 2);
+        // As Bull's priorities do, each run keeps inserting at one place.
+        for (command, times) in [
+            (format!("LREM {name} 1 {}", member(size / 3)), 1),
+            (format!("LINSERT {name} BEFORE {pivot} job"), 80),
+            (format!("LINSERT {name} AFTER {pivot} job"), 80),
+        ] {
+            let before = rows(&redis, name).await;
+            pipeline(client, &vec![command; times].join(";")).await;
+            // The metadata row counts with its old and its new value.
+            assert_eq!(rows(&redis, name).await.symmetric_difference(&before).count(), 2 + times);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
+    let (redis, target) = (Redis::single().await, Redis::single().await);
+    let (client, cli) = (&mut redis.client(1).await, Cli::of(&redis.cluster));
+    fill(client, "RPUSH l", "", 1_500).await;
+    pipeline(client, &format!("LREM l 1 {}; LINSERT l AFTER {} new", member(300), member(700))).await;
+    wait_index(&redis, "LINDEX l 700").await;
+    assert_eq!(text(client, "LPOP l").await, member(0));
+    let values = items(call(client, "LRANGE l 0 -1").await);
+    let lines = values.iter().enumerate().map(|(index, value)| format!("{index}\t{}", show(value)));
+    assert!(cli.text("objects show l --keyspace redis").await.lines().skip(1).eq(lines));
+
+    let (repository, to) = (redis.cluster.dir().join("backups"), redis.native().await.now().await.unwrap());
+    for (redis, verb) in [(&redis, "backup create"), (&target, "restore")] {
+        Cli::of(&redis.cluster).text(&format!("{verb} {} --timeout 60s", repository.display())).await;
+    }
+    target.wait_serving().await;
+    assert_eq!(text(client, "DEL l").await, "1");
+    cli.text(&format!("revert --keyspace redis --yes --timeout 1m --all --to {to}")).await;
+    for client in [client, &mut target.client(1).await] {
+        assert_eq!(pipeline(client, "LPUSH l a; RPUSH l z; LINDEX l 700").await, "1500; 1501; new");
+        assert_eq!(items(call(client, "LRANGE l 1 -2").await), values);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn indexes_and_gaps_wait_for_cluster_version_0_6() {
+    let redis = Redis::of(Cluster::builder().nodes(1).data_groups(1).redis().prepare().unwrap());
+    let cluster = &redis.cluster;
+    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&native, "0.5").await;
+    native.compat(CompatAction::Freeze, "").await.unwrap();
+    replace(cluster, NodeId(1), &None).await;
+    redis.wait_serving().await;
+
+    let (client, rank) = (&mut redis.client(1).await, format!("ZRANK z {}", member(5_000)));
+    fill(client, "ZADD z", "1", 10_000).await;
+    assert_eq!(text(client, &rank).await, "5000");
+    fill(client, "RPUSH l", "", 1_500).await;
+    assert_eq!(text(client, &format!("LINSERT l AFTER {} new", member(700))).await, "1501");
+    assert_eq!(BTreeSet::from_iter(rows(&redis, "l").await.iter().skip(1).map(|row| row.0.len())).len(), 1);
+    assert_eq!(rows(&redis, "z").await.len(), 20_001);
+    native.compat(CompatAction::Unfreeze, "").await.unwrap();
+    wait_index(&redis, &rank).await;
+    assert_eq!(text(client, &rank).await, "5000");
+}
