@@ -1,14 +1,17 @@
 //! The limits of one run.
 
-use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use mlua::{InterruptHandle, Lua, VmState};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The stack that a [`Sandbox`](crate::Sandbox)'s thread needs for the deepest source text, JSON and callbacks.
 pub const STACK_BYTES: usize = 32 << 20;
+/// How often Lua code is interrupted for a check, and how long a run takes before its CPU time counts.
+pub(crate) const TICK: Duration = Duration::from_millis(50);
 
 /// What each run of a sandbox may use.
 #[derive(Clone)]
@@ -65,30 +68,52 @@ impl Abort {
 /// Measures a run, and remembers the first reason to stop it.
 ///
 /// It counts CPU time and not instructions, because one instruction can copy megabytes.
+/// Reading that clock takes a system call, so a run that ends within one [`TICK`] never does.
 pub(crate) struct Meter {
     limits: Limits,
-    cpu_deadline: Cell<Duration>,
-    /// The earliest time at which the CPU limit could be reached. The CPU clock is not read before then, because that
-    /// takes a system call.
+    /// `None` during the first tick.
+    cpu_deadline: Cell<Option<Duration>>,
+    /// The end of the first tick, and then the earliest time at which the CPU limit could be reached.
     next_check: Cell<Instant>,
     abort: RefCell<Option<Abort>>,
+    interrupt: OnceCell<InterruptHandle>,
 }
 
 impl Meter {
     pub fn new(limits: Limits) -> Self {
-        let cpu_deadline = (cpu_time() + limits.cpu).into();
-        Self { limits, cpu_deadline, next_check: Instant::now().into(), abort: None.into() }
+        let (cpu_deadline, abort, interrupt) = Default::default();
+        Self { limits, cpu_deadline, next_check: Instant::now().into(), abort, interrupt }
+    }
+
+    /// Makes Lua code call `check` once per tick. A thread arms each interrupt a tick after the previous one has fired,
+    /// so it sleeps while no script runs. It ends when `lua` is dropped.
+    pub fn interrupt(&self, lua: &Lua, check: impl Fn() -> mlua::Result<()> + 'static) -> mlua::Result<()> {
+        let (fired, firings) = mpsc::channel();
+        let interrupt = lua.set_interrupt_oneshot(move |_| {
+            check()?;
+            fired.send(()).map(|()| VmState::Continue).map_err(mlua::Error::runtime)
+        });
+        self.interrupt.get_or_init(|| interrupt.clone()).arm();
+        let timer = std::thread::Builder::new().name("lua-timer".to_owned()).spawn(move || {
+            for () in firings {
+                std::thread::sleep(TICK);
+                interrupt.arm();
+            }
+        });
+        timer.map(drop).map_err(mlua::Error::runtime)
     }
 
     pub fn restart(&self) {
-        self.next_check.set(Instant::now() + self.limits.cpu);
-        self.cpu_deadline.set(cpu_time() + self.limits.cpu);
+        self.next_check.set(Instant::now() + TICK);
+        self.cpu_deadline.set(None);
     }
 
     /// Runs `work` without counting its time.
     pub fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (before, output) = (cpu_time(), work());
-        self.cpu_deadline.set(self.cpu_deadline.get() + cpu_time().saturating_sub(before));
+        let cpu_left = self.cpu_deadline.get().map(|deadline| deadline.saturating_sub(cpu_time()));
+        let (began, output) = (Instant::now(), work());
+        self.next_check.set(self.next_check.get() + began.elapsed());
+        self.cpu_deadline.set(cpu_left.map(|left| cpu_time() + left));
         output
     }
 
@@ -99,7 +124,9 @@ impl Meter {
         }
         let now = Instant::now();
         if now >= self.next_check.get() {
-            let left = self.cpu_deadline.get().checked_sub(cpu_time());
+            let deadline = self.cpu_deadline.get().unwrap_or_else(|| cpu_time() + self.limits.cpu);
+            self.cpu_deadline.set(Some(deadline));
+            let left = deadline.checked_sub(cpu_time());
             self.next_check.set(now + left.ok_or_else(|| self.abort(Abort::Time(self.limits.cpu)))?);
         }
         Ok(())
@@ -112,6 +139,10 @@ impl Meter {
 
     /// Stops the run, and returns an error to unwind it with.
     pub fn abort(&self, abort: Abort) -> mlua::Error {
+        // If the script catches the error, its next call or loop is interrupted, and comes here again.
+        if let Some(interrupt) = self.interrupt.get() {
+            interrupt.arm();
+        }
         mlua::Error::runtime(self.abort.borrow_mut().get_or_insert(abort))
     }
 

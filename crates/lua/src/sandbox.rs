@@ -1,7 +1,7 @@
 //! A virtual machine, and the scripts that it has compiled.
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_resp::Reply;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value};
 
 use crate::convert::{Exporter, one_line, to_lua};
 use crate::limits::{Limits, Meter};
@@ -81,8 +81,8 @@ struct Machine {
     /// What `prelude.lua` returns: the globals of scripts, and the function that runs one.
     globals: Table,
     run: Function,
-    /// The compiled scripts, by source text.
-    functions: HashMap<Vec<u8>, Function>,
+    /// The compiled scripts, by source text. Comparing a long text is much faster than hashing it.
+    functions: BTreeMap<Vec<u8>, Function>,
     source_bytes: usize,
 }
 
@@ -99,9 +99,9 @@ impl Machine {
         let libraries = libraries.into_iter().collect::<mlua::Result<MultiValue>>()?;
         let (globals, run) = lua.load(include_str!("prelude.lua")).set_name("=library").call(libraries)?;
         let metered = Rc::clone(&state);
-        lua.set_interrupt(move |_| metered.meter.check().map(|()| VmState::Continue));
+        state.meter.interrupt(&lua, move || metered.meter.check())?;
         lua.set_memory_limit(limits.heap_bytes)?;
-        Ok(Self { lua, state, globals, run, functions: HashMap::new(), source_bytes: 0 })
+        Ok(Self { lua, state, globals, run, functions: BTreeMap::new(), source_bytes: 0 })
     }
 
     fn function(&mut self, source: &[u8]) -> mlua::Result<Result<Function, String>> {

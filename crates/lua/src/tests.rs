@@ -1,9 +1,12 @@
 //! The language, the limits and the isolation of runs.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use drover_resp::Reply;
 
+use crate::limits::{Limits, Meter, TICK, cpu_time};
 use crate::{Abort, STACK_BYTES, Sandbox};
 
 const AMPLE: Duration = Duration::from_secs(60);
@@ -83,17 +86,32 @@ fn no_script_outlasts_its_cpu_time() {
     });
 }
 
+fn meter(cpu: Duration) -> Meter {
+    Meter::new(Limits { cpu, heap_bytes: 0, is_killed: Default::default() })
+}
+
 #[test]
 fn commands_do_not_count_against_the_cpu_time() {
-    with_sandbox(Duration::from_millis(30), |sandbox| {
-        let mut spin = |_: &[bytes::Bytes], _| {
-            let until = crate::limits::cpu_time() + Duration::from_millis(20);
-            while crate::limits::cpu_time() < until {}
-            Some(Reply::OK)
-        };
-        let script = b"for i = 1, 3 do redis.call('spin') end return 1";
-        assert_eq!(sandbox.run(script, &[], &[], &mut spin), Ok(Reply::Integer(1)));
-    });
+    let meter = meter(TICK);
+    for _ in 0..3 {
+        meter.check().unwrap();
+        let until = cpu_time() + TICK;
+        meter.exclude(|| while cpu_time() < until {});
+        std::thread::sleep(TICK);
+    }
+}
+
+#[test]
+fn a_loop_is_not_interrupted_in_each_iteration() {
+    let (lua, checks) = (mlua::Lua::new(), Rc::new(Cell::new(0)));
+    let counted = Rc::clone(&checks);
+    let count = move || {
+        counted.update(|count| count + 1);
+        Ok(())
+    };
+    meter(AMPLE).interrupt(&lua, count).unwrap();
+    lua.load("for i = 1, 1e6 do end").exec().unwrap();
+    assert!((1..1000).contains(&checks.get()));
 }
 
 #[test]
